@@ -45,7 +45,7 @@ pub struct Move {
 struct Source {
     tasks: Vec<Task>,
     candidates: VecDeque<Candidate>,
-    asked: bool,
+    requested: bool,
     exhausted: bool,
 }
 
@@ -124,12 +124,12 @@ impl Dispatch {
             return None;
         }
         let (id, source) = self.sources.iter_mut().find(|(_, source)| {
-            !source.asked
+            !source.requested
                 && !source.exhausted
                 && !source.tasks.is_empty()
                 && source.candidates.is_empty()
         })?;
-        source.asked = true;
+        source.requested = true;
         Some(*id)
     }
 
@@ -141,7 +141,7 @@ impl Dispatch {
         more: bool,
     ) {
         if let Some(source) = self.sources.get_mut(&source) {
-            source.asked = false;
+            source.requested = false;
             source.exhausted = !more;
             source.candidates.extend(blocks);
         }
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_never_goes_where_it_is_nor_to_fewer_racks() {
+    fn move_never_duplicates_a_replica_or_loses_a_rack() {
         let racks = [(1, "/a"), (2, "/b"), (3, "/b"), (4, "/a")];
         let mut dispatch = dispatch(&racks, &[(1, 3, 1000)], 10);
         assert_eq!(dispatch.poll_source(), Some(id(1)));
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_holder_copies_and_so_many_at_once() {
+    fn nearest_holder_is_the_proxy_and_concurrency_is_limited() {
         let racks = [(1, "/a"), (2, "/b"), (3, "/b")];
         let mut dispatch = dispatch(&racks, &[(1, 3, 1000)], 2);
         assert_eq!(dispatch.poll_source(), Some(id(1)));
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_ends_with_its_bytes_and_a_failing_node_is_left_alone() {
+    fn task_ends_at_its_byte_limit_and_failing_node_is_skipped() {
         let racks = [(1, "/a"), (2, "/a"), (3, "/a")];
         let mut short = dispatch(&racks, &[(1, 2, 150)], 10);
         assert_eq!(short.poll_source(), Some(id(1)));
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn stopping_waits_for_what_runs() {
+    fn stop_waits_for_running_moves() {
         let mut dispatch = dispatch(&[(1, "/a"), (2, "/a")], &[(1, 2, 1000)], 10);
         dispatch.poll_source();
         let blocks = [candidate(1, 10, &[1]), candidate(2, 10, &[1])];
@@ -520,7 +520,7 @@ mod tests {
     /// Random clusters with some empty DataNodes are balanced to within the threshold, and no block
     /// loses a replica or a rack along the way.
     #[test]
-    fn random_clusters_are_balanced_without_harm() {
+    fn random_clusters_balance_without_losing_redundancy() {
         for seed in 0..20 {
             let mut world = World::new(seed, 9, 5 + seed % 4, 1_500);
             let options = PlanOptions {

@@ -7,7 +7,7 @@ use hadal_types::DatanodeUuid;
 /// A move can overshoot and leave the target fuller than the source, but only by this fraction of
 /// the original gap. Reported usage is never exact, so the next run would undo a move that gains
 /// almost nothing.
-const TURNED_MAX: f64 = 0.5;
+const OVERSHOOT_MAX: f64 = 0.5;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Level {
@@ -70,7 +70,7 @@ impl Levels {
         let distance = |percent: f64| (percent - self.average_percent).abs();
         let farthest = |(a, b): (f64, f64)| distance(a).max(distance(b));
         let gap = before.0 - before.1;
-        gap > 0.0 && after.1 - after.0 <= gap * TURNED_MAX && farthest(after) < farthest(before)
+        gap > 0.0 && after.1 - after.0 <= gap * OVERSHOOT_MAX && farthest(after) < farthest(before)
     }
 
     /// Counts `bytes` as moved from `source` to `target`.
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_must_make_the_two_more_even() {
+    fn move_must_narrow_the_gap() {
         let [a, b, c] = [1, 2, 3].map(DatanodeUuid);
         let mut levels = Levels::new(20.0);
         levels.enter(a, 300, 1000);

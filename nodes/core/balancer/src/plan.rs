@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn the_full_give_to_the_empty_up_to_the_average() {
+    fn moves_from_full_to_empty_nodes_up_to_the_average() {
         let nodes = [
             node(1, "/a", 1000, 900),
             node(2, "/a", 1000, 500),
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn within_the_threshold_nothing_moves() {
+    fn nothing_moves_within_the_threshold() {
         let nodes = [node(1, "/a", 1000, 590), node(2, "/a", 1000, 410)];
         let plan = plan(&nodes, &options());
         assert_eq!((plan.bytes_left, plan.tasks.len()), (0, 0));
@@ -247,7 +247,7 @@ mod tests {
 
     /// Utilization is relative to capacity, so a small DataNode fills up sooner.
     #[test]
-    fn a_new_datanode_takes_from_all_above_the_average() {
+    fn new_datanode_receives_from_all_nodes_above_average() {
         let nodes = [
             node(1, "/a", 1000, 400),
             node(2, "/a", 1000, 400),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rack_balances_within_before_across() {
+    fn balances_within_racks_first() {
         let nodes = [
             node(1, "/a", 1000, 800),
             node(2, "/b", 1000, 200),

@@ -87,7 +87,7 @@ impl World {
 }
 
 #[test]
-fn it_ends_with_large_blocks_and_the_second_run_moves_nothing() {
+fn terminates_with_large_blocks_and_second_run_moves_nothing() {
     for nodes in 2..6 {
         for files in 1..9 {
             for replication in 1..nodes {

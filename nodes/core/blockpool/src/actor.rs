@@ -56,7 +56,7 @@ pub struct Actor {
     /// The storage that the NameNode has granted a report slot for, until that report starts.
     granted: Option<StorageUuid>,
     /// What the NameNode requested for the next round of the current digest report.
-    asked: Option<(StorageUuid, DigestAsk)>,
+    next_round: Option<(StorageUuid, DigestAsk)>,
     /// Storages whose next report must be a full report because an operator requested one.
     full: BTreeSet<StorageUuid>,
     report_in_flight: bool,
@@ -88,7 +88,7 @@ impl Actor {
             storages,
             due_reports: BTreeSet::new(),
             granted: None,
-            asked: None,
+            next_round: None,
             full: BTreeSet::new(),
             report_in_flight: false,
             report_id: 0,
@@ -109,8 +109,8 @@ impl Actor {
         self.due_reports
             .retain(|storage| storages.contains(storage));
         self.granted = self.granted.filter(|storage| storages.contains(storage));
-        self.asked = self
-            .asked
+        self.next_round = self
+            .next_round
             .take()
             .filter(|(storage, _)| storages.contains(storage));
     }
@@ -165,7 +165,7 @@ impl Actor {
     fn forget_report(&mut self) {
         self.report_in_flight = false;
         self.granted = None;
-        self.asked = None;
+        self.next_round = None;
     }
 
     /// Changes that this NameNode has not acknowledged.
@@ -271,7 +271,7 @@ impl Actor {
             None => self.handle_report_done(now, storage),
             Some(ask) if self.report_in_flight => {
                 self.report_in_flight = false;
-                self.asked = Some((storage, ask));
+                self.next_round = Some((storage, ask));
             }
             // This is a late response to a report that has since been abandoned.
             Some(_) => {}
@@ -295,7 +295,7 @@ impl Actor {
     /// heartbeat requests another slot.
     pub fn handle_report_failed(&mut self, now: Tick, fault: Option<&Fault>) {
         self.report_in_flight = false;
-        self.asked = None;
+        self.next_round = None;
         if let Some(fault) = fault {
             self.handle_fault(now, fault);
         }
@@ -482,7 +482,7 @@ impl Actor {
 
     /// Returns whether a block report, or its next round, can be sent.
     fn has_report(&self) -> bool {
-        !self.report_in_flight && (self.granted.is_some() || self.asked.is_some())
+        !self.report_in_flight && (self.granted.is_some() || self.next_round.is_some())
     }
 
     fn poll_report(&mut self) -> Option<ActorOutput> {
@@ -490,7 +490,7 @@ impl Actor {
             return None;
         }
         let includes = self.pending.sequence();
-        let (storage, ask) = match (self.asked.take(), self.granted.take()) {
+        let (storage, ask) = match (self.next_round.take(), self.granted.take()) {
             (Some((storage, ask)), _) => (storage, Some(ask)),
             (None, storage) => (storage?, None),
         };

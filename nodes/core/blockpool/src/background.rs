@@ -43,7 +43,7 @@ pub struct TaskId(u64);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     /// The task is doing something else, such as sending the data it read.
-    Away,
+    Idle,
     /// The task is waiting to read.
     Waiting,
     /// The task has been reading since the given time.
@@ -86,7 +86,7 @@ impl DiskTime {
     pub fn add(&mut self, class: WorkClass) -> TaskId {
         let id = TaskId(self.next_id);
         self.next_id += 1;
-        self.tasks.insert(id, (class, Phase::Away));
+        self.tasks.insert(id, (class, Phase::Idle));
         id
     }
 
@@ -102,7 +102,7 @@ impl DiskTime {
     pub fn poll_read(&mut self, id: TaskId, now: Tick, clients_until: Tick) -> Option<Tick> {
         let (class, _) = *self.tasks.get(&id)?;
         let is_busy =
-            |(other, phase): &(WorkClass, Phase)| *other == class && *phase != Phase::Away;
+            |(other, phase): &(WorkClass, Phase)| *other == class && *phase != Phase::Idle;
         if !self.tasks.values().any(is_busy) {
             let used = &mut self.used[class as usize];
             *used = self.level.max(*used);
@@ -129,7 +129,7 @@ impl DiskTime {
         let Phase::Reading(since) = *phase else {
             return;
         };
-        *phase = Phase::Away;
+        *phase = Phase::Idle;
         // Charge even for a read that took no measurable time, or one class could starve the
         // others.
         let took = now.0.saturating_sub(since.0).max(1);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn without_clients_nobody_waits() {
+    fn no_throttling_without_clients() {
         let mut time = DiskTime::new(1);
         let now = Tick::from_ms(5);
         for class in [Scan, Balancing, Rereplication, Scan] {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_leave_background_work_its_share_and_no_more() {
+    fn background_work_gets_exactly_its_share() {
         for percent in [1, 25, 50, 99] {
             let mut time = DiskTime::new(percent);
             let tasks = [time.add(Rereplication), time.add(Rereplication)];
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn one_task_reads_at_a_time_beside_clients() {
+    fn one_task_reads_at_a_time_while_clients_are_active() {
         let mut time = DiskTime::new(50);
         let (first, second) = (time.add(Scan), time.add(Rereplication));
         let (now, clients) = (Tick(0), Tick::from_ms(1_000));
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_share_of_100_percent_nobody_waits() {
+    fn no_throttling_with_a_100_percent_share() {
         let mut time = DiskTime::new(100);
         let tasks = [time.add(Scan), time.add(Scan)];
         for task in tasks {
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_replicas_get_most_of_the_time_and_no_class_starves() {
+    fn rereplication_gets_the_most_time_and_no_class_starves() {
         let mut time = DiskTime::new(50);
         let tasks = [time.add(Scan), time.add(Balancing), time.add(Rereplication)];
         let read = drive(&mut time, &tasks, 1, 0..16_000);
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_ends_while_it_reads_or_waits_holds_up_nobody() {
+    fn removed_task_does_not_block_others() {
         let mut time = DiskTime::new(50);
         let tasks = [time.add(Scan), time.add(Scan), time.add(Scan)];
         let (now, clients) = (Tick(0), Tick::from_ms(9));

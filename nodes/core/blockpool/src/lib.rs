@@ -5,7 +5,7 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
-mod ack_book;
+mod ack_tracker;
 pub mod actor;
 pub mod background;
 mod error_reports;

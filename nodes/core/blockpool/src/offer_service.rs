@@ -382,7 +382,7 @@ mod tests {
     /// re-registers. Registration therefore resets nothing: resent commands do not run twice, and
     /// new commands still run.
     #[test]
-    fn a_repeated_command_does_not_run_again_after_a_registration() {
+    fn resent_command_does_not_rerun_after_reregistration() {
         let mut service = OfferService::default();
         service.handle_claim(1, &claim(HaState::Active, 1, 1));
         service.handle_persisted(Epoch(1));
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_committed_is_remembered_when_a_newer_epoch_knows_less() {
+    fn committed_txid_is_kept_when_newer_epoch_has_lower_txid() {
         let mut service = OfferService::new(None, Epoch(2));
         assert_eq!(service.newest().epoch, Epoch(2), "as found on disk");
         service.handle_claim(1, &claim(HaState::Active, 3, 900));

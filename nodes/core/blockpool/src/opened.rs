@@ -74,7 +74,7 @@ mod tests {
     use hadal_types::BlockId;
 
     #[test]
-    fn a_block_is_known_when_it_is_opened_again() {
+    fn reopened_block_is_recognized() {
         let mut opened = OpenedBlocks::new(100);
         assert!(!opened.handle_opened(BlockId(1), 10));
         assert!(!opened.handle_opened(BlockId(2), 10));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_opened_longest_ago_is_forgotten_first() {
+    fn least_recently_opened_block_is_evicted_first() {
         let mut opened = OpenedBlocks::new(30);
         for block in [1, 2, 3] {
             assert!(!opened.handle_opened(BlockId(block), 10));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_come_round_after_more_than_the_span_stay_unknown() {
+    fn blocks_reopened_beyond_the_span_are_not_recognized() {
         let mut opened = OpenedBlocks::new(100);
         for _ in 0..3 {
             for block in 0..11 {

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_kept_until_acknowledged_and_only_the_newest_of_a_block() {
+    fn newest_change_per_block_is_kept_until_acknowledged() {
         let mut queue = PendingReports::new(100);
         queue.push(change(1, ChangeKind::Receiving));
         queue.push(change(2, ChangeKind::Receiving));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn received_is_sent_at_once_and_deleted_goes_with_it() {
+    fn received_is_urgent_and_carries_pending_deletions() {
         let mut queue = PendingReports::new(100);
         queue.push(change(1, ChangeKind::Deleted));
         assert!(!queue.is_urgent() && queue.has_unsent());
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_is_dropped_for_a_block_report() {
+    fn full_queue_is_replaced_by_a_block_report() {
         let mut queue = PendingReports::new(3);
         for id in 0..3 {
             assert!(!queue.push(change(id, ChangeKind::Received)));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_keep_order_and_limit() {
+    fn batches_are_ordered_and_bounded() {
         let mut queue = PendingReports::new(100);
         for id in [5, 3, 9, 1] {
             queue.push(change(id, ChangeKind::Received));

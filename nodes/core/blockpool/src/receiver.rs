@@ -2,7 +2,7 @@
 //! when it finalizes the replica, and which node to blame when the pipeline breaks. The driver is
 //! `nodes/daemons/datanode/src/transfer/receive.rs`.
 
-use crate::ack_book::{AckBook, AckTimer};
+use crate::ack_tracker::{AckTimer, AckTracker};
 use alloc::format;
 use alloc::string::String;
 use hadal_proto::frame::{Ack, AppendFrame, FLAG_HFLUSH, FLAG_HSYNC, FrameKind};
@@ -53,9 +53,9 @@ impl PipelineError {
     /// not name a bad node, the next node itself is blamed.
     #[must_use]
     pub fn from_ack(ack: &Ack) -> Option<Self> {
-        let behind = ack.bad_node.unwrap_or(0);
+        let downstream_index = ack.bad_node.unwrap_or(0);
         Some(Self {
-            bad_node: Some(behind.saturating_add(1)),
+            bad_node: Some(downstream_index.saturating_add(1)),
             fault: ack.fault.clone()?,
         })
     }
@@ -113,7 +113,7 @@ enum Phase {
 enum SetUp {
     Pending,
     Confirmed,
-    Told,
+    Reported,
 }
 
 /// The state machine for receiving one block.
@@ -123,12 +123,12 @@ pub struct BlockReceiver {
     slow_ms: u64,
     phase: Phase,
     set_up: SetUp,
-    book: AckBook,
+    acks: AckTracker,
     /// Tracks how long this node has been waiting for the next node's acknowledgment.
     ack_timer: AckTimer,
     /// One bit for each downstream node, set if that node reports being slow. The lowest bit is the
     /// next node.
-    slow_behind: u64,
+    slow_downstream: u64,
     /// Whether this node's last write or flush took too long.
     slow_here: bool,
     /// Whether the replica must be synced to the device before the last frame is acknowledged.
@@ -151,9 +151,9 @@ impl BlockReceiver {
                 Downstream::Opening => SetUp::Pending,
                 Downstream::None | Downstream::Ready => SetUp::Confirmed,
             },
-            book: AckBook::new(waits),
+            acks: AckTracker::new(waits),
             ack_timer: AckTimer::default(),
-            slow_behind: 0,
+            slow_downstream: 0,
             slow_here: false,
             sync_at_end,
             is_resting: false,
@@ -186,8 +186,8 @@ impl BlockReceiver {
             FrameKind::Finish => head.offset,
             FrameKind::Flush | FrameKind::Sync | FrameKind::KeepAlive | FrameKind::Abort => length,
         };
-        self.book.handle_received(head.sequence, end);
-        if !self.book.downstream_is_complete() {
+        self.acks.handle_received(head.sequence, end);
+        if !self.acks.downstream_is_complete() {
             self.ack_timer = self.ack_timer.sent(now);
         }
         Ok(match head.kind {
@@ -213,7 +213,7 @@ impl BlockReceiver {
     /// Records that this node finished the work for frame `sequence` in `took_ms` milliseconds.
     pub fn handle_done(&mut self, sequence: u64, took_ms: u64) {
         self.slow_here = self.slow_ms > 0 && took_ms >= self.slow_ms;
-        self.book.handle_local(sequence);
+        self.acks.handle_local(sequence);
     }
 
     /// Handles a period with no incoming frames. This is not a failure, because a writer can pause
@@ -244,9 +244,9 @@ impl BlockReceiver {
             self.set_up = SetUp::Confirmed;
         }
         if let Some(sequence) = ack.sequence {
-            self.slow_behind = ack.slow_nodes;
-            self.book.handle_downstream(sequence);
-            self.ack_timer = AckTimer::after_ack(now, self.book.downstream_is_complete());
+            self.slow_downstream = ack.slow_nodes;
+            self.acks.handle_downstream(sequence);
+            self.ack_timer = AckTimer::after_ack(now, self.acks.downstream_is_complete());
         }
         Ok(())
     }
@@ -256,7 +256,7 @@ impl BlockReceiver {
     /// # Errors
     /// Fails if any frames are still unacknowledged.
     pub fn handle_end_of_acks(&self) -> Result<(), PipelineError> {
-        if self.book.downstream_is_complete() {
+        if self.acks.downstream_is_complete() {
             Ok(())
         } else {
             Err(PipelineError::next("the next node ended the stream"))
@@ -277,12 +277,12 @@ impl BlockReceiver {
     /// reader must see data whose flush was acknowledged.
     pub fn poll_ack(&mut self) -> Option<Ack> {
         if self.set_up == SetUp::Confirmed {
-            self.set_up = SetUp::Told;
+            self.set_up = SetUp::Reported;
             return Some(Ack::of_stream(0));
         }
-        let (sequence, offset) = self.book.poll_ack()?;
+        let (sequence, offset) = self.acks.poll_ack()?;
         Some(Ack {
-            slow_nodes: self.slow_behind << 1 | u64::from(self.slow_here),
+            slow_nodes: self.slow_downstream << 1 | u64::from(self.slow_here),
             ..Ack::of_frame(sequence, offset)
         })
     }
@@ -299,7 +299,7 @@ impl BlockReceiver {
     /// every node in the pipeline has the data.
     #[must_use]
     pub fn may_finalise(&self) -> bool {
-        matches!(self.phase, Phase::Ending(_)) && self.book.downstream_has_what_is_here()
+        matches!(self.phase, Phase::Ending(_)) && self.acks.downstream_has_caught_up()
     }
 
     /// Returns whether the replica must be synced to the device when it is finalized.
@@ -312,14 +312,14 @@ impl BlockReceiver {
     pub fn handle_finalised(&mut self) {
         if let Phase::Ending(sequence) = self.phase {
             self.phase = Phase::Finalised;
-            self.book.handle_local(sequence);
+            self.acks.handle_local(sequence);
         }
     }
 
     /// Returns whether every frame has been acknowledged to the writer.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.phase == Phase::Finalised && self.book.open_frames() == 0
+        self.phase == Phase::Finalised && self.acks.open_frames() == 0
     }
 }
 

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mean_follows_what_was_measured_lately() {
+    fn mean_tracks_recent_samples() {
         let (mut mean, now) = (RecentMean::default(), Tick::from_ms(VALID_MS));
         let add = |mean: &mut RecentMean, count: u64, ms: u64| {
             (0..count).for_each(|_| mean.add(now, Duration::from_millis(ms)));

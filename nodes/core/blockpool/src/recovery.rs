@@ -1,7 +1,7 @@
 //! The primary DataNode's side of block recovery, which decides the participating replicas and the
 //! block's final length.
 //!
-//! The primary queries every location for its replica ([`Answer`]), chooses a length ([`plan`]),
+//! The primary queries every location for its replica ([`LocationResponse`]), chooses a length ([`plan`]),
 //! updates the participants and combines the results ([`conclude`]). It then sends the outcome to
 //! the active NameNode.
 
@@ -16,7 +16,7 @@ use thiserror::Error;
 
 /// One location's response to InitReplicaRecovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum LocationResponse {
     /// The location has this replica, which writers can no longer modify.
     Replica(ReplicaInfo),
     /// The location has no replica.
@@ -167,9 +167,9 @@ fn join<'a>(work: &RecoveryWork, reasons: impl Iterator<Item = (usize, &'a str)>
 ///
 /// # Errors
 /// Can return any [`RecoveryError`] except [`RecoveryError::UpdatesFailed`].
-pub fn plan(work: &RecoveryWork, answers: &[Answer]) -> Result<Plan, RecoveryError> {
+pub fn plan(work: &RecoveryWork, answers: &[LocationResponse]) -> Result<Plan, RecoveryError> {
     let block = work.block;
-    if answers.contains(&Answer::Preempted) {
+    if answers.contains(&LocationResponse::Preempted) {
         return Err(RecoveryError::Preempted {
             id: block.id,
             recovery_id: work.recovery_id,
@@ -179,7 +179,9 @@ pub fn plan(work: &RecoveryWork, answers: &[Answer]) -> Result<Plan, RecoveryErr
         .iter()
         .enumerate()
         .filter_map(|(index, answer)| match answer {
-            Answer::Failed(reason) | Answer::Silent(reason) => Some((index, reason.as_str())),
+            LocationResponse::Failed(reason) | LocationResponse::Silent(reason) => {
+                Some((index, reason.as_str()))
+            }
             _ => None,
         })
         .collect();
@@ -204,7 +206,7 @@ pub fn plan(work: &RecoveryWork, answers: &[Answer]) -> Result<Plan, RecoveryErr
             participants: Vec::new(),
         });
     };
-    let is_silent = |answer: &Answer| matches!(answer, Answer::Silent(_));
+    let is_silent = |answer: &LocationResponse| matches!(answer, LocationResponse::Silent(_));
     if best == ReplicaState::Rwr && (work.awaits_others || answers.iter().any(is_silent)) {
         let reasons = reasons();
         return Err(RecoveryError::OnlyRestarted { block, reasons });
@@ -242,10 +244,10 @@ pub fn plan(work: &RecoveryWork, answers: &[Answer]) -> Result<Plan, RecoveryErr
 
 /// Returns the replicas that were up to date and readable or writable before the recovery, each
 /// with its location index.
-fn usable_replicas(block: Block, answers: &[Answer]) -> Vec<(usize, &ReplicaInfo)> {
+fn usable_replicas(block: Block, answers: &[LocationResponse]) -> Vec<(usize, &ReplicaInfo)> {
     let replicas = answers.iter().enumerate();
     let replicas = replicas.filter_map(|(index, answer)| match answer {
-        Answer::Replica(info) => Some((index, info)),
+        LocationResponse::Replica(info) => Some((index, info)),
         _ => None,
     });
     let is_usable = |info: &ReplicaInfo| {
@@ -367,12 +369,12 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_has_not_registered_counts_as_silent() {
+    fn unregistered_pipeline_member_counts_as_unresponsive() {
         let work = RecoveryWork {
             awaits_others: true,
             ..work(1, None)
         };
-        let absent = plan(&work, &[Answer::Absent]);
+        let absent = plan(&work, &[LocationResponse::Absent]);
         assert!(matches!(absent, Err(RecoveryError::Unknown { .. })));
         let restarted = plan(&work, &[replica(ReplicaState::Rwr, 7)]);
         assert!(matches!(
@@ -383,27 +385,27 @@ mod tests {
         assert_eq!(running.map(|plan| plan.length), Ok(7));
     }
 
-    fn replica(state: ReplicaState, length: u64) -> Answer {
-        Answer::Replica(ReplicaInfo {
+    fn replica(state: ReplicaState, length: u64) -> LocationResponse {
+        LocationResponse::Replica(ReplicaInfo {
             block: block(5, length),
             state,
             storage: StorageUuid(1),
         })
     }
 
-    fn failed() -> Answer {
-        Answer::Failed("gone".into())
+    fn failed() -> LocationResponse {
+        LocationResponse::Failed("gone".into())
     }
 
     /// Returns the planned length and the participating locations.
-    fn decide(answers: &[Answer]) -> Result<(u64, Vec<usize>), RecoveryError> {
+    fn decide(answers: &[LocationResponse]) -> Result<(u64, Vec<usize>), RecoveryError> {
         let plan = plan(&work(answers.len(), None), answers)?;
         let locations = plan.participants.iter().map(|p| p.location).collect();
         Ok((plan.length, locations))
     }
 
     #[test]
-    fn finalized_replicas_agree_or_it_is_an_error() {
+    fn finalized_replicas_must_agree_on_length() {
         let same = [replica(Finalized, N), replica(Finalized, N)];
         assert_eq!(decide(&same), Ok((N, vec![0, 1])));
         let error = decide(&[replica(Finalized, N), replica(Finalized, M)]).unwrap_err();
@@ -416,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn finalized_decides_over_rbw() {
+    fn finalized_takes_precedence_over_rbw() {
         let same = [replica(Finalized, N), replica(Rbw, N)];
         assert_eq!(decide(&same), Ok((N, vec![0, 1])));
         for other in [M, N + 1] {
@@ -426,17 +428,17 @@ mod tests {
     }
 
     #[test]
-    fn rwr_takes_no_part_beside_better_ones() {
+    fn rwr_is_excluded_when_better_replicas_exist() {
         for length in [M, N, N + 1] {
-            let beside = [replica(Rwr, length), replica(Finalized, N)];
-            assert_eq!(decide(&beside), Ok((N, vec![1])));
-            let beside = [replica(Rbw, N), replica(Rwr, length)];
-            assert_eq!(decide(&beside), Ok((N, vec![0])));
+            let mixed = [replica(Rwr, length), replica(Finalized, N)];
+            assert_eq!(decide(&mixed), Ok((N, vec![1])));
+            let mixed = [replica(Rbw, N), replica(Rwr, length)];
+            assert_eq!(decide(&mixed), Ok((N, vec![0])));
         }
     }
 
     #[test]
-    fn the_shortest_of_equal_open_replicas_gives_the_length() {
+    fn shortest_open_replica_sets_the_length() {
         for state in [Rbw, Rwr] {
             let both = [replica(state, N), replica(state, M)];
             assert_eq!(decide(&both), Ok((M, vec![0, 1])));
@@ -446,9 +448,9 @@ mod tests {
     /// An unresponsive location may have all the flushed data. A location that rejects the request
     /// has no usable replica, so the recovery does not wait for it.
     #[test]
-    fn restarted_replicas_wait_for_silent_locations() {
-        let silent = || Answer::Silent("cut off".into());
-        for known in [Answer::Absent, replica(Rwr, M), failed()] {
+    fn rwr_recovery_waits_for_unresponsive_locations() {
+        let silent = || LocationResponse::Silent("cut off".into());
+        for known in [LocationResponse::Absent, replica(Rwr, M), failed()] {
             let error = decide(&[replica(Rwr, N), known, silent()]).unwrap_err();
             assert!(
                 matches!(error, RecoveryError::OnlyRestarted { .. }),
@@ -463,8 +465,9 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_recovery_ends_this_one() {
-        let error = decide(&[replica(Finalized, N), Answer::Preempted, failed()]).unwrap_err();
+    fn newer_recovery_preempts_this_one() {
+        let error =
+            decide(&[replica(Finalized, N), LocationResponse::Preempted, failed()]).unwrap_err();
         assert!(
             matches!(error, RecoveryError::Preempted { .. }),
             "{error:?}"
@@ -472,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn without_any_answer_nothing_is_committed() {
+    fn nothing_is_committed_if_all_locations_fail() {
         let error = decide(&[failed(), failed()]).unwrap_err();
         assert!(
             error.to_string().starts_with("all datanodes failed"),
@@ -490,11 +493,11 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_block_is_deleted_if_that_is_certain() {
+    fn block_is_deleted_only_if_certainly_empty() {
         for answers in [
             vec![replica(Rbw, 0), replica(Rwr, 0)],
-            vec![Answer::Absent, replica(Rbw, 0)],
-            vec![Answer::Absent, Answer::Absent],
+            vec![LocationResponse::Absent, replica(Rbw, 0)],
+            vec![LocationResponse::Absent, LocationResponse::Absent],
             vec![replica(Rbw, 0), failed()],
         ] {
             let work = work(answers.len(), None);
@@ -502,7 +505,7 @@ mod tests {
             let done = conclude(&work, &plan, &[]).unwrap();
             assert!(done.delete && done.length == 0 && done.nodes.is_empty());
         }
-        for known in [Answer::Absent, replica(Rwr, 0)] {
+        for known in [LocationResponse::Absent, replica(Rwr, 0)] {
             let error = decide(&[known, failed()]).unwrap_err();
             assert!(
                 matches!(error, RecoveryError::Unknown { .. }),
@@ -517,8 +520,8 @@ mod tests {
     }
 
     #[test]
-    fn outdated_replicas_are_no_candidates() {
-        let old = Answer::Replica(ReplicaInfo {
+    fn stale_replicas_are_not_candidates() {
+        let old = LocationResponse::Replica(ReplicaInfo {
             block: block(4, N),
             state: Finalized,
             storage: StorageUuid(1),
@@ -527,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn updates_that_all_fail_commit_nothing() {
+    fn nothing_is_committed_if_all_updates_fail() {
         let answers = [replica(Rbw, N), replica(Rbw, M)];
         let work = work(2, None);
         let plan = plan(&work, &answers).unwrap();
@@ -548,17 +551,17 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_has_its_length_given() {
-        let decide = |answers: &[Answer]| {
+    fn truncation_uses_the_requested_length() {
+        let decide = |answers: &[LocationResponse]| {
             let plan = plan(&work(answers.len(), Some(M)), answers)?;
             let locations: Vec<usize> = plan.participants.iter().map(|p| p.location).collect();
             Ok::<_, RecoveryError>((plan.length, locations))
         };
         let all = [replica(Finalized, N), replica(Finalized, N)];
         assert_eq!(decide(&all), Ok((M, vec![0, 1])));
-        let cut_before = [replica(Finalized, M), replica(Finalized, N)];
+        let already_truncated = [replica(Finalized, M), replica(Finalized, N)];
         assert_eq!(
-            decide(&cut_before),
+            decide(&already_truncated),
             Ok((M, vec![0, 1])),
             "an earlier attempt cut one of them"
         );

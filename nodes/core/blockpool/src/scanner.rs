@@ -367,7 +367,7 @@ mod tests {
 
     /// The round's start time also survives the restart.
     #[test]
-    fn a_restart_continues_behind_the_saved_cursor() {
+    fn restart_resumes_after_the_saved_cursor() {
         let start = Tick(0);
         let mut scanner = BlockScanner::new(config(), None, start, WALL);
         let first = drive(&mut scanner, &replicas(), start, start.after_ms(9_000));
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_cursor_is_refused() {
+    fn malformed_cursor_is_rejected() {
         let cursor = Cursor {
             round_ms: 5,
             after: Some(u64::MAX),

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_stay_on_their_grid() {
+    fn late_reports_do_not_shift_the_schedule() {
         let mut schedule = ReportSchedule::new(3000, HOUR);
         schedule.start(clock(7, 0, 0), 0, 0);
         schedule.handle_report_sent(clock(7, 20, 14), HOUR - 1);

@@ -106,13 +106,13 @@ fn main() {
         "map: {:.1} bytes per block with three locations",
         manager.map_bytes() as f64 / count as f64
     );
-    let (steps, longest) = die(&mut manager);
+    let (steps, longest) = expire_datanodes(&mut manager);
     println!("{NODES} DataNodes die in {steps} steps, the longest takes {longest:.1} ms");
 }
 
 /// Times out all DataNodes. Returns the number of steps needed to remove their replicas, and the
 /// duration of the longest step in milliseconds.
-fn die(manager: &mut BlockManager) -> (usize, f64) {
+fn expire_datanodes(manager: &mut BlockManager) -> (usize, f64) {
     let now = Tick::from_ms(BlockConfig::default().dead_interval_ms);
     let (mut steps, mut longest) = (0, 0f64);
     loop {

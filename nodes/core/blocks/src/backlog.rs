@@ -9,7 +9,7 @@ use alloc::collections::VecDeque;
 use hadal_types::TxId;
 
 /// The number of blocks that one edit updates immediately. This takes about a millisecond.
-const AT_ONCE: usize = 1_000;
+const IMMEDIATE_MAX: usize = 1_000;
 /// Maximum number of queued changes. Beyond this limit, queuing a change first applies the oldest
 /// one, which slows down the caller.
 const WAITING_MAX: usize = 1_000_000;
@@ -43,7 +43,7 @@ impl BlockManager {
         if backlog.newest.0 != txid {
             backlog.newest = (txid, 0);
         }
-        if backlog.is_empty() && backlog.newest.1 < AT_ONCE {
+        if backlog.is_empty() && backlog.newest.1 < IMMEDIATE_MAX {
             backlog.newest.1 += 1;
             return self.command(txid, command);
         }

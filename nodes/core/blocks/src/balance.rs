@@ -18,7 +18,7 @@ use hadal_types::DatanodeUuid;
 /// Maximum number of blocks per page.
 const PAGE_MAX: usize = 1_000;
 /// Maximum number of block map entries examined per page. This takes about a millisecond.
-const LOOKS: usize = 50_000;
+const ENTRIES_MAX: usize = 50_000;
 /// Maximum number of the DataNode's blocks examined per page. This also takes about a millisecond.
 const CANDIDATES: usize = 5_000;
 
@@ -66,7 +66,7 @@ impl BlockManager {
         let limit = limit.clamp(1, PAGE_MAX);
         let mut page = BlocksPage::default();
         let mut known: BTreeMap<u32, u32> = BTreeMap::new();
-        let mut budget = Budget::new(LOOKS, CANDIDATES);
+        let mut budget = Budget::new(ENTRIES_MAX, CANDIDATES);
         let mut from = after.map_or(Some(0), |after| after.checked_add(1));
         while let Some(first) = from {
             if budget.is_spent() {

@@ -127,7 +127,7 @@ pub(crate) struct Deletion {
     /// When the deletion was sent, or `None` if it is waiting to be sent or resent.
     sent: Option<Tick>,
     /// Whether the deletion has been sent at least once, in which case the DataNode may execute it.
-    told: bool,
+    ever_sent: bool,
 }
 
 /// The replicas that one DataNode must delete. Each stays listed until the DataNode reports it
@@ -164,7 +164,7 @@ impl Deletions {
             storage,
             cause,
             sent: None,
-            told: false,
+            ever_sent: false,
         };
         self.listed.insert(key, deletion);
         self.unsent.push_back(key);
@@ -176,7 +176,7 @@ impl Deletions {
 
     /// Cancels a deletion. Returns `false` if it has already been sent or is not listed.
     pub(crate) fn revoke(&mut self, key: u64) -> bool {
-        let unsent = self.listed.get(&key).is_some_and(|it| !it.told);
+        let unsent = self.listed.get(&key).is_some_and(|it| !it.ever_sent);
         if unsent {
             self.listed.remove(&key);
         }
@@ -260,7 +260,7 @@ impl Deletions {
                 break;
             }
             deletion.sent = Some(now);
-            deletion.told = true;
+            deletion.ever_sent = true;
             blocks.push(deletion.block);
             self.sent.push_back((now, key));
         }
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_wait_for_their_cause_and_repeat_until_executed() {
+    fn commands_wait_for_commit_and_are_resent_until_executed() {
         let mut outbox = Outbox::default();
         outbox.restart(Epoch(4));
         outbox.push(TxId(5), Action::ReportNow);
@@ -312,7 +312,7 @@ mod tests {
 
     /// During a long quorum outage, nothing is committed and commands pile up.
     #[test]
-    fn orders_that_nobody_repeats_fit_into_a_full_outbox() {
+    fn one_shot_commands_fit_into_a_full_outbox() {
         let recovery = || Action::RecoverBlock { work: Vec::new() };
         let mut outbox = Outbox::default();
         for _ in 0..2 * WAITING_MAX {

@@ -120,13 +120,13 @@ impl BlockManager {
                 continue;
             };
             let mut replicas = partition.table.replicas(key).into_iter();
-            let is_there = partition
+            let has_replica = partition
                 .table
                 .get(key)
                 .is_some_and(|entry| entry.stamp() == bad.block.generation_stamp.0)
                 && replicas.any(|storage| self.nodes.node_of(storage) == node);
             let suspects = &mut self.nodes.node_mut(node).suspects;
-            if is_there && suspects.len() < SUSPECTS_MAX {
+            if has_replica && suspects.len() < SUSPECTS_MAX {
                 suspects.insert(key, bad.block);
             }
         }
@@ -145,14 +145,14 @@ impl BlockManager {
                 Some(storage) => alloc::vec![storage],
                 None => self.nodes.node(node).storages.clone(),
             };
-            let news = self.with(bad.block.id, |partition, view, out| {
-                let mut news = false;
+            let is_new = self.with(bad.block.id, |partition, view, out| {
+                let mut is_new = false;
                 for storage in storages {
-                    news |= partition.report_bad(storage, bad.block, view, out);
+                    is_new |= partition.report_bad(storage, bad.block, view, out);
                 }
-                news
+                is_new
             });
-            if news {
+            if is_new {
                 let (name, block) = (self.nodes.node(node).name.clone(), bad.block);
                 self.event(BlockEvent::Corrupt { name, block });
             }
@@ -282,7 +282,7 @@ impl BlockManager {
         Ok(node)
     }
 
-    pub(crate) fn order_to_register(&self) -> Command {
+    pub(crate) fn register_command(&self) -> Command {
         Command {
             epoch: self.epoch,
             sequence: 0,
@@ -300,7 +300,7 @@ impl BlockManager {
         let node = match self.caller(from, heartbeat.uuid) {
             Ok(node)
                 if !self.nodes.node(node).register_again
-                    && !self.upgrades.must_bring_back(heartbeat) =>
+                    && !self.upgrades.must_restore_replicas(heartbeat) =>
             {
                 node
             }
@@ -310,7 +310,7 @@ impl BlockManager {
             _ => {
                 return Ok(Response::Heartbeat {
                     claim,
-                    commands: alloc::vec![self.order_to_register()],
+                    commands: alloc::vec![self.register_command()],
                     report_slot: None,
                     keys: Vec::new(),
                     format: self.upgrades.format_at(committed),
@@ -372,8 +372,8 @@ impl BlockManager {
         // A report generated before the DataNode acknowledges this epoch would not clear
         // `content_stale`, because until then the DataNode may still execute deletions from the
         // previous active.
-        if wants_report && !entry.report_asked && entry.acknowledged == epoch {
-            entry.report_asked = true;
+        if wants_report && !entry.report_requested && entry.acknowledged == epoch {
+            entry.report_requested = true;
             entry.outbox.push(cause, Action::ReportNow);
         }
         if entry.outbox.has_room() {

@@ -62,22 +62,22 @@ pub(crate) enum WantedState {
 impl HostLists {
     /// Returns the entries that can refer to a DataNode in the lists: its name, its IP address, and
     /// its address with the port.
-    fn ways(name: &str, address: SocketAddr) -> [String; 3] {
+    fn aliases(name: &str, address: SocketAddr) -> [String; 3] {
         [name.into(), address.ip().to_string(), address.to_string()]
     }
 
     /// Returns whether a DataNode is allowed to be part of the cluster.
     pub(crate) fn admits(&self, name: &str, address: SocketAddr) -> bool {
-        let mut ways = Self::ways(name, address).into_iter();
-        self.include.is_empty() || ways.any(|way| self.include.contains(&way))
+        let mut aliases = Self::aliases(name, address).into_iter();
+        self.include.is_empty() || aliases.any(|alias| self.include.contains(&alias))
     }
 
     fn wanted(&self, read: Tick, name: &str, address: SocketAddr) -> WantedState {
-        let ways = Self::ways(name, address);
-        if ways.iter().any(|way| self.exclude.contains(way)) {
+        let aliases = Self::aliases(name, address);
+        if aliases.iter().any(|alias| self.exclude.contains(alias)) {
             return WantedState::Decommission;
         }
-        match ways.iter().find_map(|way| self.maintenance.get(way)) {
+        match aliases.iter().find_map(|alias| self.maintenance.get(alias)) {
             Some(left_ms) => WantedState::Maintenance {
                 until: left_ms.map_or(Tick::NEVER, |left_ms| read.after_ms(left_ms)),
             },
@@ -490,15 +490,16 @@ impl BlockManager {
         if !entry.alive || entry.recount.is_some() || !has_reported {
             return None;
         }
-        let (looked, next, held) = self.with_partition(partition_at(from), |partition, view, _| {
-            let (keys, next) = partition.next_or_open_on(view.nodes, &storages, from, budget);
-            let lacking = keys.iter().filter_map(|key| {
-                let (staying, needed) = partition.lacks(*key, until.is_some(), view)?;
-                Some((id_of(*key), staying, needed))
+        let (checked, next, held) =
+            self.with_partition(partition_at(from), |partition, view, _| {
+                let (keys, next) = partition.next_or_open_on(view.nodes, &storages, from, budget);
+                let lacking = keys.iter().filter_map(|key| {
+                    let (staying, needed) = partition.lacks(*key, until.is_some(), view)?;
+                    Some((id_of(*key), staying, needed))
+                });
+                let held: Vec<_> = lacking.take(HELD_MAX).collect();
+                (keys.len(), next, held)
             });
-            let held: Vec<_> = lacking.take(HELD_MAX).collect();
-            (keys.len(), next, held)
-        });
         let is_held = !held.is_empty();
         let entry = self.nodes.node_mut(check.node);
         entry.held = held;
@@ -523,8 +524,8 @@ impl BlockManager {
                 Some(_) => BlockEvent::InMaintenance { datanode, name },
             });
         }
-        let blocks = check.blocks.saturating_sub(looked.max(1));
-        let goes_on = next > from && blocks > 0;
-        goes_on.then_some(Check { blocks, ..check })
+        let blocks = check.blocks.saturating_sub(checked.max(1));
+        let has_more = next > from && blocks > 0;
+        has_more.then_some(Check { blocks, ..check })
     }
 }

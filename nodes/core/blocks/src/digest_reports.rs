@@ -174,11 +174,11 @@ impl BlockManager {
             }
             DigestRound::Leaves { of, digests } => {
                 let leaves = self.expected_leaves(storage);
-                let told = of.iter().zip(digests.chunks(DIGEST_FAN_OUT));
-                let told =
-                    told.flat_map(|(node, digests)| (node * DIGEST_FAN_OUT as u16..).zip(digests));
+                let received = of.iter().zip(digests.chunks(DIGEST_FAN_OUT));
+                let received = received
+                    .flat_map(|(node, digests)| (node * DIGEST_FAN_OUT as u16..).zip(digests));
                 session.awaited = BTreeSet::new();
-                for (leaf, digest) in told {
+                for (leaf, digest) in received {
                     let at = usize::from(leaf);
                     if leaves[at] == *digest {
                         session.tally.added += self.confirm_leaves(storage, at, at);

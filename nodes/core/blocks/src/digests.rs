@@ -174,15 +174,15 @@ impl Partition {
         if !self.sums_hold() {
             return false;
         }
-        let mut anew = PartitionDigests::new(self.digests.key);
+        let mut recomputed = PartitionDigests::new(self.digests.key);
         let listed = self.table.iter().map(|entry| entry.key);
         let waiting = self.queued.keys().copied();
         for key in listed.chain(waiting.filter(|key| self.table.get(*key).is_none())) {
             for (storage, block) in self.believed(key) {
-                anew.add(storage, key, &block);
+                recomputed.add(storage, key, &block);
             }
         }
-        let storages = anew.leaves.len().max(self.digests.leaves.len()) as u32;
-        (0..storages).all(|storage| anew.of(storage) == self.digests.of(storage))
+        let storages = recomputed.leaves.len().max(self.digests.leaves.len()) as u32;
+        (0..storages).all(|storage| recomputed.of(storage) == self.digests.of(storage))
     }
 }

@@ -10,10 +10,10 @@ pub(crate) const INLINE: usize = 3;
 pub const REPLICAS_MAX: u8 = 250;
 
 /// Maximum number of storages. An entry stores each storage index in three bytes.
-pub(crate) const STORAGES_MAX: usize = NO_PLACE as usize;
+pub(crate) const STORAGES_MAX: usize = NO_IMAGE_INDEX as usize;
 
-/// Marks an unused slot in the list stored by [`Entry::set_places`].
-const NO_PLACE: u32 = 0xff_ffff;
+/// Marks an unused slot in the list stored by [`Entry::set_image_indices`].
+const NO_IMAGE_INDEX: u32 = 0xff_ffff;
 
 const STATE: u8 = 0b0000_0011;
 const LEVEL: u8 = 0b0001_1100;
@@ -167,21 +167,21 @@ impl Entry {
     /// Stores a block's remembered locations, as indices into the image's storage list, in the
     /// inline replica slots. The slots are free because an entry has no replicas until it is sorted
     /// into the table.
-    pub(crate) fn set_places(&mut self, places: &[u32]) {
+    pub(crate) fn set_image_indices(&mut self, image_indices: &[u32]) {
         assert!(self.count == 0, "places are of entries without replicas");
         for at in 0..INLINE {
-            self.set_replica(at, places.get(at).copied().unwrap_or(NO_PLACE));
+            self.set_replica(at, image_indices.get(at).copied().unwrap_or(NO_IMAGE_INDEX));
         }
     }
 
     /// Returns the remembered locations stored in this entry.
-    pub(crate) fn places(&self) -> impl Iterator<Item = u32> + Clone {
-        let places = self.replicas.iter().map(|place| unpack(*place));
-        places.take_while(|place| *place != NO_PLACE)
+    pub(crate) fn image_indices(&self) -> impl Iterator<Item = u32> + Clone {
+        let image_indices = self.replicas.iter().map(|image_index| unpack(*image_index));
+        image_indices.take_while(|image_index| *image_index != NO_IMAGE_INDEX)
     }
 
     /// Clears the remembered locations so that the slots can hold replicas.
-    pub(crate) fn clear_places(&mut self) {
+    pub(crate) fn clear_image_indices(&mut self) {
         self.replicas = [[0; 3]; INLINE];
     }
 

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sources_that_failed_come_last_in_turn() {
+    fn failed_sources_are_retried_last_in_rotation() {
         let mut failed = FailedCopies::default();
         assert_eq!(failed.best(&[1, 2, 3]), [1, 2, 3]);
         failed.note_source(2);

@@ -36,7 +36,7 @@ impl Piece {
         inode: InodeId,
         replication: u16,
         open: bool,
-        places: &[u32],
+        image_indices: &[u32],
     ) -> Added {
         let state = if open {
             BlockState::UnderConstruction
@@ -48,18 +48,21 @@ impl Piece {
             counters: Counters::of(&entry, 0, (0, usize::from(replication)), 1),
             is_open: !entry.is_complete(),
         };
-        let (inline, more) = places.split_at(places.len().min(INLINE));
-        entry.set_places(inline);
+        let (inline, more) = image_indices.split_at(image_indices.len().min(INLINE));
+        entry.set_image_indices(inline);
         self.more
-            .extend(more.iter().map(|place| (entry.key, *place)));
+            .extend(more.iter().map(|image_index| (entry.key, *image_index)));
         self.entries.push(entry);
         added
     }
 
     /// Returns the number of remembered locations.
-    pub(crate) fn places(&self) -> usize {
-        let places = self.entries.iter().map(|entry| entry.places().count());
-        places.sum::<usize>() + self.more.len()
+    pub(crate) fn image_indices(&self) -> usize {
+        let image_indices = self
+            .entries
+            .iter()
+            .map(|entry| entry.image_indices().count());
+        image_indices.sum::<usize>() + self.more.len()
     }
 }
 
@@ -109,13 +112,13 @@ impl Staged {
         inode: InodeId,
         replication: u16,
         open: bool,
-        places: &[u32],
+        image_indices: &[u32],
     ) {
         let key = mix(block.id);
         let part = &mut self.parts[(key >> 56) as usize];
         let added = part
             .piece
-            .push(key, block, inode, replication, open, places);
+            .push(key, block, inode, replication, open, image_indices);
         part.counters.add(added.counters);
         if added.is_open {
             part.open.push(key);
@@ -175,14 +178,15 @@ impl BlockManager {
         inode: InodeId,
         replication: u16,
         open: bool,
-        places: &[u32],
+        image_indices: &[u32],
     ) {
         let key = mix(block.id);
         let partition = &mut self.partitions[(key >> 56) as usize];
-        let added = partition
-            .table
-            .open_piece()
-            .push(key, block, inode, replication, open, places);
+        let added =
+            partition
+                .table
+                .open_piece()
+                .push(key, block, inode, replication, open, image_indices);
         let keys = added.is_open.then_some(key);
         partition.note_staged(added.counters, keys, block.id);
         self.totals.add(added.counters);

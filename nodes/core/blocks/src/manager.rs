@@ -238,7 +238,7 @@ impl BlockManager {
             node.outbox.restart(epoch);
             node.suspects.clear();
             node.deletions.clear();
-            node.report_asked = false;
+            node.report_requested = false;
         }
         for storage in &mut self.nodes.storages {
             storage.content_stale = true;
@@ -438,14 +438,14 @@ impl BlockManager {
     pub(crate) fn settle(&mut self, before: Counters, after: Counters, effects: &mut Vec<Effect>) {
         self.totals.replace(before, after);
         for effect in effects.drain(..) {
-            self.carry_out(effect);
+            self.apply_effect(effect);
         }
         while let Some(node) = self.overflow.pop() {
             self.drop_queued(node);
         }
     }
 
-    fn carry_out(&mut self, effect: Effect) {
+    fn apply_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Delete { storage, block } => self.delete(storage, block),
             Effect::Keep { storage, block } => {
@@ -555,7 +555,7 @@ impl BlockManager {
         if self.is_populated() {
             self.scan = Some((0, 0));
             for node in &mut self.nodes.nodes {
-                node.report_asked = false;
+                node.report_requested = false;
             }
         }
     }

@@ -173,8 +173,8 @@ impl Partition {
         let storage = report.storage;
         self.forget_remembered(storage, report.keys, view);
         let mut tally = MergeTally::default();
-        let mut odd: Vec<Block> = Vec::new();
-        let known = self.pass(report, view, &mut odd, &mut tally)?;
+        let mut slow_path: Vec<Block> = Vec::new();
+        let known = self.pass(report, view, &mut slow_path, &mut tally)?;
         let whole = report.keys == partition_keys(self.index);
         if !whole || u64::from(self.table.count(storage)) != known || !report.newer.is_empty() {
             for key in self.missing_from(report) {
@@ -201,7 +201,7 @@ impl Partition {
                 });
             }
         }
-        for block in odd {
+        for block in slow_path {
             let before = out.len();
             self.change_block(mix(block.id), |partition| {
                 partition.reported(storage, block, ReplicaState::Finalized, view, out);
@@ -215,12 +215,12 @@ impl Partition {
     }
 
     /// Walks the report and the table together. Returns how many of the listed replicas are now in
-    /// the table, and adds those that need the general path to `odd`.
+    /// the table, and adds those that need the general path to `slow_path`.
     fn pass(
         &mut self,
         report: Reported<'_>,
         view: &View<'_>,
-        odd: &mut Vec<Block>,
+        slow_path: &mut Vec<Block>,
         tally: &mut MergeTally,
     ) -> Result<u64, Unsorted> {
         let storage = report.storage;
@@ -256,7 +256,7 @@ impl Partition {
                     at += 1;
                 }
                 let Some(entry) = entries.get_mut(at).filter(|entry| entry.key == key) else {
-                    odd.push(block);
+                    slow_path.push(block);
                     continue;
                 };
                 let has = has(entry, storage, &self.table.spill);
@@ -273,7 +273,7 @@ impl Partition {
                     }
                 }
                 known += u64::from(has);
-                odd.push(block);
+                slow_path.push(block);
             }
         }
         fast.finish(self);
@@ -294,7 +294,7 @@ impl Partition {
         self.table.ensure_storages(storage as usize + 1);
         let mut fast = FastPath::new(storage, view, self.counters);
         fast.allowed = self.queued.is_empty();
-        let (mut added, mut odd) = (0, Vec::new());
+        let (mut added, mut slow_path) = (0, Vec::new());
         let (mut bucket, mut at) = (usize::MAX, 0);
         for key in keys {
             let home = self.table.bucket_of(*key);
@@ -315,7 +315,7 @@ impl Partition {
                 }
                 added += 1;
             } else {
-                odd.push(*key);
+                slow_path.push(*key);
             }
         }
         fast.finish(self);
@@ -323,7 +323,7 @@ impl Partition {
             Some(sums) if added == keys.len() as u64 => self.digests.add_leaves(storage, sums),
             Some(_) => {
                 // Skip the remaining keys here, because the general path adds their digests.
-                let mut others = odd.iter().peekable();
+                let mut others = slow_path.iter().peekable();
                 for entry in self.table.walk(keys) {
                     if others.next_if(|other| **other == entry.key).is_none() {
                         self.digests.add(storage, entry.key, &entry.block());
@@ -332,7 +332,7 @@ impl Partition {
             }
             None => {}
         }
-        (added, odd)
+        (added, slow_path)
     }
 
     /// Returns the keys of replicas that are recorded for a storage but missing from its report.

@@ -13,7 +13,7 @@ use crate::redundancy::{Levels, Pending};
 use crate::registry::id_of;
 use crate::remembered::Remembered;
 use crate::table::BlockTable;
-use crate::under_construction::{Open, Useless};
+use crate::under_construction::{ObsoleteReplicas, Open};
 use crate::view::{Effect, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -324,7 +324,7 @@ impl Partition {
         view: &View<'_>,
         out: &mut Vec<Effect>,
     ) {
-        let mut useless = Useless::new();
+        let mut obsolete = ObsoleteReplicas::new();
         if let Some(entry) = self.table.get(key)
             && entry.state() == BlockState::Committed
             && self.live(entry) >= usize::from(view.config.min_replication)
@@ -333,14 +333,14 @@ impl Partition {
                 block: entry.block(),
                 inode: entry.inode(),
             });
-            useless = self.make_complete(key, view);
+            obsolete = self.make_complete(key, view);
         }
         let after = self.counters_of(key, view);
         self.counters.replace(before, after);
         if view.populated {
             self.evaluate(key, view, out);
         }
-        self.report_again(useless, view, out);
+        self.report_again(obsolete, view, out);
     }
 
     /// Adds a good FINALIZED replica.

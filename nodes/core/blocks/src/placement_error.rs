@@ -28,7 +28,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    fn words(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::NoRoom => "no room for a whole block",
             Self::NoVolume => "no working volume",
@@ -54,7 +54,12 @@ pub struct LeftOut {
 
 impl Display for LeftOut {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        write!(f, "{}: {}", self.reason.words(), self.named.join(", "))?;
+        write!(
+            f,
+            "{}: {}",
+            self.reason.description(),
+            self.named.join(", ")
+        )?;
         match self.more {
             0 => Ok(()),
             more => write!(f, " and {more} more"),
@@ -134,9 +139,9 @@ impl BlockManager {
         let existing = request.existing.iter();
         let existing = existing.filter(|uuid| self.nodes.find(**uuid).is_some());
         for (index, node) in (0..).zip(&self.nodes.nodes) {
-            let takes_part = request.existing.contains(&node.uuid)
+            let is_target = request.existing.contains(&node.uuid)
                 || chosen.iter().any(|it| self.nodes.node_of(*it) == index);
-            if takes_part || !self.nodes.is_known(index) {
+            if is_target || !self.nodes.is_known(index) {
                 continue;
             }
             let volumes = node.storages.iter().map(|it| self.nodes.storage(*it));

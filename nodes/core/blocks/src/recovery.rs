@@ -78,11 +78,11 @@ impl BlockManager {
         }
         candidates.sort_unstable();
         candidates.dedup();
-        let (candidates, away): (Vec<u32>, Vec<u32>) = candidates
+        let (candidates, unavailable): (Vec<u32>, Vec<u32>) = candidates
             .into_iter()
             .partition(|storage| self.nodes.is_usable(*storage));
         if candidates.is_empty() {
-            return Err(self.why_no_candidate(block, pipeline, &away));
+            return Err(self.why_no_candidate(block, pipeline, &unavailable));
         }
         let lacks_member = if pipeline.is_empty() {
             candidates.len() < usize::from(entry.replication)
@@ -118,19 +118,21 @@ impl BlockManager {
         self.now.ms_since(since) < self.config.dead_interval_ms
     }
 
-    /// Explains why no DataNode is available to recover a block. `away` lists the unavailable
+    /// Explains why no DataNode is available to recover a block. `unavailable` lists the unavailable
     /// storages that may hold it.
     fn why_no_candidate(
         &self,
         block: BlockId,
         pipeline: &[PipelineMember],
-        away: &[u32],
+        unavailable: &[u32],
     ) -> RecoveryError {
-        if pipeline.is_empty() && away.is_empty() {
+        if pipeline.is_empty() && unavailable.is_empty() {
             return RecoveryError::NoReplica(block);
         }
-        let away = away.iter().map(|storage| self.nodes.member(*storage));
-        let members = pipeline.iter().cloned().chain(away);
+        let unavailable = unavailable
+            .iter()
+            .map(|storage| self.nodes.member(*storage));
+        let members = pipeline.iter().cloned().chain(unavailable);
         let awaited: BTreeSet<String> = members
             .filter(|member| !self.is_given_up(member))
             .map(|member| member.name)

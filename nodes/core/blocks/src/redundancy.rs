@@ -66,7 +66,7 @@ impl Partition {
         let (old, has_corrupt) = (entry.level(), entry.has_corrupt());
         // Replicas on DataNodes that are leaving service can still be sources, but they do not
         // count toward replication.
-        let there = self.live(entry);
+        let available = self.live(entry);
         let (live, wanted) = (self.staying(entry, view), self.wanted(entry, view));
         let full = usize::from(entry.replication);
         let pending = if entry.has_pending() {
@@ -81,7 +81,7 @@ impl Partition {
             None
         } else if live < wanted {
             let level = match live {
-                0 if there > 0 => HIGHEST,
+                0 if available > 0 => HIGHEST,
                 _ => level_of(live, wanted),
             };
             (live + pending < wanted).then_some(level)

@@ -68,8 +68,8 @@ impl Refusals {
             replicas: 0,
         };
         let before = refusals.insert(from.to_string(), Refusal { status, at: now });
-        let is_news = before.is_none_or(|before| before.status.held_up[0] != fault.message);
-        is_news.then(|| BlockEvent::Refused {
+        let is_new = before.is_none_or(|before| before.status.held_up[0] != fault.message);
+        is_new.then(|| BlockEvent::Refused {
             name: from.to_string(),
             reason: fault.message.clone(),
         })

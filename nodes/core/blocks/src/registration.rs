@@ -26,7 +26,7 @@ impl BlockManager {
         committed: TxId,
     ) -> Result<Response, Fault> {
         self.check_registration(from, registration)?;
-        self.check_rivals(origin, registration)?;
+        self.check_conflicts(origin, registration)?;
         self.newer.note(&registration.newest);
         let is_new = |report: &StorageReport| {
             let known = self.nodes.storage_of(registration.uuid, report.storage);
@@ -45,13 +45,13 @@ impl BlockManager {
         let has_moved =
             known.is_some_and(|node| self.nodes.node(node).address != registration.address);
         let node = self.nodes.enter(self.now, origin, registration);
-        let (epoch, orders_forgotten) = (self.epoch, self.nodes.orders_forgotten);
+        let (epoch, max_forgotten_sequence) = (self.epoch, self.nodes.max_forgotten_sequence);
         let entry = self.nodes.node_mut(node);
         entry.incremental = 0;
         entry.recent_changes.stop();
         entry.recent_changes.start(0);
         entry.register_again = false;
-        entry.report_asked = false;
+        entry.report_requested = false;
         entry.deletions.resend_all();
         if !was_alive && entry.admin_state == AdminState::Decommissioned {
             // The replicas that the node brings back have not been checked.
@@ -59,7 +59,7 @@ impl BlockManager {
         }
         if !again {
             entry.outbox.restart(epoch);
-            entry.outbox.number_above(orders_forgotten);
+            entry.outbox.number_above(max_forgotten_sequence);
         }
         let storages = entry.storages.clone();
         self.forget_queued(node);
@@ -193,20 +193,20 @@ impl BlockManager {
     /// Rejects a DataNode that has the same identity or name as a live one. When two DataNodes
     /// conflict, the active NameNode accepts the first to register, and the standbys follow its
     /// choice.
-    fn check_rivals(
+    fn check_conflicts(
         &mut self,
         origin: SocketAddr,
         registration: &Registration,
     ) -> Result<(), Fault> {
-        let rivals = [
+        let conflicts = [
             self.nodes.find(registration.uuid),
             self.nodes.find_name(&registration.name),
         ];
-        let mut rivals = rivals.into_iter().flatten();
-        rivals.try_for_each(|node| self.check_rival(node, origin, registration))
+        let mut conflicts = conflicts.into_iter().flatten();
+        conflicts.try_for_each(|node| self.check_conflict(node, origin, registration))
     }
 
-    fn check_rival(
+    fn check_conflict(
         &mut self,
         node: u32,
         origin: SocketAddr,

@@ -67,7 +67,7 @@ pub(crate) struct Datanode {
     /// The epoch of the active NameNode that the node last reported being registered with.
     pub(crate) served_in: Epoch,
     /// Whether ReportNow has been sent since the last registration or role change.
-    pub(crate) report_asked: bool,
+    pub(crate) report_requested: bool,
     /// Whether the node must re-register because its reports were dropped from a full queue.
     pub(crate) register_again: bool,
     pub(crate) outbox: Outbox,
@@ -155,7 +155,7 @@ pub(crate) struct Registry {
     /// The number of nodes in `leaving` that are in or entering maintenance.
     pub(crate) maintained: usize,
     /// The highest command sequence number used for any DataNode that has been forgotten.
-    pub(crate) orders_forgotten: u64,
+    pub(crate) max_forgotten_sequence: u64,
     /// The last time that a previously unknown or dead DataNode registered.
     pub(crate) entered_at: Tick,
     /// Storages from the loaded image that have not registered yet, each with its index in the
@@ -296,7 +296,7 @@ impl Registry {
                     recent_changes: RecentChanges::default(),
                     acknowledged: Epoch(0),
                     served_in: Epoch(0),
-                    report_asked: false,
+                    report_requested: false,
                     register_again: false,
                     outbox: Outbox::default(),
                     deletions: Deletions::default(),
@@ -443,8 +443,8 @@ impl Registry {
         if self.by_name.get(&name) == Some(&node) {
             self.by_name.remove(&name);
         }
-        self.orders_forgotten = self
-            .orders_forgotten
+        self.max_forgotten_sequence = self
+            .max_forgotten_sequence
             .max(self.node(node).outbox.last_number());
         self.node_mut(node).alive = false;
         self.index();

@@ -93,19 +93,19 @@ impl Remembered {
     }
 
     /// Returns the digest sums for an image index, if they still match its list.
-    fn sums_of(&self, place: u32) -> Option<&Leaves> {
-        self.sums.get(place as usize)?.as_deref()
+    fn sums_of(&self, image_index: u32) -> Option<&Leaves> {
+        self.sums.get(image_index as usize)?.as_deref()
     }
 
     /// Reserves room for one key per occurrence of each image index.
-    pub(crate) fn make_room(&mut self, places: impl Iterator<Item = u32>) {
+    pub(crate) fn make_room(&mut self, image_indices: impl Iterator<Item = u32>) {
         let mut counts: Vec<usize> = Vec::new();
-        for place in places {
-            let place = place as usize;
-            if counts.len() <= place {
-                counts.resize(place + 1, 0);
+        for image_index in image_indices {
+            let image_index = image_index as usize;
+            if counts.len() <= image_index {
+                counts.resize(image_index + 1, 0);
             }
-            counts[place] += 1;
+            counts[image_index] += 1;
         }
         if self.lists.len() < counts.len() {
             self.lists.resize_with(counts.len(), Vec::new);
@@ -118,15 +118,15 @@ impl Remembered {
 
     /// Remembers a block at the given image indices. Keys must be added in ascending order, after
     /// calling [`Self::make_room`]. `digest` is `None` for an open block.
-    pub(crate) fn fill(&mut self, key: u64, places: &[u32], digest: Option<Digest>) {
+    pub(crate) fn fill(&mut self, key: u64, image_indices: &[u32], digest: Option<Digest>) {
         let leaf = digest_leaf(key) % PARTITION_LEAVES;
-        for place in places {
-            let place = *place as usize;
-            let list = &mut self.lists[place];
+        for image_index in image_indices {
+            let image_index = *image_index as usize;
+            let list = &mut self.lists[image_index];
             if list.last() != Some(&key) {
                 list.push(key);
                 self.left += 1;
-                let sums = self.sums[place].get_or_insert_default();
+                let sums = self.sums[image_index].get_or_insert_default();
                 if let Some(digest) = digest {
                     sums[leaf].add(digest);
                 }
@@ -145,15 +145,15 @@ impl Remembered {
             .map(|(key, was)| (*key, *was))
     }
 
-    fn list(&self, place: u32) -> &[u64] {
+    fn list(&self, image_index: u32) -> &[u64] {
         self.lists
-            .get(place as usize)
+            .get(image_index as usize)
             .map_or(&[], |list| list.as_slice())
     }
 
     /// Removes and returns a storage's keys in the given range.
-    fn take(&mut self, place: u32, (first, last): (u64, u64)) -> Vec<u64> {
-        let Some(list) = self.lists.get_mut(place as usize) else {
+    fn take(&mut self, image_index: u32, (first, last): (u64, u64)) -> Vec<u64> {
+        let Some(list) = self.lists.get_mut(image_index as usize) else {
             return Vec::new();
         };
         let from = list.partition_point(|key| *key < first);
@@ -164,7 +164,7 @@ impl Remembered {
             list.drain(from..to).collect()
         };
         if !taken.is_empty()
-            && let Some(sums) = self.sums.get_mut(place as usize)
+            && let Some(sums) = self.sums.get_mut(image_index as usize)
         {
             *sums = None;
         }
@@ -200,9 +200,9 @@ impl Partition {
     }
 
     /// Adds the digests of a storage's remembered replicas to `leaves`.
-    fn add_recalled(&self, place: u32, storage: u32, leaves: &mut Leaves) {
-        let list = self.remembered.list(place);
-        let Some(sums) = self.remembered.sums_of(place) else {
+    fn add_recalled(&self, image_index: u32, storage: u32, leaves: &mut Leaves) {
+        let list = self.remembered.list(image_index);
+        let Some(sums) = self.remembered.sums_of(image_index) else {
             for (key, block) in self.recalled(list, storage) {
                 leaves[digest_leaf(key) % PARTITION_LEAVES].add(self.digests.hash(&block));
             }
@@ -238,17 +238,17 @@ impl Partition {
     /// them. Returns the number of replicas added.
     fn confirm(
         &mut self,
-        (place, storage): (u32, u32),
+        (image_index, storage): (u32, u32),
         keys: (u64, u64),
         view: &View<'_>,
         out: &mut Vec<Effect>,
     ) -> u64 {
-        let sums = self.sums_unchanged(place);
-        let confirmed = self.remembered.take(place, keys);
+        let sums = self.sums_unchanged(image_index);
+        let confirmed = self.remembered.take(image_index, keys);
         let whole = keys == partition_keys(self.index);
         let sums = sums.as_ref().filter(|_| whole);
-        let (mut replicas, odd) = self.pass_keys(storage, &confirmed, sums, view);
-        for key in odd {
+        let (mut replicas, slow_path) = self.pass_keys(storage, &confirmed, sums, view);
+        for key in slow_path {
             let entry = self.table.get(key);
             let Some(block) = entry.and_then(|entry| self.recall(entry, storage)) else {
                 continue;
@@ -272,22 +272,27 @@ impl Partition {
                 entry.map(Entry::block)
             }
         };
-        remembered.sums.iter().enumerate().all(|(place, sums)| {
-            let Some(sums) = sums else { return true };
-            let mut anew = Leaves::default();
-            for key in &remembered.lists[place] {
-                if let Some(block) = closed(key) {
-                    anew[digest_leaf(*key) % PARTITION_LEAVES].add(self.digests.hash(&block));
+        remembered
+            .sums
+            .iter()
+            .enumerate()
+            .all(|(image_index, sums)| {
+                let Some(sums) = sums else { return true };
+                let mut recomputed = Leaves::default();
+                for key in &remembered.lists[image_index] {
+                    if let Some(block) = closed(key) {
+                        recomputed[digest_leaf(*key) % PARTITION_LEAVES]
+                            .add(self.digests.hash(&block));
+                    }
                 }
-            }
-            anew == **sums
-        })
+                recomputed == **sums
+            })
     }
 
     /// Returns the digest sums for an image index, if none of its blocks have changed.
-    fn sums_unchanged(&self, place: u32) -> Option<Leaves> {
-        let sums = self.remembered.sums_of(place)?;
-        let list = self.remembered.list(place);
+    fn sums_unchanged(&self, image_index: u32) -> Option<Leaves> {
+        let sums = self.remembered.sums_of(image_index)?;
+        let list = self.remembered.list(image_index);
         let changed = self.remembered.changed_in(list).next();
         changed.is_none().then_some(*sums)
     }
@@ -295,9 +300,9 @@ impl Partition {
     /// Drops a remembered location because the DataNode has reported the block itself.
     pub(crate) fn unremember(&mut self, key: u64, storage: u32, view: &View<'_>) {
         if !self.remembered.is_empty()
-            && let Some(place) = view.nodes.storage(storage).remembered
+            && let Some(image_index) = view.nodes.storage(storage).remembered
         {
-            self.remembered.take(place, (key, key));
+            self.remembered.take(image_index, (key, key));
         }
     }
 
@@ -305,15 +310,16 @@ impl Partition {
     /// that range or the storage is gone.
     pub(crate) fn forget_remembered(&mut self, storage: u32, keys: (u64, u64), view: &View<'_>) {
         if !self.remembered.is_empty()
-            && let Some(place) = view.nodes.storage(storage).remembered
+            && let Some(image_index) = view.nodes.storage(storage).remembered
         {
-            self.remembered.take(place, keys);
+            self.remembered.take(image_index, keys);
         }
     }
 
     /// Drops all remembered locations for an image index.
-    fn forget_place(&mut self, place: u32) {
-        self.remembered.take(place, partition_keys(self.index));
+    fn forget_image_index(&mut self, image_index: u32) {
+        self.remembered
+            .take(image_index, partition_keys(self.index));
     }
 }
 
@@ -347,10 +353,10 @@ impl BlockManager {
     /// replicas are correct.
     pub(crate) fn expected_leaves(&self, storage: u32) -> Box<[Digest]> {
         let mut leaves = self.leaves_of(storage);
-        if let Some(place) = self.nodes.storage(storage).remembered {
+        if let Some(image_index) = self.nodes.storage(storage).remembered {
             let (chunks, _) = leaves.as_chunks_mut::<PARTITION_LEAVES>();
             for (partition, leaves) in self.partitions.iter().zip(chunks) {
-                partition.add_recalled(place, storage, leaves);
+                partition.add_recalled(image_index, storage, leaves);
             }
         }
         leaves
@@ -359,7 +365,7 @@ impl BlockManager {
     /// Adds the remembered locations in the matching leaves `first` through `last` to the map.
     /// Returns the number added.
     pub(crate) fn confirm_leaves(&mut self, storage: u32, first: usize, last: usize) -> u64 {
-        let Some(place) = self.nodes.storage(storage).remembered else {
+        let Some(image_index) = self.nodes.storage(storage).remembered else {
             return 0;
         };
         let keys = (digest_leaf_keys(first).0, digest_leaf_keys(last).1);
@@ -369,7 +375,7 @@ impl BlockManager {
             let keys = (keys.0.max(whole.0), keys.1.min(whole.1));
             if !self.partitions[at].remembered.is_empty() {
                 replicas += self.with_partition(at, |partition, view, out| {
-                    partition.confirm((place, storage), keys, view, out)
+                    partition.confirm((image_index, storage), keys, view, out)
                 });
             }
         }
@@ -379,9 +385,9 @@ impl BlockManager {
     /// Drops all of a storage's remembered locations, because it has been fully compared or is
     /// gone.
     pub(crate) fn end_remembering(&mut self, storage: u32) {
-        if let Some(place) = self.nodes.forget_remembered(storage) {
+        if let Some(image_index) = self.nodes.forget_remembered(storage) {
             for partition in &mut self.partitions {
-                partition.forget_place(place);
+                partition.forget_image_index(image_index);
             }
         }
     }
@@ -389,9 +395,9 @@ impl BlockManager {
     /// Drops the remembered locations of storages that have not registered by now. A decommissioned
     /// storage never will.
     pub(crate) fn end_remembering_absent(&mut self) {
-        for place in self.nodes.forget_absent() {
+        for image_index in self.nodes.forget_absent() {
             for partition in &mut self.partitions {
-                partition.forget_place(place);
+                partition.forget_image_index(image_index);
             }
         }
     }
@@ -408,7 +414,7 @@ impl BlockManager {
 
 impl Partition {
     fn unconfirmed(&self) -> usize {
-        self.remembered.left + self.table.staged_places()
+        self.remembered.left + self.table.staged_locations()
     }
 }
 
@@ -418,7 +424,7 @@ mod tests {
     use hadal_types::GenerationStamp;
 
     #[test]
-    fn sums_are_those_of_the_lists_or_none() {
+    fn sums_match_their_lists_or_are_dropped() {
         let ids = 0..2_000u64;
         let mut keys: Vec<u64> = ids.map(|id| mix(BlockId(id))).collect();
         keys.sort_unstable();
@@ -430,8 +436,8 @@ mod tests {
             remembered.fill(*key, &[0, 2, 2], Some(Digest(u128::from(*key))));
         }
         assert_eq!(remembered.left, 2 * keys.len());
-        let sum = |remembered: &Remembered, place: u32| -> Option<Digest> {
-            Some(remembered.sums_of(place)?.iter().copied().sum())
+        let sum = |remembered: &Remembered, image_index: u32| -> Option<Digest> {
+            Some(remembered.sums_of(image_index)?.iter().copied().sum())
         };
         let all = Some(keys.iter().map(|key| Digest(u128::from(*key))).sum());
         assert_eq!((sum(&remembered, 0), sum(&remembered, 2)), (all, all));

@@ -270,9 +270,9 @@ impl Partition {
             .iter()
             .filter(|replica| !replica.deleting && !older(replica))
             .count();
-        let may_go =
+        let is_deletable =
             |replica: &&mut CorruptReplica| !replica.deleting && !view.is_kept(&replica.block);
-        for replica in corrupt.iter_mut().filter(may_go) {
+        for replica in corrupt.iter_mut().filter(is_deletable) {
             let in_the_way = enough_for_stale && (live + kept > wanted || live + kept >= nodes);
             if live >= wanted || older(replica) || in_the_way {
                 kept -= usize::from(!older(replica));

@@ -29,7 +29,7 @@ impl BlockManager {
             return Ok(Response::Reported {
                 sequence: applied,
                 claim,
-                commands: alloc::vec![self.order_to_register()],
+                commands: alloc::vec![self.register_command()],
             });
         }
         if report.sequence == applied + 1 {
@@ -95,7 +95,7 @@ impl BlockManager {
     ) -> Result<Response, Fault> {
         let node = self.caller(from, report.uuid)?;
         let storage = self.storage_for(node, report.storage)?;
-        let answer = Response::Reported {
+        let response = Response::Reported {
             sequence: self.nodes.node(node).incremental,
             claim: self.claim(committed),
             commands: Vec::new(),
@@ -104,18 +104,18 @@ impl BlockManager {
             return Ok(Response::Reported {
                 sequence: self.nodes.node(node).incremental,
                 claim: self.claim(committed),
-                commands: alloc::vec![self.order_to_register()],
+                commands: alloc::vec![self.register_command()],
             });
         }
         check_part(&report)?;
         if self.nodes.storage(storage).last_report == Some(report.report_id) {
-            return Ok(answer);
+            return Ok(response);
         }
         let session = self.nodes.storage_mut(storage).session.take();
         let mut session = match session.filter(|session| session.report_id == report.report_id) {
             Some(session) if report.part < session.next_part => {
                 self.nodes.storage_mut(storage).session = Some(session);
-                return Ok(answer);
+                return Ok(response);
             }
             Some(session) => session,
             None => self.open_session(node, storage, &report)?,
@@ -149,7 +149,7 @@ impl BlockManager {
             self.nodes.storage_mut(storage).session = Some(session);
         }
         self.check_safe_mode();
-        Ok(answer)
+        Ok(response)
     }
 
     /// Checks that a part is the next one in its report, and that all changes since the report was
@@ -332,8 +332,8 @@ impl BlockManager {
         }
         for key in deletions.between(report.keys, report.storage) {
             let listed = report.find(key).map(|block| block.generation_stamp);
-            let meant = deletions.get(key).map(|it| it.block.generation_stamp);
-            if !report.is_newer(key) && listed != meant {
+            let scheduled = deletions.get(key).map(|it| it.block.generation_stamp);
+            if !report.is_newer(key) && listed != scheduled {
                 deletions.done(key);
             }
         }

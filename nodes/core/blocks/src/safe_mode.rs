@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn safe_mode_ends_after_threshold_and_extension_only() {
+    fn safe_mode_ends_only_after_threshold_and_extension() {
         let config = BlockConfig {
             safe_mode_min_datanodes: 2,
             ..BlockConfig::default()
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_namespace_leaves_at_once_but_manual_safe_mode_stays() {
+    fn empty_namespace_ends_startup_but_not_manual_safe_mode() {
         let config = BlockConfig::default();
         let mut safe = SafeMode::new();
         safe.start();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_message_uses_the_words_of_hdfs() {
+    fn message_matches_hdfs_wording() {
         let config = BlockConfig::default();
         let mut safe = SafeMode::new();
         safe.start();

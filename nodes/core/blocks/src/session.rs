@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_bounded_and_come_back() {
+    fn slots_are_bounded_and_reusable() {
         let mut admission = Admission::default();
         let now = Tick::from_ms(0);
         assert!(admission.grant(now, 1, 2, 100));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn recent_changes_know_how_far_back_they_reach() {
+    fn recent_changes_track_the_range_they_cover() {
         let mut recent_changes = RecentChanges::default();
         assert!(recent_changes.covers(5, 5) && !recent_changes.covers(4, 5));
         recent_changes.start(5);

@@ -78,26 +78,26 @@ pub(crate) struct Newer {
 }
 
 /// Raises the block ID and generation stamp in `newest` to the values that a DataNode reported.
-fn raise_ids(newest: &mut Newest, told: &Newest) {
+fn raise_ids(newest: &mut Newest, reported: &Newest) {
     // No NameNode allocates values this high. Ignore them, so that a corrupt replica cannot make
     // the namespace skip nearly all IDs.
-    if told.block.0 < U48::MAX / 2 {
-        newest.block = newest.block.max(told.block);
+    if reported.block.0 < U48::MAX / 2 {
+        newest.block = newest.block.max(reported.block);
     }
-    if told.generation_stamp.0 < U48::MAX / 2 {
-        newest.generation_stamp = newest.generation_stamp.max(told.generation_stamp);
+    if reported.generation_stamp.0 < U48::MAX / 2 {
+        newest.generation_stamp = newest.generation_stamp.max(reported.generation_stamp);
     }
 }
 
 impl Newer {
     /// Records the newest values that a DataNode has seen.
-    pub(crate) fn note(&mut self, told: &Newest) {
+    pub(crate) fn note(&mut self, reported: &Newest) {
         let newest = &mut self.newest;
-        newest.epoch = newest.epoch.max(told.epoch);
-        raise_ids(newest, told);
+        newest.epoch = newest.epoch.max(reported.epoch);
+        raise_ids(newest, reported);
         // Txids from discarded metadata are not comparable with this namespace's txids.
-        if told.txid_epoch > self.last_given_up.epoch && told.txid > newest.txid {
-            (newest.txid, newest.txid_epoch) = (told.txid, told.txid_epoch);
+        if reported.txid_epoch > self.last_given_up.epoch && reported.txid > newest.txid {
+            (newest.txid, newest.txid_epoch) = (reported.txid, reported.txid_epoch);
         }
     }
 

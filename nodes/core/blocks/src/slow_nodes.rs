@@ -13,17 +13,17 @@ use hadal_proto::datanode::{ROUND_TRIPS_MAX, RoundTrip};
 const COMPARED_MIN: usize = 3;
 /// Round trips below this many microseconds are never considered slow
 /// (`dfs.datanode.slowpeer.low.threshold.ms`).
-const NETWORK_LEAST_US: u32 = 5_000;
+const NETWORK_FLOOR_US: u32 = 5_000;
 /// Disk latencies below this many microseconds are never considered slow
 /// (`dfs.datanode.slowdisk.low.threshold.ms`).
-const DISK_LEAST_US: u32 = 20_000;
+const DISK_FLOOR_US: u32 = 20_000;
 
 /// Returns the median and the outlier threshold, or `None` if there are too few values.
 ///
 /// As in HDFS, a value is an outlier if it is more than three times the median and also more than
 /// three deviations above it. This uses the median absolute deviation because, unlike the standard
 /// deviation, it is not inflated by the outliers themselves.
-fn usual(mut values: Vec<u32>, least: u32) -> Option<(u32, u32)> {
+fn median_and_threshold(mut values: Vec<u32>, least: u32) -> Option<(u32, u32)> {
     if values.len() < COMPARED_MIN {
         return None;
     }
@@ -91,8 +91,10 @@ impl BlockManager {
                 }
             }
         }
-        let judged = all.into_iter().filter(|(_, links)| links.several);
-        judged.map(|(node, links)| (node, links.best_us)).collect()
+        let comparable = all.into_iter().filter(|(_, links)| links.several);
+        comparable
+            .map(|(node, links)| (node, links.best_us))
+            .collect()
     }
 
     /// Returns the indices of the live DataNodes that are much slower than the others, each with
@@ -101,7 +103,7 @@ impl BlockManager {
         let mut slow: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         let round_trips = self.quickest_round_trips();
         if let Some((median, highest)) =
-            usual(round_trips.values().copied().collect(), NETWORK_LEAST_US)
+            median_and_threshold(round_trips.values().copied().collect(), NETWORK_FLOOR_US)
         {
             for (node, us) in round_trips.into_iter().filter(|(_, us)| *us > highest) {
                 let (us, median) = (ms(us), ms(median));
@@ -125,7 +127,7 @@ impl BlockManager {
             .collect();
         let sync_us = |storage: u32| self.nodes.storage(storage).report.sync_us;
         let all = disks.iter().map(|(_, at)| sync_us(*at)).collect();
-        if let Some((median, highest)) = usual(all, DISK_LEAST_US) {
+        if let Some((median, highest)) = median_and_threshold(all, DISK_FLOOR_US) {
             for (node, at) in disks.into_iter().filter(|(_, at)| sync_us(*at) > highest) {
                 let (us, median) = (ms(sync_us(at)), ms(median));
                 let uuid = self.nodes.storage(at).uuid;
@@ -144,15 +146,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_value_far_above_the_median_is_unusual() {
-        assert_eq!(usual(alloc::vec![1, 900], 10), None, "too few");
-        assert_eq!(usual(alloc::vec![100, 900, 110], 10), Some((110, 330)));
-        assert_eq!(usual(alloc::vec![1, 1, 9], 10), Some((1, 10)), "all quick");
+    fn only_values_far_above_the_median_are_outliers() {
+        assert_eq!(
+            median_and_threshold(alloc::vec![1, 900], 10),
+            None,
+            "too few"
+        );
+        assert_eq!(
+            median_and_threshold(alloc::vec![100, 900, 110], 10),
+            Some((110, 330))
+        );
+        assert_eq!(
+            median_and_threshold(alloc::vec![1, 1, 9], 10),
+            Some((1, 10)),
+            "all quick"
+        );
         // The values are widely spread, so none is an outlier. Their distances from 400 are 300,
         // 200, 0, 1100 and 1600.
         let spread = alloc::vec![100, 200, 400, 1_500, 2_000];
-        assert_eq!(usual(spread, 10), Some((400, 400 + 3 * 444)));
-        let highest = usual(alloc::vec![u32::MAX; 4], 10);
+        assert_eq!(median_and_threshold(spread, 10), Some((400, 400 + 3 * 444)));
+        let highest = median_and_threshold(alloc::vec![u32::MAX; 4], 10);
         assert_eq!(highest, Some((u32::MAX, u32::MAX)));
     }
 }

@@ -143,14 +143,14 @@ impl BlockManager {
     pub fn stats(&self) -> BlockStats {
         let sum =
             |of: fn(&Partition) -> usize| self.partitions.iter().map(|p| of(p) as u64).sum::<u64>();
-        let judged = |count: u64| if self.redundancy_is_known() { count } else { 0 };
+        let if_known = |count: u64| if self.redundancy_is_known() { count } else { 0 };
         let live = self.nodes.alive.iter().map(|node| self.nodes.node(*node));
         BlockStats {
             blocks: sum(|p| p.table.len()),
             complete: self.totals.complete,
             safe: self.totals.safe,
-            under_replicated: judged(self.totals.under),
-            missing: judged(self.totals.missing),
+            under_replicated: if_known(self.totals.under),
+            missing: if_known(self.totals.missing),
             corrupt: sum(|p| p.corrupt.len()),
             pending_replication: sum(|p| p.pending.len()),
             postponed: sum(|p| p.postponed.len()),

@@ -11,7 +11,7 @@ use core::ops::Bound;
 use hadal_types::PARTITION_COUNT;
 
 /// Maximum number of map entries that one step examines. This takes about a millisecond.
-const LOOKS: usize = 50_000;
+const ENTRIES_MAX: usize = 50_000;
 /// Maximum number of blocks that one step updates or checks. This also takes about a millisecond.
 const BLOCKS: usize = 1_000;
 
@@ -110,13 +110,13 @@ impl Partition {
 
 impl BlockManager {
     /// Returns the number of departures and recounts in progress.
-    fn under_way(&self) -> usize {
+    fn in_progress(&self) -> usize {
         self.departures.len() + self.recounts.len()
     }
 
     /// Returns whether [`Self::step`] has work to do.
     pub(crate) fn has_steps(&self) -> bool {
-        self.under_way() > 0
+        self.in_progress() > 0
             || !self.checks.is_empty()
             || self.replication.round.is_some()
             || self.has_backlog()
@@ -125,9 +125,9 @@ impl BlockManager {
     /// Runs `begin`, then the first step of any work that it started. If there are few blocks, that
     /// step finishes the work.
     pub(crate) fn with_first_step<R>(&mut self, begin: impl FnOnce(&mut Self) -> R) -> R {
-        let before = self.under_way();
+        let before = self.in_progress();
         let result = begin(self);
-        if self.under_way() > before {
+        if self.in_progress() > before {
             self.step();
         }
         result
@@ -135,7 +135,7 @@ impl BlockManager {
 
     /// Runs one step of the work in progress.
     pub(crate) fn step(&mut self) {
-        let mut budget = Budget::new(LOOKS, BLOCKS);
+        let mut budget = Budget::new(ENTRIES_MAX, BLOCKS);
         // Replication goes first because data may be at risk. A round is small enough that the
         // other work still gets a turn.
         self.continue_copies(&mut budget);

@@ -69,8 +69,8 @@ impl BlockTable {
     }
 
     /// Returns the number of remembered locations in the unsorted entries.
-    pub(crate) fn staged_places(&self) -> usize {
-        self.staged.iter().map(Piece::places).sum()
+    pub(crate) fn staged_locations(&self) -> usize {
+        self.staged.iter().map(Piece::image_indices).sum()
     }
 
     /// Sorts the staged entries into the table and moves their remembered locations to
@@ -81,19 +81,19 @@ impl BlockTable {
         digests: &PartitionDigests,
     ) -> Vec<Entry> {
         let staged = core::mem::take(&mut self.staged);
-        let mut twice = Vec::new();
+        let mut duplicates = Vec::new();
         if self.len > 0 {
             // These blocks were loaded after the table's first use. That is rare, so just drop
             // their remembered locations.
             for mut entry in staged.into_iter().flat_map(|piece| piece.entries) {
-                entry.clear_places();
+                entry.clear_image_indices();
                 if self.get(entry.key).is_some() {
-                    twice.push(entry);
+                    duplicates.push(entry);
                 } else {
                     self.insert(entry);
                 }
             }
-            return twice;
+            return duplicates;
         }
         let len: usize = staged.iter().map(|piece| piece.entries.len()).sum();
         while len >= BUCKET_MAX << self.bits && self.bits < 40 {
@@ -115,28 +115,30 @@ impl BlockTable {
                 buckets[self.bucket_of(entry.key)].push(entry);
             }
         }
-        let mut places = !more.is_empty();
+        let mut image_indices = !more.is_empty();
         for bucket in &mut buckets {
             bucket.sort_unstable_by_key(|entry| entry.key);
             bucket.dedup_by(|second, first| {
                 let same = second.key == first.key;
                 if same {
-                    twice.push(second.clone());
+                    duplicates.push(second.clone());
                 }
                 same
             });
             self.len += bucket.len();
-            places |= bucket.iter().any(|entry| entry.places().next().is_some());
+            image_indices |= bucket
+                .iter()
+                .any(|entry| entry.image_indices().next().is_some());
         }
-        if places {
+        if image_indices {
             more.sort_unstable();
-            let inline = buckets.iter().flatten().flat_map(Entry::places);
-            remembered.make_room(inline.chain(more.iter().map(|(_, place)| *place)));
+            let inline = buckets.iter().flatten().flat_map(Entry::image_indices);
+            remembered.make_room(inline.chain(more.iter().map(|(_, image_index)| *image_index)));
             let mut more = more.into_iter().peekable();
             for entry in buckets.iter().flatten() {
-                let mut here: SmallVec<[u32; 8]> = entry.places().collect();
-                while let Some((_, place)) = more.next_if(|(key, _)| *key == entry.key) {
-                    here.push(place);
+                let mut here: SmallVec<[u32; 8]> = entry.image_indices().collect();
+                while let Some((_, image_index)) = more.next_if(|(key, _)| *key == entry.key) {
+                    here.push(image_index);
                 }
                 if !here.is_empty() {
                     let closed = entry.is_complete();
@@ -146,10 +148,10 @@ impl BlockTable {
             }
         }
         for entry in buckets.iter_mut().flatten() {
-            entry.clear_places();
+            entry.clear_image_indices();
         }
         self.buckets = buckets;
-        twice
+        duplicates
     }
 
     /// Returns the size of the buckets in bytes, including spare capacity.
@@ -420,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_spill_past_three_and_come_back() {
+    fn replicas_spill_past_three_and_move_back_inline() {
         let mut table = BlockTable::new();
         table.insert(entry(1));
         let key = mix(BlockId(1));

@@ -17,7 +17,7 @@ pub(crate) struct OpenReported {
 }
 
 /// Replicas that were left out when their block became COMPLETE.
-pub(crate) type Useless = SmallVec<[OpenReported; 1]>;
+pub(crate) type ObsoleteReplicas = SmallVec<[OpenReported; 1]>;
 
 /// A block recovery in progress.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct Open {
     pub(crate) reported: SmallVec<[OpenReported; 3]>,
     /// Replicas reported by storages that are now gone. Such a storage may still return with the
     /// data.
-    pub(crate) away: SmallVec<[OpenReported; 1]>,
+    pub(crate) unavailable: SmallVec<[OpenReported; 1]>,
     /// Replicas whose generation stamp is older than the block's. Either their DataNodes missed the
     /// update or their reports are still in flight, and [`Partition::make_complete`] determines
     /// which. Until then, these replicas are not relied on.
@@ -59,9 +59,9 @@ impl Open {
         }
     }
 
-    /// Drops a storage's replica if `is_meant` returns true for it.
-    pub(crate) fn forget(&mut self, storage: u32, is_meant: impl Fn(&Block) -> bool) {
-        let stays = |it: &mut OpenReported| it.storage != storage || !is_meant(&it.block);
+    /// Drops a storage's replica if `predicate` returns true for it.
+    pub(crate) fn forget(&mut self, storage: u32, predicate: impl Fn(&Block) -> bool) {
+        let stays = |it: &mut OpenReported| it.storage != storage || !predicate(&it.block);
         self.reported.retain(stays);
         self.outdated.retain(stays);
     }
@@ -75,7 +75,8 @@ impl Open {
                 self.reported.push(replica);
             }
         }
-        self.away.retain(|it| it.block.generation_stamp >= stamp);
+        self.unavailable
+            .retain(|it| it.block.generation_stamp >= stamp);
     }
 
     /// Marks a lost storage's replica as unavailable.
@@ -85,8 +86,8 @@ impl Open {
             return;
         };
         let lost = self.reported.remove(at);
-        self.away.retain(|old| old.storage != storage);
-        self.away.push(lost);
+        self.unavailable.retain(|old| old.storage != storage);
+        self.unavailable.push(lost);
     }
 
     /// Returns all replicas except the unavailable ones.
@@ -108,9 +109,9 @@ impl Open {
     /// Returns the replicas reported with at least the given generation stamp, including
     /// unavailable ones. For a storage that has returned, only its newest report is used.
     pub(crate) fn replicas(&self, stamp: u64) -> impl Iterator<Item = &OpenReported> {
-        let away = self.away.iter();
-        let away = away.filter(|it| self.find(it.storage).is_none());
-        let all = self.reported.iter().chain(away);
+        let unavailable = self.unavailable.iter();
+        let unavailable = unavailable.filter(|it| self.find(it.storage).is_none());
+        let all = self.reported.iter().chain(unavailable);
         all.filter(move |it| it.block.generation_stamp.0 >= stamp)
     }
 }
@@ -150,7 +151,7 @@ impl Partition {
             .get_mut(&key)
             .map(|open| core::mem::take(&mut open.reported))
             .unwrap_or_default();
-        let mut odd: SmallVec<[OpenReported; 3]> = SmallVec::new();
+        let mut mismatched: SmallVec<[OpenReported; 3]> = SmallVec::new();
         for replica in reported {
             match replica.state {
                 ReplicaState::Finalized if replica.block == block => {
@@ -168,7 +169,7 @@ impl Partition {
                         open.outdated.push(replica);
                     }
                 }
-                ReplicaState::Finalized => odd.push(replica),
+                ReplicaState::Finalized => mismatched.push(replica),
                 _ => {
                     if let Some(open) = self.open.get_mut(&key) {
                         open.reported.push(replica);
@@ -180,7 +181,7 @@ impl Partition {
             self.make_complete(key, view);
         }
         self.block_changed(key, before, view, out);
-        for replica in odd {
+        for replica in mismatched {
             self.reported(replica.storage, replica.block, replica.state, view, out);
         }
         // Reconsider replicas that were marked stale but match the final generation stamp and
@@ -211,9 +212,9 @@ impl Partition {
             .is_some_and(|entry| !entry.is_complete())
         {
             let before = self.counters_of(key, view);
-            let useless = self.make_complete(key, view);
+            let obsolete = self.make_complete(key, view);
             self.block_changed(key, before, view, out);
-            self.report_again(useless, view, out);
+            self.report_again(obsolete, view, out);
         }
     }
 
@@ -224,15 +225,15 @@ impl Partition {
     /// Returns the replicas that are now obsolete, to be passed to [`Self::report_again`]. Their
     /// DataNodes will not report them again soon, and cannot receive a good replica while holding
     /// them.
-    pub(crate) fn make_complete(&mut self, key: u64, view: &View<'_>) -> Useless {
+    pub(crate) fn make_complete(&mut self, key: u64, view: &View<'_>) -> ObsoleteReplicas {
         let open = self.open.remove(&key).unwrap_or_default();
         let Some(entry) = self.table.get_mut(key) else {
-            return Useless::new();
+            return ObsoleteReplicas::new();
         };
         entry.set_state(BlockState::Complete);
         let stamp = entry.block().generation_stamp;
         if !view.active {
-            return Useless::new();
+            return ObsoleteReplicas::new();
         }
         // A DataNode chooses the volume itself, so its replica may be on a different storage than
         // expected.
@@ -243,7 +244,7 @@ impl Partition {
             pipeline.any(|it| view.nodes.node_of(it) == node)
         };
         let corrupt = self.corrupt.get(&key);
-        let is_useless = |it: &OpenReported| {
+        let is_obsolete = |it: &OpenReported| {
             let node = view.nodes.node_of(it.storage);
             let here = it.block.generation_stamp;
             let mut corrupt = corrupt.into_iter().flatten();
@@ -253,11 +254,11 @@ impl Partition {
             // A node that is still in the pipeline has the new generation stamp, and its report is
             // in flight. A node that restarted has lost the end of the block.
             let is_old = here < stamp && !in_pipeline(node);
-            let is_cut = here == stamp && it.state == ReplicaState::Rwr;
-            (is_old || is_cut) && !has_replica(node)
+            let is_truncated = here == stamp && it.state == ReplicaState::Rwr;
+            (is_old || is_truncated) && !has_replica(node)
         };
         let others = open.reported.iter().chain(&open.outdated).copied();
-        let useless = others.filter(is_useless).collect();
+        let obsolete = others.filter(is_obsolete).collect();
         let targets: SmallVec<[u32; 3]> = open
             .expected(view.nodes)
             .filter(|storage| {
@@ -281,13 +282,13 @@ impl Partition {
                 entry.set_pending(true);
             }
         }
-        useless
+        obsolete
     }
 
     /// Replays reports that arrived while the block was open, as if they had just arrived.
     pub(crate) fn report_again(
         &mut self,
-        replicas: Useless,
+        replicas: ObsoleteReplicas,
         view: &View<'_>,
         out: &mut alloc::vec::Vec<Effect>,
     ) {

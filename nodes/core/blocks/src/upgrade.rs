@@ -23,11 +23,11 @@ pub(crate) fn deletions(
         upgrade: upgrade.txid,
     });
     let invalidate = Action::Invalidate { blocks: others };
-    let is_order = |action: &Action| match action {
+    let has_blocks = |action: &Action| match action {
         Action::SetAside { blocks, .. } | Action::Invalidate { blocks } => !blocks.is_empty(),
         _ => true,
     };
-    set_aside.into_iter().chain([invalidate]).filter(is_order)
+    set_aside.into_iter().chain([invalidate]).filter(has_blocks)
 }
 
 /// An upgrade that was ended by an edit. If that edit is lost, the next active NameNode continues
@@ -96,7 +96,7 @@ impl Upgrades {
 
     /// Returns whether a DataNode still has replicas set aside for an upgrade that was rolled back.
     /// It restores them when it re-registers.
-    pub(crate) fn must_bring_back(&self, heartbeat: &Heartbeat) -> bool {
+    pub(crate) fn must_restore_replicas(&self, heartbeat: &Heartbeat) -> bool {
         let mut rolled_back = self.rolled_back.iter();
         rolled_back.any(|back| heartbeat.set_aside.contains(&back.upgrade))
     }

@@ -122,7 +122,7 @@ pub enum FailoverError {
     },
     /// The target did not become active. The old active has been restored, unless `restored` holds
     /// an error.
-    #[error("{to} did not become active: {reason}; {}", back_at(.from, .restored.as_deref()))]
+    #[error("{to} did not become active: {reason}; {}", restore_status(.from, .restored.as_deref()))]
     PromotionFailed {
         /// The old active.
         from: String,
@@ -135,7 +135,7 @@ pub enum FailoverError {
     },
 }
 
-fn back_at(from: &str, failed: Option<&str>) -> String {
+fn restore_status(from: &str, failed: Option<&str>) -> String {
     match failed {
         None => alloc::format!("{from} is active again"),
         Some(reason) => alloc::format!("{from} is not active either: {reason}"),

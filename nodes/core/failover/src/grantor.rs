@@ -197,12 +197,12 @@ impl Grantor {
 
     /// Returns the fault for a lease request that is too long. A NameNode that assumed a longer
     /// lease than it was granted would keep serving after the lease expired.
-    fn longer_lease(&self, asked: u32) -> Fault {
+    fn longer_lease(&self, requested: u32) -> Fault {
         let (name, ttl) = (&self.config.name, self.config.ttl_ms);
         Fault::new(
             FaultClass::InvalidArgument,
             format!(
-                "JournalNode {name} grants leases of {ttl} ms, the NameNode reckons with {asked} ms: give ha.lease_ttl the same value on all hosts"
+                "JournalNode {name} grants leases of {ttl} ms, the NameNode reckons with {requested} ms: give ha.lease_ttl the same value on all hosts"
             ),
         )
         .with_value(u64::from(ttl))
@@ -235,10 +235,10 @@ impl Grantor {
         &mut self,
         now: Tick,
         from: &str,
-        asked: &LeaseRequest,
+        requested: &LeaseRequest,
         promised: Epoch,
     ) -> Option<Refusal> {
-        if let Err(stale) = self.in_order(from, (asked.term, asked.seq)) {
+        if let Err(stale) = self.in_order(from, (requested.term, requested.seq)) {
             return Some(stale);
         }
         if now < self.silent_until {
@@ -247,7 +247,10 @@ impl Grantor {
         // A renewal with an epoch below the promised one comes from a deposed NameNode. A candidate
         // sends epoch 0 and is not rejected here, because it learns its epoch only after acquiring
         // the lease.
-        if asked.epoch > Epoch(0) && asked.epoch < promised && !Planted::AcceptOldRenewals.is_on() {
+        if requested.epoch > Epoch(0)
+            && requested.epoch < promised
+            && !Planted::AcceptOldRenewals.is_on()
+        {
             return Some(Refusal::BelowPromise);
         }
         if !Planted::GrantOverLease.is_on() {
@@ -260,7 +263,7 @@ impl Grantor {
         }
         // A reservation names a specific NameNode, so it overrides the rule that the last owner
         // goes first.
-        let owner = asked.last_epoch.max(asked.epoch) >= promised;
+        let owner = requested.last_epoch.max(requested.epoch) >= promised;
         let reserved = self.reservation.is_some();
         if now < self.owner_until && !owner && !reserved {
             return Some(Refusal::OwnerFirst);
@@ -268,9 +271,9 @@ impl Grantor {
         self.reservation = None;
         self.lease = Some(Lease {
             holder: String::from(from),
-            term: asked.term,
-            epoch: asked.epoch,
-            serving: asked.serving,
+            term: requested.term,
+            epoch: requested.epoch,
+            serving: requested.serving,
             expires: now.after_ms(u64::from(self.config.ttl_ms)),
         });
         None

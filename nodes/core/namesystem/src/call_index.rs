@@ -66,7 +66,7 @@ mod tests {
 
     /// Tries every sequence of seven calls over four IDs, with a cache that holds three entries.
     #[test]
-    fn the_newest_entry_is_found_in_whatever_order_calls_come() {
+    fn newest_entry_is_found_for_any_call_order() {
         for sequence in 0..1 << 14 {
             let (mut index, mut entries) = (CallIndex::default(), VecDeque::new());
             for number in 0..7 {

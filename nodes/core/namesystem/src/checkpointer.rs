@@ -338,7 +338,7 @@ impl Checkpointer {
     ///
     /// # Errors
     /// Returns [`Unwanted`] if the image is rejected.
-    pub fn judge(&self, now: Tick, txid: TxId) -> Result<(), Unwanted> {
+    pub fn check_offer(&self, now: Tick, txid: TxId) -> Result<(), Unwanted> {
         if txid <= self.image {
             return Err(Unwanted::HasOne(self.image));
         }

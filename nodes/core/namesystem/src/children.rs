@@ -11,9 +11,9 @@ const ID_MASK: u64 = (1 << ID_BITS) - 1;
 /// How many entries with a matching fingerprint a lookup compares before it falls back to a binary
 /// search by name. Normally only one or two entries in a chunk share a fingerprint, but a user
 /// could choose names that all collide.
-const ALIKE_MAX: usize = 4;
+const COLLISIONS_MAX: usize = 4;
 /// How many entries a lookup scans before it checks for a match.
-const SCANNED_AT_ONCE: usize = 32;
+const SCAN_BATCH: usize = 32;
 
 /// Compares two names in directory order. HDFS compares Java's signed bytes, so non-ASCII names
 /// sort first.
@@ -82,7 +82,7 @@ pub(crate) enum Children {
 
 /// A position in a directory. The default is the first entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     chunk: usize,
     at: usize,
 }
@@ -146,10 +146,7 @@ impl Children {
         let upper = |entry: u64| (entry >> ID_BITS) as u32;
         let wanted = upper(fingerprint(name));
         let mut compared = 0;
-        for entries in self
-            .chunk(self.chunk_of(name, &name_of))
-            .chunks(SCANNED_AT_ONCE)
-        {
+        for entries in self.chunk(self.chunk_of(name, &name_of)).chunks(SCAN_BATCH) {
             // Avoid an early exit so that the compiler can vectorize the scan.
             let alike = entries
                 .iter()
@@ -158,7 +155,7 @@ impl Children {
                 continue;
             }
             for entry in entries.iter().filter(|entry| upper(**entry) == wanted) {
-                if compared == ALIKE_MAX {
+                if compared == COLLISIONS_MAX {
                     return self.find(name, name_of).ok().map(|(_, id)| id);
                 }
                 compared += 1;
@@ -176,7 +173,7 @@ impl Children {
         &self,
         name: &[u8],
         name_of: impl Fn(u64) -> &'a [u8],
-    ) -> Result<(Place, u64), Place> {
+    ) -> Result<(Position, u64), Position> {
         let chunk = self.chunk_of(name, &name_of);
         let ids = self.chunk(chunk);
         // Names are often added in order, so try the end first.
@@ -184,19 +181,19 @@ impl Children {
             .last()
             .is_some_and(|id| name_order(name_of(id & ID_MASK), name).is_lt())
         {
-            return Err(Place {
+            return Err(Position {
                 chunk,
                 at: ids.len(),
             });
         }
         match ids.binary_search_by(|id| name_order(name_of(id & ID_MASK), name)) {
-            Ok(at) => Ok((Place { chunk, at }, ids[at] & ID_MASK)),
-            Err(at) => Err(Place { chunk, at }),
+            Ok(at) => Ok((Position { chunk, at }, ids[at] & ID_MASK)),
+            Err(at) => Err(Position { chunk, at }),
         }
     }
 
     /// Inserts an entry at a vacant position returned by [`Self::find`].
-    pub(crate) fn insert(&mut self, place: Place, id: u64, name: &[u8]) {
+    pub(crate) fn insert(&mut self, place: Position, id: u64, name: &[u8]) {
         let id = entry(id, name);
         match self {
             Self::Few(ids) => {
@@ -233,7 +230,7 @@ impl Children {
     }
 
     /// Removes the entry at a position returned by [`Self::find`].
-    pub(crate) fn remove(&mut self, place: Place) -> u64 {
+    pub(crate) fn remove(&mut self, place: Position) -> u64 {
         match self {
             Self::Few(ids) => {
                 let id = ids.remove(place.at);
@@ -259,7 +256,7 @@ impl Children {
     }
 
     /// Iterates over the IDs in name order, starting at `place`.
-    pub(crate) fn from(&self, place: Place) -> impl Iterator<Item = u64> + '_ {
+    pub(crate) fn from(&self, place: Position) -> impl Iterator<Item = u64> + '_ {
         let chunks = match self {
             Self::Few(_) => 1,
             Self::Many { chunks, .. } => chunks.len(),
@@ -274,11 +271,11 @@ impl Children {
 
     /// Iterates over all IDs in name order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = u64> + '_ {
-        self.from(Place::default())
+        self.from(Position::default())
     }
 
     /// Returns the ID at `place` and the next position, so that the caller can resume later.
-    pub(crate) fn step(&self, mut place: Place) -> Option<(u64, Place)> {
+    pub(crate) fn step(&self, mut place: Position) -> Option<(u64, Position)> {
         loop {
             let chunk = self.chunk(place.chunk);
             if let Some(entry) = chunk.get(place.at) {
@@ -288,7 +285,7 @@ impl Children {
             if chunk.is_empty() {
                 return None;
             }
-            place = Place {
+            place = Position {
                 chunk: place.chunk + 1,
                 at: 0,
             };
@@ -324,7 +321,7 @@ impl Children {
     }
 
     /// Returns the number of entries before `place`.
-    pub(crate) fn before(&self, place: Place) -> usize {
+    pub(crate) fn before(&self, place: Position) -> usize {
         (0..place.chunk)
             .map(|chunk| self.chunk(chunk).len())
             .sum::<usize>()
@@ -359,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fingerprints_of_like_names_differ() {
+    fn similar_names_have_different_fingerprints() {
         for width in [1, 5, 8, 11, 16, 40] {
             let names = (0..4_096u64)
                 .map(|n| alloc::format!("{:0width$}", n % 10u64.pow(width.min(9) as u32)));
@@ -383,7 +380,7 @@ mod tests {
 
     /// Names crafted to share a fingerprint can all be found without a linear scan.
     #[test]
-    fn names_of_one_fingerprint_are_found_by_a_search() {
+    fn colliding_names_fall_back_to_binary_search() {
         let mut names: Vec<[u8; 4]> = (0..3_000_000u32)
             .map(u32::to_be_bytes)
             .filter(|name| fingerprint(name) == fingerprint(b"name"))
@@ -394,17 +391,21 @@ mod tests {
         let entries = (0u64..).zip(&names);
         let entries = entries.map(|(id, name)| entry(id, name));
         let children = Children::from_sorted(entries.collect());
-        let looks = core::cell::Cell::new(0);
+        let name_reads = core::cell::Cell::new(0);
         let name_of = |id: u64| {
-            looks.set(looks.get() + 1);
+            name_reads.set(name_reads.get() + 1);
             &names[id as usize][..]
         };
         let look_up = |name: &[u8]| {
-            looks.set(0);
+            name_reads.set(0);
             let found = children.get(name, name_of);
             // Allow for the last name, the fingerprint matches, and a binary search within the
             // chunk.
-            assert!(looks.get() <= ALIKE_MAX + 11, "{} looks", looks.get());
+            assert!(
+                name_reads.get() <= COLLISIONS_MAX + 11,
+                "{} looks",
+                name_reads.get()
+            );
             found
         };
         for (id, name) in (0u64..).zip(&names) {

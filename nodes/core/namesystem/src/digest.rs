@@ -132,7 +132,7 @@ mod tests {
     use alloc::collections::BTreeSet;
 
     #[test]
-    fn hash_tells_small_differences_apart() {
+    fn hash_detects_single_bit_differences() {
         let mut seen = BTreeSet::new();
         for length in 0..64usize {
             let mut bytes = alloc::vec![0u8; length];

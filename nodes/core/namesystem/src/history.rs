@@ -18,7 +18,7 @@ const MARGIN: u64 = 1 << 20;
 const UPGRADE_MARGIN: u64 = 1 << 32;
 /// Maximum number of discarded histories to remember. Each one requires an operator decision, so
 /// they are rare.
-const GIVEN_UP_MAX: usize = 16;
+const DISCARDED_MAX: usize = 16;
 
 /// What the namespace knows about newer histories of itself. This state is journaled and stored in
 /// images.
@@ -66,7 +66,7 @@ impl History {
             block >= counters.block && generation_stamp >= counters.generation_stamp,
             "ids and stamps only rise"
         );
-        if self.given_up.len() >= GIVEN_UP_MAX {
+        if self.given_up.len() >= DISCARDED_MAX {
             self.given_up.remove(0);
         }
         self.given_up.push(GivenUpMetadata {
@@ -144,7 +144,7 @@ impl Namesystem {
                 block: newest.block,
                 generation_stamp: newest.generation_stamp,
             });
-            self.go_on_above(wall_ms, Epoch(self.epoch.0.saturating_sub(1)));
+            self.discard_newer_history(wall_ms, Epoch(self.epoch.0.saturating_sub(1)));
             return;
         }
         let op = EditOp::SetBack {
@@ -163,14 +163,14 @@ impl Namesystem {
         if self.ha == HaState::Active && self.is_set_back() {
             let newest = self.blocks.newest();
             let epoch = newest.epoch.max(newest.txid_epoch).max(self.epoch);
-            self.go_on_above(wall_ms, epoch.max(self.state.history.epoch));
+            self.discard_newer_history(wall_ms, epoch.max(self.state.history.epoch));
         }
         self.blocks.leave_safe_mode(now);
     }
 
     /// Discards all newer state that DataNodes have seen, up to `epoch`. New IDs start above the
     /// highest ones they reported.
-    fn go_on_above(&mut self, wall_ms: u64, epoch: Epoch) {
+    fn discard_newer_history(&mut self, wall_ms: u64, epoch: Epoch) {
         let (newest, counters) = (self.blocks.newest(), self.state.counters);
         let op = EditOp::KeepOlder {
             epoch,

@@ -10,9 +10,9 @@ const SLOTS: usize = 1_024;
 /// Caches the result of [`Caller::holder`](crate::caller::Caller::holder) for recent clients, to
 /// avoid computing a digest on every call.
 #[derive(Default)]
-pub(crate) struct Holders(Vec<Option<Known>>);
+pub(crate) struct Holders(Vec<Option<CachedHolder>>);
 
-struct Known {
+struct CachedHolder {
     user: String,
     own_id: ClientId,
     holder: ClientId,
@@ -35,7 +35,7 @@ impl Holders {
         if self.0.is_empty() {
             self.0.resize_with(SLOTS, || None);
         }
-        self.0[slot(own_id)] = Some(Known {
+        self.0[slot(own_id)] = Some(CachedHolder {
             user: user.into(),
             own_id,
             holder,

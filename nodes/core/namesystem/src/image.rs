@@ -438,8 +438,8 @@ impl Iterator for ImagePiece {
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut out = Vec::with_capacity(CHUNK_BYTES + (16 << 10));
-        let goes_on = self.fill(&mut out);
-        (goes_on || !out.is_empty()).then(|| (self.section, Bytes::from(out)))
+        let has_more = self.fill(&mut out);
+        (has_more || !out.is_empty()).then(|| (self.section, Bytes::from(out)))
     }
 }
 

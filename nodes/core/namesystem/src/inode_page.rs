@@ -327,7 +327,7 @@ impl InodePage {
     /// Like [`Self::name`], but also prefetches the inode for a caller that is likely to read it
     /// next. The parts of an inode are stored separately, and each is located through the previous
     /// one. Touching them all now lets the CPU wait for memory once instead of three times.
-    pub(crate) fn name_before_inode(&self, slot: u32) -> Option<&[u8]> {
+    pub(crate) fn name_with_prefetch(&self, slot: u32) -> Option<&[u8]> {
         let at = self.at(slot)?;
         // Guess the index: a page usually has either one set of shared attributes or one set per
         // inode.
@@ -356,24 +356,24 @@ impl InodePage {
 
     /// Appends the inodes of another page, whose slots must all come after this page's. Used when
     /// loading an image.
-    pub(crate) fn append(&mut self, behind: &Self) {
+    pub(crate) fn append(&mut self, other: &Self) {
         assert!(
-            behind.present.trailing_zeros() >= 64 - self.present.leading_zeros(),
+            other.present.trailing_zeros() >= 64 - self.present.leading_zeros(),
             "inodes come in order"
         );
-        for record in &behind.records {
+        for record in &other.records {
             let mut record = *record;
-            record.common = self.intern(behind.common[usize::from(record.common)]);
+            record.common = self.intern(other.common[usize::from(record.common)]);
             if let Some(at) = record.overflow() {
-                record.content = self.add_overflow(behind.overflow[at].clone());
+                record.content = self.add_overflow(other.overflow[at].clone());
             }
             self.records.push(record);
         }
-        self.names.extend_from_slice(&behind.names);
-        for (len, behind) in self.name_lens.iter_mut().zip(behind.name_lens) {
-            *len = (*len).max(behind);
+        self.names.extend_from_slice(&other.names);
+        for (len, other) in self.name_lens.iter_mut().zip(other.name_lens) {
+            *len = (*len).max(other);
         }
-        self.present |= behind.present;
+        self.present |= other.present;
     }
 
     /// Builds a record, and stores its shared attributes and overflow content in the page.

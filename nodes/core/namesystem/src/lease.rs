@@ -259,7 +259,7 @@ mod tests {
     const TWO: InodeId = InodeId(11);
 
     #[test]
-    fn each_file_has_a_lease_of_its_own() {
+    fn each_file_has_its_own_lease() {
         let mut leases = Leases::default();
         leases.add(ONE, A);
         leases.add(TWO, A);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_without_a_lease_are_not_remembered_for_long() {
+    fn clients_without_leases_are_pruned() {
         let mut leases = Leases::default();
         leases.add(ONE, A);
         leases.renew_all_of(A, Tick::from_ms(500));
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_the_namenode_recovers_do_not_expire() {
+    fn leases_held_by_the_namenode_do_not_expire() {
         let mut leases = Leases::default();
         leases.add(ONE, NAMENODE_HOLDER);
         // A client cannot renew these leases, even if it claims the NameNode's ID.

@@ -13,7 +13,7 @@ const RETRY_MS: u64 = 10_000;
 const RETRY_MAX_MS: u64 = 300_000;
 
 /// Maximum number of files under recovery that the lease monitor checks per run.
-const FILES_PER_TURN: usize = 10_000;
+const FILES_PER_RUN: usize = 10_000;
 
 /// The retry state for recovering one file.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +80,7 @@ impl LeaseMonitor {
         let from = self.cursor;
         let files = self.files.range(from..).chain(self.files.range(..from));
         let mut due = Vec::new();
-        for (inode, attempts) in files.take(FILES_PER_TURN) {
+        for (inode, attempts) in files.take(FILES_PER_RUN) {
             if due.len() == limit {
                 break;
             }

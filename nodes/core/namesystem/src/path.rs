@@ -261,7 +261,7 @@ impl<'a> Resolved<'a> {
     }
 
     /// Fails if the path is `/.reserved`, which cannot be modified.
-    pub(crate) fn refuse_reserved(&self) -> Result<(), Fault> {
+    pub(crate) fn reject_reserved(&self) -> Result<(), Fault> {
         match self.is_reserved() {
             true => Err(invalid_path(self)),
             false => Ok(()),
@@ -352,7 +352,7 @@ mod tests {
     /// A path resolves to the same inodes with and without hints, no matter how the tree has
     /// changed since the hints were recorded.
     #[test]
-    fn hints_change_nothing_but_the_time() {
+    fn hints_do_not_affect_resolution() {
         let mut tree = Tree::with_root("hdfs", "supergroup", 0o755, 0);
         let names = ["a", "b", "c"];
         // Generate all paths with up to four components.

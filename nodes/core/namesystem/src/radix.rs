@@ -268,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn behaves_like_a_map_and_a_clone_does_not_change() {
+    fn behaves_like_a_map_with_immutable_clones() {
         let mut model = BTreeMap::new();
         let mut radix: Radix<Sparse<u64>> = Radix::default();
         let mut seed = 7u64;
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_pages_are_given_back() {
+    fn empty_pages_are_freed() {
         let mut radix: Radix<Sparse<u8>> = Radix::default();
         radix.insert(1 << 40, 1);
         radix.insert(3, 1);

@@ -399,7 +399,7 @@ mod tests {
 
     /// A forward or backward clock jump shortens an outcome's lifetime by at most one step.
     #[test]
-    fn a_jumping_clock_drops_no_recent_outcome() {
+    fn clock_jump_does_not_expire_recent_outcomes() {
         const MINUTE: u64 = 60_000;
         for jump in [1 << 62, 3_600_000, -3_600_000, -(1 << 62)] {
             let mut cache = RetryCache::new(10 * MINUTE, 1_000_000);
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_drops_the_oldest() {
+    fn full_cache_evicts_the_oldest_outcome() {
         let mut cache = RetryCache::new(1_000, 300);
         for call in 0..1_000 {
             cache.record(TxId(call + 1), &edit(call, 5));
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn the_namenodes_own_edits_have_no_outcome() {
+    fn namenode_initiated_edits_have_no_outcome() {
         let mut cache = RetryCache::new(1_000, 300);
         let own = Edit {
             client: ClientId::default(),

@@ -23,7 +23,7 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// Maximum number of reads served in one batch. Journal replay and the election are blocked while a
 /// batch runs.
-const READS_AT_ONCE: usize = 32;
+const READS_PER_BATCH: usize = 32;
 
 struct WaitingRead {
     caller: Caller,
@@ -37,7 +37,7 @@ pub(crate) struct StandbyReads {
     waiting: BTreeMap<(TxId, u64), WaitingRead>,
     /// Each read's deadline and awaited txid, keyed by ticket. Tickets increase and all reads have
     /// the same timeout, so the first entry expires first.
-    ends: BTreeMap<u64, (Tick, TxId)>,
+    deadlines: BTreeMap<u64, (Tick, TxId)>,
     bytes: usize,
 }
 
@@ -48,13 +48,13 @@ impl StandbyReads {
         if *seen <= applied {
             return Some(Tick::default());
         }
-        self.ends.values().next().map(|(until, _)| *until)
+        self.deadlines.values().next().map(|(until, _)| *until)
     }
 
     fn insert(&mut self, until: Tick, ticket: u64, read: WaitingRead) {
         let seen = read.call.seen;
         self.bytes += read.bytes;
-        self.ends.insert(ticket, (until, seen));
+        self.deadlines.insert(ticket, (until, seen));
         self.waiting.insert((seen, ticket), read);
     }
 
@@ -65,14 +65,14 @@ impl StandbyReads {
             return None;
         }
         let ((_, ticket), read) = first.remove_entry();
-        self.ends.remove(&ticket);
+        self.deadlines.remove(&ticket);
         self.bytes -= read.bytes;
         Some((ticket, read))
     }
 
     /// Removes and returns the next read that has timed out.
     fn pop_expired(&mut self, now: Tick) -> Option<(u64, TxId)> {
-        let first = self.ends.first_entry()?;
+        let first = self.deadlines.first_entry()?;
         if first.get().0 > now {
             return None;
         }
@@ -110,7 +110,7 @@ impl Namesystem {
         let held = self.standby_reads.bytes;
         if self.waiting_reads() >= self.config.standby_reads_max || held + bytes > WAITING_BYTES_MAX
         {
-            let fault = self.ask_active(format!(
+            let fault = self.redirect_to_active(format!(
                 "{} reads of {held} bytes wait for edits already (standby_reads_max)",
                 self.waiting_reads()
             ));
@@ -129,7 +129,7 @@ impl Namesystem {
     /// Serves a batch of reads whose edits have now been applied. The rest are served on the next
     /// edit or [`Self::handle_timeout`] call.
     pub(crate) fn answer_standby_reads(&mut self, now: Tick) {
-        for _ in 0..READS_AT_ONCE {
+        for _ in 0..READS_PER_BATCH {
             let Some((ticket, read)) = self.standby_reads.pop_ready(self.applied()) else {
                 return;
             };
@@ -139,7 +139,7 @@ impl Namesystem {
 
     pub(crate) fn expire_standby_reads(&mut self, now: Tick) {
         while let Some((ticket, seen)) = self.standby_reads.pop_expired(now) {
-            let fault = self.ask_active(format!(
+            let fault = self.redirect_to_active(format!(
                 "the client has seen txid {seen}, {} is applied here",
                 self.applied()
             ));
@@ -180,14 +180,15 @@ impl Namesystem {
             && !Planted::StaleStandbyReads.is_on()
         {
             // The block reports may not have reached this NameNode yet (HDFS-13924).
-            outcome = Err(self.ask_active(format!("no good replica of {id} is known here")));
+            outcome =
+                Err(self.redirect_to_active(format!("no good replica of {id} is known here")));
         }
         let txid = self.applied();
         let answer = outcome.map(|response| Reply { txid, response });
         self.barrier.send(ticket, Answer::Client(answer));
     }
 
-    fn ask_active(&self, why: String) -> Fault {
+    fn redirect_to_active(&self, why: String) -> Fault {
         let message = format!(
             "{} is {}: {why}; ask the active NameNode",
             self.config.name, self.ha

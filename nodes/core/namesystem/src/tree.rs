@@ -113,7 +113,7 @@ impl Tree {
     pub(crate) fn child(&self, directory: InodeRef<'_>, name: &str) -> Option<Entry<'_>> {
         let name_of = |id| {
             let page = self.inodes.page(id);
-            let name = page.and_then(|page| page.name_before_inode(slot(id)));
+            let name = page.and_then(|page| page.name_with_prefetch(slot(id)));
             name.expect("children exist")
         };
         let id = directory.children()?.get(name.as_bytes(), name_of)?;
@@ -471,7 +471,7 @@ impl Tree {
 
     /// Estimates [`Self::heap_bytes`] by sampling a few hundred pages, which is cheap for a tree of
     /// any size. `last` is the last allocated inode ID.
-    pub(crate) fn heap_bytes_about(&self, last: InodeId) -> u64 {
+    pub(crate) fn estimate_heap_bytes(&self, last: InodeId) -> u64 {
         let (mut bytes, mut seen, mut from) = (0, 0, 0);
         let step = (last.0 / SAMPLED_PAGES).max(crate::radix::PAGE_IDS);
         while let Some((base, page)) = self.next_page(from) {

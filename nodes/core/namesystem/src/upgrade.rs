@@ -102,19 +102,19 @@ impl Namesystem {
                 if self.config.alone && !self.blocks.safe_mode_ends_by_itself() {
                     self.blocks.leave_safe_mode(now);
                 }
-                self.refuse_in_safe_mode("start")?;
+                self.reject_in_safe_mode("start")?;
                 self.own_edit(wall_ms, EditOp::StartUpgrade);
                 self.upgrade_status()
             }
             (UpgradeAction::Finalize, Some(upgrade)) => {
-                self.refuse_in_safe_mode("finalize")?;
-                let everybody = self
+                self.reject_in_safe_mode("finalize")?;
+                let supported_by_all = self
                     .config
                     .formats
                     .newest
                     .min(self.upgrade.format_limit)
                     .min(self.blocks.newest_format());
-                let version = everybody.max(before.format);
+                let version = supported_by_all.max(before.format);
                 self.own_edit(wall_ms, EditOp::FinishUpgrade { version });
                 // Roll the log so that the next segment uses the new version.
                 self.roll_edits(wall_ms);
@@ -129,7 +129,7 @@ impl Namesystem {
         Ok(Response::RollingUpgrade { status })
     }
 
-    fn refuse_in_safe_mode(&self, what: &str) -> Result<(), Fault> {
+    fn reject_in_safe_mode(&self, what: &str) -> Result<(), Fault> {
         if !self.in_safe_mode() {
             return Ok(());
         }

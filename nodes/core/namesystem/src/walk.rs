@@ -3,7 +3,7 @@
 
 use crate::ancestors::Whereabouts;
 use crate::caller::Caller;
-use crate::children::Place;
+use crate::children::Position;
 use crate::inode::{FileRef, STICKY};
 use crate::permission::{Checker, WRITE};
 use crate::tree::{Entry, Tree};
@@ -33,7 +33,7 @@ pub(crate) struct Visit {
 /// A directory whose entries are being visited.
 struct Cursor {
     directory: InodeId,
-    next: Place,
+    next: Position,
     deep: bool,
     /// Whether the directory's sticky bit applies to the caller.
     sticky: bool,
@@ -199,7 +199,7 @@ impl Walker {
         if !is_empty && (deep || sticky) {
             self.path.push(Cursor {
                 directory: entry.id,
-                next: Place::default(),
+                next: Position::default(),
                 deep,
                 sticky,
             });

@@ -90,10 +90,10 @@ enum Work {
 /// The result of a [`Walk`].
 pub struct Walked {
     ticket: u64,
-    found: Found,
+    found: WalkResult,
 }
 
-enum Found {
+enum WalkResult {
     Tree(Result<Tally, Fault>),
     Digest([u8; 16]),
 }
@@ -105,8 +105,8 @@ impl Walk {
     #[must_use]
     pub fn step(&mut self) -> Option<Walked> {
         let found = match &mut self.work {
-            Work::Tree(tree_walk) => Found::Tree(tree_walk.step()?),
-            Work::Digest(view) => Found::Digest(view.digest()),
+            Work::Tree(tree_walk) => WalkResult::Tree(tree_walk.step()?),
+            Work::Digest(view) => WalkResult::Digest(view.digest()),
         };
         Some(Walked {
             ticket: self.ticket,
@@ -299,7 +299,7 @@ impl Namesystem {
             // A call that is no longer listed already failed when this NameNode stopped being
             // active.
             match (self.walks.running.remove(&walked.ticket), walked.found) {
-                (Some(Running::Digest { txid }), Found::Digest(digest)) => {
+                (Some(Running::Digest { txid }), WalkResult::Digest(digest)) => {
                     let answer = Ok(admin::Response::Digest { txid, digest });
                     self.answer_as_of(txid, walked.ticket, Answer::Admin(answer));
                 }
@@ -311,7 +311,7 @@ impl Namesystem {
                         changed,
                         rounds,
                     }),
-                    Found::Tree(found),
+                    WalkResult::Tree(found),
                 ) => match (pending.call.request.is_mutation(), found) {
                     (true, Ok(_)) => {
                         let checked = CheckedSubtree {

@@ -81,7 +81,7 @@ pub enum ReadError {
 }
 
 #[derive(Clone, Debug)]
-enum Node {
+enum NodeStatus {
     /// The manifest request is in flight.
     Asked,
     /// The node returned this manifest.
@@ -102,7 +102,7 @@ pub struct Reader {
     /// Whether `at.digest` is known. Initially false if the caller does not have the digest at the
     /// starting txid.
     digest_known: bool,
-    nodes: Vec<Node>,
+    nodes: Vec<NodeStatus>,
     /// The node that the next run was requested from.
     reading: Option<usize>,
     /// The reason for skipping each node that could not serve a run. Skipped nodes are retried only
@@ -111,7 +111,7 @@ pub struct Reader {
     skipped: Vec<Option<String>>,
     progressed: bool,
     outputs: VecDeque<Output>,
-    over: bool,
+    finished: bool,
 }
 
 impl Reader {
@@ -138,12 +138,12 @@ impl Reader {
                 digest: digest.unwrap_or_default(),
             },
             digest_known: digest.is_some() || after == TxId(0),
-            nodes: vec![Node::Asked; count],
+            nodes: vec![NodeStatus::Asked; count],
             reading: None,
             skipped: vec![None; count],
             progressed: false,
             outputs: VecDeque::new(),
-            over: false,
+            finished: false,
         };
         if let Until::End(end) = until
             && after >= end.txid
@@ -165,7 +165,7 @@ impl Reader {
     /// Handles the outcome of a call. Each node has at most one call in flight. Report an
     /// unreachable node or a timeout as a fault.
     pub fn handle_reply(&mut self, jn: usize, outcome: Result<Response, Fault>) {
-        if self.over {
+        if self.finished {
             return;
         }
         if self.reading == Some(jn) {
@@ -175,11 +175,11 @@ impl Reader {
                 Ok(other) => self.skip(jn, other.name().to_string()),
                 Err(fault) => self.skip(jn, fault.message),
             }
-        } else if matches!(self.nodes[jn], Node::Asked) {
+        } else if matches!(self.nodes[jn], NodeStatus::Asked) {
             self.nodes[jn] = match outcome {
-                Ok(Response::Manifest { manifest }) => Node::Has(manifest),
-                Ok(other) => Node::Out(other.name().to_string()),
-                Err(fault) => Node::Out(fault.message),
+                Ok(Response::Manifest { manifest }) => NodeStatus::Has(manifest),
+                Ok(other) => NodeStatus::Out(other.name().to_string()),
+                Err(fault) => NodeStatus::Out(fault.message),
             };
         }
         self.advance();
@@ -205,7 +205,7 @@ impl Reader {
     }
 
     fn finish(&mut self, output: Output) {
-        self.over = true;
+        self.finished = true;
         self.outputs.push_back(output);
     }
 
@@ -214,7 +214,7 @@ impl Reader {
             .iter()
             .enumerate()
             .filter_map(|(jn, node)| match node {
-                Node::Has(manifest) => Some((jn, manifest)),
+                NodeStatus::Has(manifest) => Some((jn, manifest)),
                 _ => None,
             })
     }
@@ -234,16 +234,19 @@ impl Reader {
     }
 
     fn advance(&mut self) {
-        if self.over || self.reading.is_some() {
+        if self.finished || self.reading.is_some() {
             return;
         }
-        let waiting = self.nodes.iter().any(|node| matches!(node, Node::Asked));
+        let waiting = self
+            .nodes
+            .iter()
+            .any(|node| matches!(node, NodeStatus::Asked));
         let enough = match self.until {
             Until::End(_) => 0,
             Until::Committed | Until::Held => majority(self.nodes.len()),
         };
         if self.manifests().count() < enough {
-            let out = |node: &Node| matches!(node, Node::Out(_));
+            let out = |node: &NodeStatus| matches!(node, NodeStatus::Out(_));
             if self.nodes.iter().filter(|node| out(node)).count() + enough > self.nodes.len() {
                 let reasons = self.reasons();
                 self.finish(Output::Failed(ReadError::NoMajority { reasons }));
@@ -370,9 +373,9 @@ impl Reader {
             .zip(nodes)
             .map(|(name, (node, skipped))| {
                 let why = match (node, skipped) {
-                    (Node::Out(why), _) | (_, Some(why)) => why.as_str(),
-                    (Node::Asked, _) => "no answer yet",
-                    (Node::Has(_), None) => "does not have them",
+                    (NodeStatus::Out(why), _) | (_, Some(why)) => why.as_str(),
+                    (NodeStatus::Asked, _) => "no answer yet",
+                    (NodeStatus::Has(_), None) => "does not have them",
                 };
                 alloc::format!("{name}: {why}")
             })

@@ -330,11 +330,11 @@ mod tests {
     }
 
     fn run(answers: &[Prepared]) -> Decision {
-        run_beside(answers, 0)
+        run_with_learners(answers, 0)
     }
 
     /// Runs the decision with `learners` of the non-responding nodes known to be learners.
-    fn run_beside(answers: &[Prepared], learners: usize) -> Decision {
+    fn run_with_learners(answers: &[Prepared], learners: usize) -> Decision {
         let list: Vec<_> = answers.iter().enumerate().collect();
         decide(TxId(1), 3, &list, learners)
     }
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn finalised_then_newest_epoch_then_longest_wins() {
+    fn finalized_beats_newest_epoch_beats_longest() {
         assert_eq!(end(&[answer(3, 1), answer(5, 1)]), 5, "longer wins");
         assert_eq!(end(&[finalized(3), answer(5, 1)]), 3, "finalised wins");
         assert_eq!(
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_record_is_given_up_only_with_proof() {
+    fn torn_record_is_discarded_only_with_proof() {
         let wait = |answers: &[Prepared]| matches!(run(answers), Decision::Wait(_));
         assert!(wait(&[doubtful(1, 1), answer(1, 1)]));
         assert_eq!(end(&[doubtful(1, 1), answer(1, 1), answer(1, 1)]), 1);
@@ -400,7 +400,7 @@ mod tests {
 
     /// Doubt about one record extends to all the records after it.
     #[test]
-    fn doubt_covers_everything_behind() {
+    fn doubt_covers_all_later_records() {
         let mut rotted = answer(0, 1);
         rotted.segment.as_mut().unwrap().doubtful_from = Some(TxId(1));
         assert_eq!(
@@ -414,12 +414,12 @@ mod tests {
     /// end of the torn node's data contains everything the two nodes could have acknowledged. A log
     /// that is one byte shorter may be missing a record.
     #[test]
-    fn a_doubt_ends_where_the_bytes_end() {
+    fn doubt_is_bounded_by_the_end_of_the_data() {
         let waits = |answers: &[Prepared]| {
-            let decision = run_beside(answers, 1);
+            let decision = run_with_learners(answers, 1);
             assert!(matches!(decision, Decision::Wait(Doubt::Doubtful(_))));
         };
-        let end = |answers: &[Prepared]| end_of(run_beside(answers, 1));
+        let end = |answers: &[Prepared]| end_of(run_with_learners(answers, 1));
         // Edit 2 is torn, and the data ends inside it or exactly at its end.
         for bytes in [RECORD + 1, RECORD + 24, 2 * RECORD] {
             assert_eq!(end(&[bounded(1, 1, bytes), answer(2, 1)]), 2);
@@ -442,7 +442,7 @@ mod tests {
         waits(&[bounded(2, 1, 3 * RECORD), bounded(0, 1, RECORD)]);
         let mut kept = None;
         if let Decision::Keep { segment, sources } =
-            run_beside(&[bounded(0, 1, 150), answer(2, 1)], 1)
+            run_with_learners(&[bounded(0, 1, 150), answer(2, 1)], 1)
         {
             kept = Some((segment.doubtful_from, segment.doubtful_bytes, sources));
         }
@@ -453,7 +453,7 @@ mod tests {
     /// other node. Given the torn node's bound, recovery never discards a record that was durable
     /// on the torn node. It waits only if the other node's log does not reach the bound.
     #[test]
-    fn no_bound_loses_what_was_durable() {
+    fn bounded_doubt_never_loses_durable_records() {
         let lengths = [40, 24, 513];
         let ends: Vec<u64> = lengths
             .iter()
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn committed_records_are_never_given_up() {
+    fn committed_records_are_never_discarded() {
         let mut marked = answer(1, 1);
         marked.committed.txid = TxId(2);
         assert_eq!(
@@ -535,7 +535,7 @@ mod tests {
     /// Every combination of responses from three nodes yields a decision or a contradiction. Once
     /// all nodes have responded, the decision never waits or panics.
     #[test]
-    fn every_combination_of_answers_has_one_outcome() {
+    fn every_combination_of_responses_has_an_outcome() {
         let mut kinds = vec![absent()];
         for last in 0..3 {
             for epoch in 1..3 {

@@ -111,7 +111,7 @@ pub enum Output {
 
 /// The tail's state for one JournalNode.
 #[derive(Clone, Debug, Default)]
-struct Node {
+struct NodeState {
     /// The earliest time at which the node may be queried again.
     not_before: Option<Tick>,
     /// Number of consecutive times the node was skipped.
@@ -126,7 +126,7 @@ struct Node {
 #[derive(Clone, Debug)]
 pub struct Tail {
     config: TailConfig,
-    nodes: Vec<Node>,
+    nodes: Vec<NodeState>,
     at: CommitMark,
     /// The highest commit mark in any response.
     committed: CommitMark,
@@ -140,7 +140,7 @@ pub struct Tail {
     /// The node to query next.
     turn: usize,
     next_id: u64,
-    missing_told: bool,
+    missing_reported: bool,
     outputs: VecDeque<Output>,
 }
 
@@ -155,7 +155,7 @@ impl Tail {
     pub fn new(config: TailConfig, at: CommitMark) -> Self {
         assert!(!config.journalnodes.is_empty(), "no JournalNode is named");
         let count = config.journalnodes.len();
-        let nodes = vec![Node::default(); count];
+        let nodes = vec![NodeState::default(); count];
         Self {
             config,
             nodes,
@@ -166,7 +166,7 @@ impl Tail {
             asked: None,
             turn: 0,
             next_id: 0,
-            missing_told: false,
+            missing_reported: false,
             outputs: VecDeque::new(),
         }
     }
@@ -277,7 +277,7 @@ impl Tail {
             }
             self.note_end(jn, edits.committed, edits.held);
             // This node has nothing new, but another one may.
-            self.nodes[jn] = Node::default();
+            self.nodes[jn] = NodeState::default();
             self.turn = (jn + 1) % self.nodes.len();
             return;
         }
@@ -291,7 +291,7 @@ impl Tail {
             txid: last,
             digest: edits.digest_end,
         };
-        self.missing_told = false;
+        self.missing_reported = false;
         for node in &mut self.nodes {
             (node.why, node.begins_later) = (None, false);
         }
@@ -320,8 +320,8 @@ impl Tail {
         for node in &mut self.nodes {
             node.not_before = node.not_before.map(|at| at.min(soon));
         }
-        if self.nodes.iter().any(|node| node.begins_later) && !self.missing_told {
-            self.missing_told = true;
+        if self.nodes.iter().any(|node| node.begins_later) && !self.missing_reported {
+            self.missing_reported = true;
             let asked = self.config.journalnodes.iter().zip(&self.nodes);
             let asked = asked
                 .map(|(name, node)| format!("{name}: {}", node.why.as_deref().unwrap_or_default()))

@@ -38,7 +38,7 @@ fn received(id: u64) -> ReplicaChange {
 }
 
 #[test]
-fn the_handshake_is_repeated_for_ever() {
+fn handshake_is_retried_indefinitely() {
     let mut actor = actor();
     let mut now = Tick(0);
     for _ in 0..100 {
@@ -62,7 +62,7 @@ fn the_handshake_is_repeated_for_ever() {
 /// Under any sequence of events, the DataNode registers only after the version and identity are
 /// accepted, and it sends nothing else until it is registered.
 #[test]
-fn version_and_identity_come_before_the_registration() {
+fn handshake_precedes_registration() {
     for seed in 0..200 {
         let mut actor = Actor::new(ActorConfig::default(), [StorageUuid(1)].into(), seed);
         let (mut now, mut accepted) = (Tick(0), false);
@@ -102,7 +102,7 @@ fn version_and_identity_come_before_the_registration() {
 /// With an initial delay of 0, the very first heartbeat requests a report slot. `has_reported`
 /// waits for every storage.
 #[test]
-fn each_storage_is_reported_once_after_registration_when_admitted() {
+fn each_storage_is_reported_once_after_registration() {
     let mut actor = registered();
     let now = Tick(0);
     let mut reported = Vec::new();
@@ -137,7 +137,7 @@ fn each_storage_is_reported_once_after_registration_when_admitted() {
 }
 
 #[test]
-fn digests_are_sent_after_every_change_and_answer_what_is_asked() {
+fn digest_rounds_wait_for_pending_changes_and_follow_requests() {
     let mut actor = registered();
     actor.poll_output(Tick(0));
     let first = StorageUuid(1);
@@ -198,7 +198,7 @@ fn digests_are_sent_after_every_change_and_answer_what_is_asked() {
 }
 
 #[test]
-fn an_operator_gets_a_full_report() {
+fn operator_can_trigger_a_full_report() {
     let mut actor = registered();
     actor.full_report_now(Tick(0));
     for full in [true, true, false] {
@@ -220,7 +220,7 @@ fn an_operator_gets_a_full_report() {
 }
 
 #[test]
-fn a_refused_report_is_sent_later() {
+fn rejected_report_is_retried() {
     let mut actor = registered();
     actor.poll_output(Tick(0));
     actor.handle_heartbeat(Some(StorageUuid(1)));
@@ -241,7 +241,7 @@ fn a_refused_report_is_sent_later() {
 }
 
 #[test]
-fn a_received_block_is_reported_at_once() {
+fn received_block_is_reported_immediately() {
     let mut actor = registered();
     actor.poll_output(Tick(0));
     actor.handle_heartbeat(None);
@@ -309,7 +309,7 @@ fn changes_survive_a_lost_connection() {
 }
 
 #[test]
-fn a_new_registration_replaces_pending_changes_by_reports() {
+fn reregistration_replaces_pending_changes_with_block_reports() {
     let mut actor = registered();
     actor.push_change(Tick(1), received(1));
     actor.handle_fault(
@@ -332,7 +332,7 @@ fn a_new_registration_replaces_pending_changes_by_reports() {
 }
 
 #[test]
-fn a_failed_registration_is_repeated() {
+fn failed_registration_is_retried() {
     for class in [FaultClass::Retry, FaultClass::Busy, FaultClass::Standby] {
         let mut actor = actor();
         actor.poll_output(Tick(0));
@@ -346,7 +346,7 @@ fn a_failed_registration_is_repeated() {
 }
 
 #[test]
-fn a_refused_datanode_asks_again() {
+fn rejected_datanode_retries() {
     for class in [
         FaultClass::IncorrectVersion,
         FaultClass::IdentityMismatch,
@@ -396,34 +396,34 @@ fn next_report(actor: &mut Actor, now: Tick) -> Option<ActorOutput> {
 }
 
 #[test]
-fn corrupt_replicas_are_reported_until_taken_or_refused() {
+fn corrupt_replicas_are_reported_until_accepted_or_rejected() {
     let mut actor = registered();
     actor.push_bad(bad(1));
     actor.push_bad(bad(1));
-    let told = |blocks: &[u64]| {
+    let expected = |blocks: &[u64]| {
         let blocks = blocks.iter().map(|id| bad(*id)).collect();
         Some(ActorOutput::SendBadBlocks { blocks })
     };
     let mut now = Tick(1);
-    assert_eq!(next_report(&mut actor, now), told(&[1]));
+    assert_eq!(next_report(&mut actor, now), expected(&[1]));
     actor.push_bad(bad(2));
     assert_eq!(next_report(&mut actor, now), None, "one report at a time");
     actor.handle_bad_blocks(now, Some(&Failure::Lost));
     assert_eq!(next_report(&mut actor, now), None, "not at once");
     now = now.after_ms(1_000);
-    assert_eq!(next_report(&mut actor, now), told(&[2, 1]));
+    assert_eq!(next_report(&mut actor, now), expected(&[2, 1]));
     let standby = Fault::new(FaultClass::Standby, "not active");
     actor.handle_bad_blocks(now, Some(&Failure::Fault(&standby)));
     now = now.after_ms(10_000);
     assert_eq!(next_report(&mut actor, now), None);
     actor.push_bad(bad(3));
-    assert_eq!(next_report(&mut actor, now), told(&[3]));
+    assert_eq!(next_report(&mut actor, now), expected(&[3]));
     let retry = Fault::new(FaultClass::Retry, "starting");
     actor.handle_bad_blocks(now, Some(&Failure::Fault(&retry)));
     now = now.after_ms(1_000);
-    assert_eq!(next_report(&mut actor, now), told(&[3]));
+    assert_eq!(next_report(&mut actor, now), expected(&[3]));
     actor.handle_disconnected(now);
-    assert_eq!(next_report(&mut actor, now), told(&[3]));
+    assert_eq!(next_report(&mut actor, now), expected(&[3]));
     actor.handle_bad_blocks(now, None);
     assert_eq!(next_report(&mut actor, now), None);
 }
@@ -432,14 +432,14 @@ fn corrupt_replicas_are_reported_until_taken_or_refused() {
 fn error_reports_are_sent_until_answered() {
     let mut actor = registered();
     actor.push_error("volume /a failed".into());
-    let told = Some(ActorOutput::SendErrorReport {
+    let expected = Some(ActorOutput::SendErrorReport {
         message: "volume /a failed".into(),
     });
     assert!(actor.has_unanswered_reports(Tick(1)));
-    assert_eq!(next_report(&mut actor, Tick(1)), told);
+    assert_eq!(next_report(&mut actor, Tick(1)), expected);
     actor.handle_error_report(Tick(1), Some(&Failure::Lost));
     let later = Tick(1).after_ms(1_000);
-    assert_eq!(next_report(&mut actor, later), told);
+    assert_eq!(next_report(&mut actor, later), expected);
     actor.handle_error_report(later, None);
     assert_eq!(next_report(&mut actor, later), None);
     assert!(!actor.has_unanswered_reports(later));

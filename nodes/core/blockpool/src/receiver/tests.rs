@@ -95,7 +95,7 @@ impl Pipeline {
         }
     }
 
-    fn happens(&mut self, event: Event) {
+    fn apply(&mut self, event: Event) {
         match event {
             Event::FrameArrives => {
                 let (frame, length) = (self.frames[self.arrived], self.length());
@@ -161,7 +161,7 @@ impl Pipeline {
         let mut orders = 0;
         for event in all.into_iter().filter(|event| self.can_happen(*event)) {
             let mut after = self.clone();
-            after.happens(event);
+            after.apply(event);
             orders += after.every_order();
         }
         if orders == 0 {
@@ -178,14 +178,14 @@ impl Pipeline {
 /// acknowledgment for a frame that this node or the next one lacks. The replica is finalized only
 /// after every node has the data, and every frame is eventually acknowledged.
 #[test]
-fn every_order_of_events_keeps_what_was_acknowledged_and_ends() {
+fn every_event_ordering_is_safe_and_completes() {
     assert_eq!(Pipeline::new(false).every_order(), 1);
     let orders = Pipeline::new(true).every_order();
     assert!(orders > 100, "{orders}");
 }
 
 #[test]
-fn a_frame_says_how_durable_its_bytes_must_be() {
+fn frame_kind_and_flags_determine_durability() {
     use Durability::{Flushed, Received, Synced};
     for (kind, flags, work) in [
         (Data, 0, Work::Write(Received)),
@@ -207,7 +207,7 @@ fn a_frame_says_how_durable_its_bytes_must_be() {
 }
 
 #[test]
-fn the_replica_is_synced_at_the_end_if_the_header_or_the_last_frame_asks_for_it() {
+fn replica_is_synced_if_header_or_last_frame_requests_it() {
     for (header, flags, syncs) in [
         (false, 0, false),
         (true, 0, true),
@@ -253,14 +253,14 @@ fn the_node_that_broke_the_pipeline_is_blamed() {
         "two frames are not acknowledged"
     );
     let fault = || Fault::new(FaultClass::DiskFailed, "its disk failed");
-    for (said, bad_node) in [
+    for (reported_node, bad_node) in [
         (None, 1),
         (Some(0), 1),
         (Some(1), 2),
         (Some(u8::MAX - 1), u8::MAX),
     ] {
         let ack = Ack {
-            bad_node: said,
+            bad_node: reported_node,
             ..Ack::of_stream(0).with_fault(fault())
         };
         let broken = node.handle_ack(NOW, &ack).expect_err("a fault");
@@ -275,10 +275,10 @@ fn the_node_that_broke_the_pipeline_is_blamed() {
 }
 
 #[test]
-fn slow_nodes_are_counted_from_the_one_that_answers() {
+fn slow_node_bits_are_relative_to_the_acknowledging_node() {
     let mut node = receiver(Downstream::Ready);
     assert_eq!(node.poll_ack(), Some(Ack::of_stream(0)));
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for (sequence, took_ms, slow_nodes) in [(0, 0, 0), (1, 20, 0), (2, 19, 0b1), (3, 500, 0b10)] {
         node.handle_frame(NOW, &frame(KeepAlive, sequence, 0), 0)
             .expect("a good frame");
@@ -288,13 +288,13 @@ fn slow_nodes_are_counted_from_the_one_that_answers() {
             ..Ack::of_frame(sequence, 0)
         };
         node.handle_ack(NOW, &ack).expect("no fault");
-        told.extend(node.poll_ack().map(|ack| ack.slow_nodes));
+        reported.extend(node.poll_ack().map(|ack| ack.slow_nodes));
     }
-    assert_eq!(told, vec![0, 0b1, 0b10, 0b101]);
+    assert_eq!(reported, vec![0, 0b1, 0b10, 0b101]);
 }
 
 #[test]
-fn the_buffers_of_a_silent_writer_are_freed_once() {
+fn idle_writer_buffers_are_freed_once() {
     let mut node = receiver(Downstream::None);
     assert!(node.handle_silence());
     assert!(!node.handle_silence());

@@ -30,7 +30,7 @@ fn movable(w: &World, dn: usize, min_bytes: u64, limit: usize) -> Vec<(Block, Ve
 }
 
 #[test]
-fn only_blocks_with_just_their_replicas_may_be_moved() {
+fn only_exactly_replicated_blocks_are_movable() {
     let mut w = World::active(config(), &[RACK; 4]);
     let good: BTreeSet<BlockId> = (0..7).map(|_| w.stored_on(2, &[0, 1]).id).collect();
     let elsewhere = w.stored_on(2, &[1, 2]);
@@ -53,7 +53,7 @@ fn only_blocks_with_just_their_replicas_may_be_moved() {
 /// A page ends after a bounded number of blocks have been examined, even if none of them is
 /// movable.
 #[test]
-fn a_page_always_gets_further() {
+fn paging_always_makes_progress() {
     let mut w = World::active(config(), &[RACK; 2]);
     let txid = w.next_txid();
     // Put all of these blocks in the first partition.
@@ -94,10 +94,10 @@ fn the_balancer_bandwidth_is_sent_to_all_datanodes() {
     }
     w.m.set_balancer_bandwidth(1 << 20);
     for dn in 0..2 {
-        let told = w.execute(dn);
+        let actions = w.execute(dn);
         let rate = Action::BalancerBandwidth {
             bytes_per_s: 1 << 20,
         };
-        assert_eq!(told, [rate]);
+        assert_eq!(actions, [rate]);
     }
 }

@@ -8,7 +8,7 @@ use hadal_types::{DatanodeUuid, Epoch, HaState};
 const RACK: &str = "/default-rack";
 
 #[test]
-fn a_deletion_waits_for_its_delete_to_commit() {
+fn deletion_waits_for_its_edit_to_commit() {
     let mut w = World::active(config(), &[RACK, RACK]);
     let (a, b) = (w.stored_on(2, &[0, 1]), w.stored_on(2, &[0, 1]));
     w.remove(&[a.id]);
@@ -25,7 +25,7 @@ fn a_deletion_waits_for_its_delete_to_commit() {
 }
 
 #[test]
-fn copies_excess_and_recovery_wait_too() {
+fn transfers_excess_deletions_and_recovery_wait_for_commit() {
     let mut w = World::active(config(), &[RACK; 4]);
     w.stored_on(2, &[0]);
     let excess = w.stored_on(3, &[1, 2, 3]);
@@ -63,7 +63,7 @@ fn copies_excess_and_recovery_wait_too() {
 }
 
 #[test]
-fn an_unknown_replica_is_deleted_only_when_what_made_it_unknown_is_committed() {
+fn orphaned_replica_is_deleted_only_after_block_removal_commits() {
     let mut w = World::active(config(), &[RACK, RACK]);
     let b = w.stored_on(1, &[0]);
     w.remove(&[b.id]);
@@ -75,7 +75,7 @@ fn an_unknown_replica_is_deleted_only_when_what_made_it_unknown_is_committed() {
 }
 
 #[test]
-fn commands_count_per_epoch_and_repeat_until_executed() {
+fn commands_are_numbered_per_epoch_and_resent_until_executed() {
     let mut w = World::active(config(), &[RACK]);
     let a = w.stored_on(1, &[0]);
     w.remove(&[a.id]);
@@ -99,9 +99,9 @@ fn commands_count_per_epoch_and_repeat_until_executed() {
     w.run_due();
     assert_eq!(w.heartbeat(0), [], "deletions of the old term are dropped");
     w.dns[0].acknowledged = Epoch(9);
-    let asked = w.heartbeat(0);
+    let commands = w.heartbeat(0);
     assert_eq!(
-        (asked[0].epoch, asked[0].sequence, &asked[0].action),
+        (commands[0].epoch, commands[0].sequence, &commands[0].action),
         (Epoch(9), 1, &Action::ReportNow)
     );
 }
@@ -110,7 +110,7 @@ fn commands_count_per_epoch_and_repeat_until_executed() {
 /// still remembers the highest command number it executed, and would ignore lower numbers as
 /// duplicates.
 #[test]
-fn commands_to_a_datanode_that_was_forgotten_go_on_above_its_numbers() {
+fn command_numbers_keep_increasing_for_a_forgotten_datanode() {
     let mut w = World::active(config(), &[RACK]);
     let a = w.stored_on(1, &[0]);
     w.remove(&[a.id]);
@@ -125,16 +125,16 @@ fn commands_to_a_datanode_that_was_forgotten_go_on_above_its_numbers() {
     w.register(0);
     let b = w.stored_on(1, &[0]);
     w.remove(&[b.id]);
-    let orders = w.heartbeat(0);
-    assert!(!orders.is_empty());
+    let sent = w.heartbeat(0);
+    assert!(!sent.is_empty());
     assert!(
-        orders.iter().all(|order| order.sequence > executed),
-        "{orders:?}"
+        sent.iter().all(|command| command.sequence > executed),
+        "{sent:?}"
     );
 }
 
 #[test]
-fn a_sent_deletion_stays_listed_until_reported_and_is_sent_again() {
+fn deletion_is_resent_until_confirmed() {
     let mut w = World::active(config(), &[RACK]);
     let b = w.stored_on(1, &[0]);
     w.remove(&[b.id]);
@@ -167,7 +167,7 @@ fn a_sent_deletion_stays_listed_until_reported_and_is_sent_again() {
 }
 
 #[test]
-fn a_standby_and_safe_mode_command_nothing() {
+fn no_commands_are_sent_on_a_standby_or_in_safe_mode() {
     let mut w = World::active(config(), &[RACK, RACK]);
     let b = w.stored_on(2, &[0]);
     w.m.enter_safe_mode(w.now);

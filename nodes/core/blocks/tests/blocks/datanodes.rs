@@ -13,7 +13,7 @@ use hadal_types::{
 const RACK: &str = "/default-rack";
 
 #[test]
-fn a_datanode_of_another_cluster_namespace_or_pool_is_refused() {
+fn datanode_from_another_cluster_namespace_or_pool_is_rejected() {
     let mut w = World::new(config(), &[RACK]);
     let mut wrong = [info(), info(), info()];
     wrong[0].namespace_id = 78;
@@ -39,7 +39,7 @@ fn a_datanode_of_another_cluster_namespace_or_pool_is_refused() {
 /// A DataNode that cannot read the namespace's format version would lose track of data stored in
 /// it.
 #[test]
-fn a_datanode_that_does_not_speak_the_namespaces_version_is_refused() {
+fn datanode_without_support_for_the_format_version_is_rejected() {
     let mut w = World::new(config(), &[RACK]);
     w.m.set_format(FormatVersion(4), None);
     for (oldest, newest, fits) in [(1, 3, false), (1, 4, true), (4, 7, true), (5, 7, false)] {
@@ -66,15 +66,15 @@ fn a_datanode_that_does_not_speak_the_namespaces_version_is_refused() {
 }
 
 #[test]
-fn the_version_answer_says_who_is_active() {
+fn version_response_carries_the_claim() {
     let mut w = World::active(config(), &[RACK]);
     w.committed = 55;
-    let answer = w.call(0, Request::VersionRequest).unwrap();
+    let response = w.call(0, Request::VersionRequest).unwrap();
     let Response::Version {
         claim, info: got, ..
-    } = answer
+    } = response
     else {
-        panic!("{answer:?}");
+        panic!("{response:?}");
     };
     assert_eq!(got, info());
     assert_eq!(
@@ -86,22 +86,22 @@ fn the_version_answer_says_who_is_active() {
 #[test]
 fn unknown_and_dead_datanodes_are_told_to_register() {
     let mut w = World::new(config(), &[RACK]);
-    let orders = |w: &mut World| -> Vec<Action> {
+    let actions = |w: &mut World| -> Vec<Action> {
         let commands = w.heartbeat(0).into_iter();
         commands.map(|command| command.action).collect()
     };
-    assert_eq!(orders(&mut w), [Action::Register], "never registered");
+    assert_eq!(actions(&mut w), [Action::Register], "never registered");
     w.register(0);
-    assert_eq!(orders(&mut w), []);
+    assert_eq!(actions(&mut w), []);
     w.advance(630_000);
     w.run_due();
-    assert_eq!(orders(&mut w), [Action::Register], "dead");
+    assert_eq!(actions(&mut w), [Action::Register], "dead");
     w.register(0);
-    assert_eq!(orders(&mut w), []);
+    assert_eq!(actions(&mut w), []);
 }
 
 #[test]
-fn reports_of_the_unregistered_are_refused() {
+fn reports_from_unregistered_datanodes_are_rejected() {
     let mut w = World::new(config(), &[RACK]);
     let part = w.part(0, 0, 1, bytes::Bytes::new());
     assert_eq!(class(w.call(0, part)), FaultClass::UnregisteredNode);
@@ -115,7 +115,7 @@ fn reports_of_the_unregistered_are_refused() {
 }
 
 #[test]
-fn a_certificate_speaks_for_its_own_datanode_only() {
+fn certificate_authorizes_only_its_own_datanode() {
     let mut w = World::new(config(), &[RACK, RACK]);
     let registration = w.registration(0);
     let request = Request::Register { registration };
@@ -184,7 +184,7 @@ impl World {
         self.call(dn, Request::Heartbeat { heartbeat }).unwrap();
     }
 
-    fn ask_to_register(&mut self, dn: usize) -> Result<Response, Fault> {
+    fn try_register(&mut self, dn: usize) -> Result<Response, Fault> {
         let registration = self.registration(dn);
         self.call(dn, Request::Register { registration })
     }
@@ -198,10 +198,10 @@ impl World {
 
     /// Asserts that one DataNode is accepted, and that its clone is rejected and listed in the
     /// DataNode report.
-    fn serves_one_clone(&mut self, served: usize, refused: usize) {
-        assert!(self.ask_to_register(refused).is_err());
+    fn assert_clone_rejected(&mut self, served: usize, refused: usize) {
+        assert!(self.try_register(refused).is_err());
         self.round_of(served);
-        let fault = self.ask_to_register(refused).unwrap_err();
+        let fault = self.try_register(refused).unwrap_err();
         assert_eq!(fault.class, FaultClass::IdentityMismatch);
         let report = self.m.datanode_report(self.now);
         assert_eq!(report.len(), 2);
@@ -245,7 +245,7 @@ fn a_dead_datanode_comes_back_with_its_replicas() {
 /// returns in the meantime, it must wait for the removal to finish and then starts with no
 /// replicas.
 #[test]
-fn the_replicas_of_a_dead_datanode_are_removed_in_steps() {
+fn dead_datanode_replicas_are_removed_incrementally() {
     let mut w = World::active(config(), &[RACK, RACK]);
     let blocks: Vec<_> = (0..5_000).map(|_| w.stored_on(2, &[0, 1])).collect();
     w.run_due();
@@ -270,7 +270,7 @@ fn the_replicas_of_a_dead_datanode_are_removed_in_steps() {
 /// Replicas on a live DataNode's failed volume are also removed incrementally. Reports from that
 /// volume are ignored in the meantime.
 #[test]
-fn the_replicas_of_a_failed_volume_are_removed_in_steps() {
+fn failed_volume_replicas_are_removed_incrementally() {
     let mut w = World::active(config(), &[RACK, RACK]);
     let blocks: Vec<_> = (0..5_000).map(|_| w.stored_on(2, &[0, 1])).collect();
     w.run_due();
@@ -308,7 +308,7 @@ fn re_registration_replaces_the_address_and_keeps_replicas_until_the_report() {
     // The node could be a clone. It retries every second, and no rejection is shown to the
     // operator.
     for _ in 0..30 {
-        assert_eq!(class(w.ask_to_register(0)), FaultClass::Retry);
+        assert_eq!(class(w.try_register(0)), FaultClass::Retry);
         assert_eq!(w.m.datanode_report(w.now).len(), 1);
         w.advance(1_000);
     }
@@ -322,7 +322,7 @@ fn re_registration_replaces_the_address_and_keeps_replicas_until_the_report() {
 }
 
 #[test]
-fn a_wiped_datanode_of_the_same_name_replaces_the_old_identity() {
+fn wiped_datanode_with_the_same_name_replaces_the_old_identity() {
     let mut w = World::active(config(), &[RACK]);
     let b = w.stored_on(1, &[0]);
     w.dns[0].uuid = DatanodeUuid(999);
@@ -336,7 +336,7 @@ fn a_wiped_datanode_of_the_same_name_replaces_the_old_identity() {
 }
 
 #[test]
-fn a_copied_identity_is_refused_while_the_original_lives() {
+fn copied_identity_is_rejected_while_the_original_is_alive() {
     let mut w = World::active(config(), &[RACK, RACK]);
     w.dns[1].uuid = w.dns[0].uuid;
     let registration = w.registration(1);
@@ -350,7 +350,7 @@ fn a_copied_identity_is_refused_while_the_original_lives() {
 }
 
 #[test]
-fn a_standby_serves_the_copy_that_the_active_namenode_serves() {
+fn standby_accepts_the_same_copy_as_the_active() {
     let mut w = World::active(config(), &[RACK, RACK]);
     w.m.become_standby(w.now, HaState::Standby);
     w.dns[1].uuid = w.dns[0].uuid;
@@ -378,13 +378,13 @@ fn a_standby_serves_the_copy_that_the_active_namenode_serves() {
 /// This also applies if the clone's storage was wiped. Otherwise, the two nodes would keep
 /// replacing each other.
 #[test]
-fn a_clone_with_the_same_certificate_is_refused_while_the_original_lives() {
+fn clone_with_same_certificate_is_rejected_while_original_is_alive() {
     for uuid in [None, Some(DatanodeUuid(999))] {
         let mut w = World::active(config(), &[RACK]);
         let b = w.stored_on(1, &[0]);
         w.add_clone();
         w.dns[1].uuid = uuid.unwrap_or(w.dns[0].uuid);
-        w.serves_one_clone(0, 1);
+        w.assert_clone_rejected(0, 1);
         let target = w.m.locate(b.id, None).unwrap().locations.remove(0);
         assert_eq!(target.address, w.dns[0].address);
         // The original restarts with more shards and is accepted immediately.
@@ -399,19 +399,19 @@ fn a_clone_with_the_same_certificate_is_refused_while_the_original_lives() {
 }
 
 #[test]
-fn a_datanode_that_moves_long_after_a_clone_was_stopped_is_not_taken_for_one() {
+fn moved_datanode_is_not_mistaken_for_a_long_stopped_clone() {
     let mut w = World::active(config(), &[RACK]);
     w.add_clone();
-    w.serves_one_clone(0, 1);
+    w.assert_clone_rejected(0, 1);
     for _ in 0..50 {
         w.round_of(0);
     }
     w.dns[0].address = ([10, 8, 8, 8], 9866).into();
-    assert_eq!(class(w.ask_to_register(0)), FaultClass::Retry);
+    assert_eq!(class(w.try_register(0)), FaultClass::Retry);
 }
 
 #[test]
-fn a_standby_stops_listening_to_the_clone_that_the_active_namenode_does_not_serve() {
+fn standby_drops_the_clone_that_the_active_rejected() {
     let mut w = World::active(config(), &[RACK]);
     let b = w.stored_on(1, &[0]);
     w.m.become_standby(w.now, HaState::Standby);
@@ -430,11 +430,11 @@ fn a_standby_stops_listening_to_the_clone_that_the_active_namenode_does_not_serv
         assert_eq!(class(w.call(0, request)), FaultClass::UnregisteredNode);
     }
     assert_eq!(w.live(b.id), 1);
-    w.serves_one_clone(1, 0);
+    w.assert_clone_rejected(1, 0);
 }
 
 #[test]
-fn a_failed_volume_loses_its_replicas_only() {
+fn failed_volume_loses_only_its_own_replicas() {
     let mut w = World::active(config(), &[RACK]);
     w.dns[0].storages.push(StorageUuid(5));
     w.heartbeat(0);
@@ -449,7 +449,7 @@ fn a_failed_volume_loses_its_replicas_only() {
 }
 
 #[test]
-fn a_standby_refuses_reports_of_corrupt_replicas() {
+fn standby_rejects_corrupt_replica_reports() {
     let mut w = World::active(config(), &[RACK]);
     let bad = BadReplica {
         block: block(1, 1, 1),
@@ -463,7 +463,7 @@ fn a_standby_refuses_reports_of_corrupt_replicas() {
 }
 
 #[test]
-fn heartbeats_carry_statistics_and_are_answered_with_who_is_active() {
+fn heartbeat_updates_statistics_and_returns_the_claim() {
     let mut w = World::active(config(), &[RACK]);
     w.committed = 9;
     w.dns[0].streams = 4;

@@ -23,7 +23,7 @@ fn a_datanode_is_decommissioned_once_its_blocks_are_elsewhere() {
     let blocks: Vec<_> = (0..20)
         .map(|at| w.stored_on(3, &[0, 1 + at % 2, 3]))
         .collect();
-    let lonely = w.stored_on(1, &[0]);
+    let single = w.stored_on(1, &[0]);
     assert_eq!(w.copies(3), 0);
     w.exclude(&["dn0"]);
     assert_eq!(w.state(0), "decommissioning");
@@ -41,7 +41,7 @@ fn a_datanode_is_decommissioned_once_its_blocks_are_elsewhere() {
         assert_eq!(located.locations.len(), 4);
         assert_eq!(located.locations[3].name, "dn0", "asked last");
     }
-    assert!(w.locations(lonely.id).contains(&"dn0".to_string()));
+    assert!(w.locations(single.id).contains(&"dn0".to_string()));
     let mut events = std::iter::from_fn(|| w.m.poll_event());
     assert!(events.any(|event| matches!(
         event,
@@ -84,7 +84,7 @@ fn a_datanode_taken_off_the_exclude_list_is_back_in_service() {
 
 /// Clients do not have to wait while a large DataNode's blocks are recounted.
 #[test]
-fn the_blocks_of_a_leaving_datanode_are_counted_in_steps() {
+fn decommissioning_recounts_blocks_incrementally() {
     let mut w = World::active(config(), &[RACK; 3]);
     for _ in 0..5_000 {
         w.stored_on(2, &[0, 1]);
@@ -104,7 +104,7 @@ fn the_blocks_of_a_leaving_datanode_are_counted_in_steps() {
 
 /// As in HDFS, the node stays in the "decommissioning" state and no replica is deleted.
 #[test]
-fn decommissioning_does_not_end_while_too_few_datanodes_stay() {
+fn decommissioning_stalls_if_too_few_datanodes_remain() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(3, &[0, 1, 2]);
     w.exclude(&["dn2"]);

@@ -102,17 +102,17 @@ pub(crate) fn digest(w: &mut World, dn: usize, disk: &Disk) -> Cost {
     let mut cost = Cost::default();
     let mut ask = None;
     loop {
-        let told = answer(disk, ask.as_ref());
-        cost.rounds.push(told.name());
+        let payload = answer(disk, ask.as_ref());
+        cost.rounds.push(payload.name());
         let is_last = matches!(
-            told,
+            payload,
             DigestRound::Root { .. } | DigestRound::Replicas { .. }
         );
-        if let DigestRound::Replicas { finalized, .. } = &told {
+        if let DigestRound::Replicas { finalized, .. } = &payload {
             cost.replicas += finalized.len() / 24;
         }
         let open = if is_last { open(disk) } else { Vec::new() };
-        let request = round(w, dn, told, open);
+        let request = round(w, dn, payload, open);
         cost.bytes += encode(&request, FormatVersion::NEWEST).len();
         let answer = w.call(dn, request).unwrap();
         cost.bytes += encode(&answer, FormatVersion::NEWEST).len();
@@ -249,7 +249,7 @@ impl Twins {
         });
     }
 
-    fn tell(&mut self, dn: usize, kind: ChangeKind, block: Block) {
+    fn maybe_report(&mut self, dn: usize, kind: ChangeKind, block: Block) {
         // Drop some changes, which the digest report must then detect.
         if !self.random.one_in(4) {
             self.both(|w| w.change_now(dn, kind, block));
@@ -282,8 +282,8 @@ impl Twins {
                 };
                 self.disks[dn].insert(it.id.0, (it, state));
                 match state {
-                    ReplicaState::Finalized => self.tell(dn, ChangeKind::Received, it),
-                    ReplicaState::Rbw => self.tell(dn, ChangeKind::Receiving, it),
+                    ReplicaState::Finalized => self.maybe_report(dn, ChangeKind::Received, it),
+                    ReplicaState::Rbw => self.maybe_report(dn, ChangeKind::Receiving, it),
                     _ => {}
                 }
             }
@@ -298,7 +298,7 @@ impl Twins {
             }
             (8, Some(it)) => {
                 if let Some((gone, _)) = self.disks[dn].remove(&it.id.0) {
-                    self.tell(dn, ChangeKind::Deleted, gone);
+                    self.maybe_report(dn, ChangeKind::Deleted, gone);
                 }
             }
             (9, Some(it)) => {
@@ -369,7 +369,7 @@ impl Twins {
             let here = self.disks[dn].get(&it.id.0).map(|(block, _)| *block);
             if here.is_some_and(|here| here.generation_stamp <= it.generation_stamp) {
                 self.disks[dn].remove(&it.id.0);
-                self.tell(dn, ChangeKind::Deleted, here.unwrap());
+                self.maybe_report(dn, ChangeKind::Deleted, here.unwrap());
             }
         }
     }
@@ -394,7 +394,7 @@ impl Twins {
 /// For any history, including one with lost changes, a digest report produces the same map as a
 /// full report.
 #[test]
-fn random_histories_end_where_full_reports_end() {
+fn digest_and_full_reports_agree_on_random_histories() {
     let (mut agreed, mut drilled) = (0, 0);
     for seed in 1..=150 {
         let mut twins = Twins::new(seed);
@@ -500,7 +500,7 @@ fn pending_deletions_agree_and_unknown_replicas_do_not() {
 /// A standby's digests include reports that are waiting for edits. Otherwise, its lag would look
 /// like a mismatch.
 #[test]
-fn reports_that_wait_for_edits_count() {
+fn digests_include_reports_waiting_for_edits() {
     let mut w = World::new(config(), &[RACK]);
     w.m.become_standby(w.now, HaState::Standby);
     w.applied();
@@ -525,7 +525,7 @@ fn reports_that_wait_for_edits_count() {
 
 /// Every round of the report must be generated after the DataNode has acknowledged the new active.
 #[test]
-fn a_digest_ends_content_stale_only_under_the_new_epoch() {
+fn digest_report_clears_content_stale_only_in_the_new_epoch() {
     let (mut w, mut disk) = active_with(500);
     w.m.become_active(w.now, Epoch(9));
     assert_eq!(w.m.stats().content_stale_storages, 1);
@@ -560,7 +560,7 @@ fn a_digest_ends_content_stale_only_under_the_new_epoch() {
 /// An in-flight change must neither look like a mismatch nor hide one. A round is therefore
 /// compared only if the NameNode has applied exactly the changes that the round includes.
 #[test]
-fn a_round_that_includes_other_changes_is_an_error() {
+fn round_with_mismatched_sequence_is_rejected() {
     let (mut w, mut disk) = active_with(100);
     let before = disk.clone();
     let new = w.create(1, 3);
@@ -590,11 +590,11 @@ fn a_round_that_includes_other_changes_is_an_error() {
 }
 
 #[test]
-fn rounds_out_of_order_or_shape_are_refused() {
+fn out_of_order_or_malformed_rounds_are_rejected() {
     let (mut w, disk) = active_with(10);
     w.dns[0].report_id += 1;
-    let mut send = |told: DigestRound| {
-        let request = round(&w, 0, told, Vec::new());
+    let mut send = |payload: DigestRound| {
+        let request = round(&w, 0, payload, Vec::new());
         class(w.call(0, request))
     };
     let zeros = vec![Digest::default(); 64];
@@ -654,7 +654,7 @@ fn live_after_a_loss() -> (u16, u16) {
 }
 
 #[test]
-fn switched_off_every_digest_asks_for_a_full_report() {
+fn disabled_digests_fall_back_to_full_reports() {
     let mut w = World::active(
         BlockConfig {
             digest_reports: false,
@@ -670,7 +670,7 @@ fn switched_off_every_digest_asks_for_a_full_report() {
 
 /// An aborted report does not prevent its storage from reporting again.
 #[test]
-fn a_report_that_broke_off_is_begun_again() {
+fn aborted_report_can_be_restarted() {
     let (mut w, mut disk) = active_with(50);
     disk.remove(&9);
     w.dns[0].report_id += 1;

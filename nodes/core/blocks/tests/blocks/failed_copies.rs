@@ -19,7 +19,7 @@ fn bad(w: &World, b: Block, dn: usize) -> BadReplica {
 
 /// Runs a round and returns the single transfer that it scheduled, if any, along with the source
 /// DataNode.
-fn ordered(w: &mut World) -> Option<(usize, TransferWork)> {
+fn next_transfer(w: &mut World) -> Option<(usize, TransferWork)> {
     w.round();
     let mut found = None;
     for dn in 0..w.dns.len() {
@@ -56,44 +56,44 @@ fn one_corrupt(config: BlockConfig) -> (World, Block) {
 
 /// A failed source is not used again until all the others have been tried.
 #[test]
-fn a_source_that_failed_comes_last() {
+fn failed_source_is_tried_last() {
     let (mut w, b) = one_corrupt(config());
-    let mut asked = Vec::new();
+    let mut sources = Vec::new();
     for _ in 0..4 {
-        let (source, work) = ordered(&mut w).expect("a copy is ordered");
+        let (source, work) = next_transfer(&mut w).expect("a copy is ordered");
         assert_eq!(work.targets[0].name, "dn5");
-        asked.push(source);
+        sources.push(source);
         failed(&mut w, source, b, DatanodeUuid(0));
     }
-    let mut all = asked.clone();
+    let mut all = sources.clone();
     all.sort_unstable();
     assert_eq!(all, [1, 2, 3, 4], "each once");
-    let (again, _) = ordered(&mut w).expect("a copy is ordered");
+    let (again, _) = next_transfer(&mut w).expect("a copy is ordered");
     assert_eq!(
-        again, asked[0],
+        again, sources[0],
         "all failed: the one that failed longest ago"
     );
     w.received(5, b);
-    assert!(ordered(&mut w).is_none());
+    assert!(next_transfer(&mut w).is_none());
     assert_eq!(w.m.stats().pending_replication, 0);
 }
 
 /// A source is also tried last if it reports no failure but its transfer times out.
 #[test]
-fn a_source_that_did_not_deliver_in_time_comes_last() {
+fn timed_out_source_is_tried_last() {
     let short = BlockConfig {
         pending_timeout_ms: 10_000,
         ..config()
     };
     let (mut w, _) = one_corrupt(short);
-    let mut asked = Vec::new();
-    while asked.len() < 4 {
-        if let Some((source, _)) = ordered(&mut w) {
-            asked.push(source);
+    let mut sources = Vec::new();
+    while sources.len() < 4 {
+        if let Some((source, _)) = next_transfer(&mut w) {
+            sources.push(source);
         }
     }
-    asked.sort_unstable();
-    assert_eq!(asked, [1, 2, 3, 4], "each once");
+    sources.sort_unstable();
+    assert_eq!(sources, [1, 2, 3, 4], "each once");
 }
 
 /// Two of three replicas are corrupt. A reader finds the first, and the source of the resulting
@@ -105,7 +105,7 @@ fn a_corrupt_replica_is_found_when_it_is_copied() {
     let b = w.stored_on(3, &[0, 1, 2]);
     let corrupt = bad(&w, b, 0);
     w.m.report_bad_blocks(w.now, &[corrupt]);
-    let (source, _) = ordered(&mut w).expect("a copy is ordered");
+    let (source, _) = next_transfer(&mut w).expect("a copy is ordered");
     let found = bad(&w, b, source);
     let request = Request::ReportBadBlocks {
         blocks: vec![found],
@@ -114,25 +114,25 @@ fn a_corrupt_replica_is_found_when_it_is_copied() {
     failed(&mut w, source, b, DatanodeUuid(0));
     assert_eq!(w.m.stats().pending_replication, 0);
     let good = 3 - source;
-    let (source, work) = ordered(&mut w).expect("another source");
+    let (source, work) = next_transfer(&mut w).expect("another source");
     assert_eq!((source, work.targets.len()), (good, 1));
     w.received(3, b);
     assert_eq!(w.live(b.id), 2);
     // There are two good replicas and no free DataNode for a third, so one corrupt replica is
     // deleted.
     let corrupt_on: Vec<usize> = (0..3).filter(|dn| *dn != good).collect();
-    let told: Vec<usize> = corrupt_on
+    let deleting: Vec<usize> = corrupt_on
         .iter()
         .copied()
         .filter(|dn| w.deletions(*dn) == [b])
         .collect();
-    assert_eq!(told.len(), 1, "not more than is needed");
-    w.deleted(told[0], b);
-    let (_, work) = ordered(&mut w).expect("the third");
-    assert_eq!(work.targets[0].name, format!("dn{}", told[0]));
-    w.received(told[0], b);
+    assert_eq!(deleting.len(), 1, "not more than is needed");
+    w.deleted(deleting[0], b);
+    let (_, work) = next_transfer(&mut w).expect("the third");
+    assert_eq!(work.targets[0].name, format!("dn{}", deleting[0]));
+    w.received(deleting[0], b);
     assert_eq!(w.live(b.id), 3);
-    let last = corrupt_on[0] + corrupt_on[1] - told[0];
+    let last = corrupt_on[0] + corrupt_on[1] - deleting[0];
     assert_eq!(w.deletions(last), [b], "three good ones are there");
     w.deleted(last, b);
     assert_eq!((w.live(b.id), w.m.stats().corrupt), (3, 0));
@@ -148,7 +148,7 @@ fn a_corrupt_replica_makes_room_on_the_last_datanode() {
     w.m.report_bad_blocks(w.now, &[corrupt]);
     assert_eq!(w.deletions(0), [b]);
     w.deleted(0, b);
-    let (_, work) = ordered(&mut w).expect("a copy is ordered");
+    let (_, work) = next_transfer(&mut w).expect("a copy is ordered");
     assert_eq!(work.targets[0].name, "dn0");
     w.received(0, b);
     assert_eq!((w.live(b.id), w.m.stats().corrupt), (3, 0));
@@ -182,33 +182,36 @@ fn a_corrupt_replica_makes_room_when_the_last_free_datanode_dies() {
 
 /// A failed target is used again only if there are no others.
 #[test]
-fn a_target_that_refused_is_avoided() {
+fn failed_target_is_avoided() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(2, &[0]);
     let mut refused = Vec::new();
     for _ in 0..3 {
-        let (source, work) = ordered(&mut w).expect("a copy is ordered");
+        let (source, work) = next_transfer(&mut w).expect("a copy is ordered");
         assert_eq!(source, 0);
         refused.push(work.targets[0].name.clone());
         failed(&mut w, source, b, work.targets[0].datanode);
     }
     refused.sort();
     assert_eq!(refused, ["dn1", "dn2", "dn3"], "each once");
-    assert!(ordered(&mut w).is_some(), "better one of them than none");
+    assert!(
+        next_transfer(&mut w).is_some(),
+        "better one of them than none"
+    );
 }
 
 /// A failure report has no effect if it arrives late or comes from a DataNode other than the
 /// source.
 #[test]
-fn only_the_source_can_give_up() {
+fn only_the_source_can_report_a_failed_transfer() {
     let (mut w, b) = one_corrupt(config());
-    let (source, _) = ordered(&mut w).expect("a copy is ordered");
+    let (source, _) = next_transfer(&mut w).expect("a copy is ordered");
     let other = (1..5).find(|dn| *dn != source).unwrap();
     failed(&mut w, other, b, DatanodeUuid(0));
     assert_eq!(w.m.stats().pending_replication, 1);
-    assert!(ordered(&mut w).is_none());
+    assert!(next_transfer(&mut w).is_none());
     w.received(5, b);
     failed(&mut w, source, b, DatanodeUuid(0));
-    assert!(ordered(&mut w).is_none());
+    assert!(next_transfer(&mut w).is_none());
     assert_eq!(w.live(b.id), 5);
 }

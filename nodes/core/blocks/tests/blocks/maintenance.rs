@@ -32,10 +32,10 @@ fn only(w: &mut World, alive: &[usize]) {
 /// is replicated first. While the node is dead, none of its blocks is reported missing or
 /// re-replicated. Everything returns to normal when the node comes back.
 #[test]
-fn a_datanode_in_maintenance_may_be_stopped_and_nothing_is_copied_for_it() {
+fn stopping_a_datanode_in_maintenance_triggers_no_replication() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let lonely = w.stored_on(1, &[0]);
+    let single = w.stored_on(1, &[0]);
     maintain(&mut w, &[("dn0", None)]);
     assert_eq!(w.state(0), "entering maintenance");
     assert_eq!(w.m.stats().under_replicated, 1, "the lonely one");
@@ -48,7 +48,7 @@ fn a_datanode_in_maintenance_may_be_stopped_and_nothing_is_copied_for_it() {
             held[0].staying,
             held[0].needed
         ),
-        (1, lonely.id, 0, 1)
+        (1, single.id, 0, 1)
     );
     assert_eq!(w.copies(10), 1);
     assert_eq!(w.state(0), "in maintenance");
@@ -65,17 +65,17 @@ fn a_datanode_in_maintenance_may_be_stopped_and_nothing_is_copied_for_it() {
     assert_eq!((stats.under_replicated, stats.missing), (0, 0));
     assert_eq!(w.locations(b.id).len(), 2, "nobody is sent to a dead one");
     w.register(0);
-    w.report(0, &[b, lonely]);
+    w.report(0, &[b, single]);
     maintain(&mut w, &[]);
     assert_eq!(w.state(0), "live");
     w.copies(10);
-    assert_eq!((w.live(b.id), w.live(lonely.id)), (3, 1));
+    assert_eq!((w.live(b.id), w.live(single.id)), (3, 1));
     assert_eq!(w.m.stats().under_replicated, 0);
 }
 
 /// Blocks are replicated only up to the maintenance minimum.
 #[test]
-fn copies_are_made_up_to_the_minimum_for_maintenance() {
+fn replicates_only_up_to_the_maintenance_minimum() {
     let mut w = World::active(config(), &[RACK; 5]);
     let b = w.stored_on(2, &[0, 1]);
     maintain(&mut w, &[("dn0", None), ("dn1", None)]);
@@ -98,7 +98,7 @@ fn copies_are_made_up_to_the_minimum_for_maintenance() {
 /// When maintenance expires, the DataNode returns to service. If it is dead, its replicas are
 /// dropped and re-replicated.
 #[test]
-fn maintenance_ends_by_itself() {
+fn maintenance_expires() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(3, &[0, 1, 2]);
     maintain(&mut w, &[("dn0", Some(1_000_000)), ("dn1", Some(20_000))]);
@@ -130,7 +130,7 @@ fn maintenance_ends_by_itself() {
 }
 
 #[test]
-fn an_open_block_keeps_a_datanode_from_maintenance_and_is_named() {
+fn open_block_delays_maintenance_and_is_listed() {
     let mut w = World::active(config(), &[RACK; 3]);
     let open = w.allocate(1);
     w.change_now(0, ChangeKind::Receiving, open);

@@ -29,7 +29,7 @@ fn racks(targets: &[ReplicaTarget]) -> BTreeMap<&str, usize> {
 }
 
 #[test]
-fn local_then_another_rack_then_that_rack_again() {
+fn first_replica_is_local_and_next_two_share_a_remote_rack() {
     let mut w = World::active(
         config(),
         &["/a", "/a", "/a", "/b", "/b", "/b", "/c", "/c", "/c"],
@@ -44,7 +44,7 @@ fn local_then_another_rack_then_that_rack_again() {
 }
 
 #[test]
-fn placement_properties_hold_for_every_shape() {
+fn placement_properties_hold_for_every_topology() {
     let layouts: [&[&str]; 5] = [
         &["/a"; 6],
         &["/a", "/a", "/b", "/b", "/b"],
@@ -125,7 +125,7 @@ fn full_stale_busy_failed_and_leaving_datanodes_are_avoided() {
 }
 
 #[test]
-fn space_promised_since_the_last_heartbeat_counts() {
+fn space_reserved_since_the_last_heartbeat_is_unavailable() {
     let mut w = World::active(config(), &["/a"]);
     w.dns[0].remaining = 3 << 20;
     w.heartbeat(0);
@@ -138,7 +138,7 @@ fn space_promised_since_the_last_heartbeat_counts() {
 }
 
 #[test]
-fn nobody_left_is_an_error_users_know() {
+fn no_targets_error_matches_hdfs_wording() {
     let mut w = World::active(config(), &["/a", "/a"]);
     let all = [w.dns[0].uuid, w.dns[1].uuid];
     let mut request = request(3, None);
@@ -152,7 +152,7 @@ fn nobody_left_is_an_error_users_know() {
 }
 
 #[test]
-fn a_refusal_says_why_each_datanode_was_left_out() {
+fn placement_error_explains_why_each_datanode_was_skipped() {
     let mut w = World::active(config(), &["/a"; 6]);
     w.dns[0].remaining = 1 << 19;
     w.dns[1].remaining = 3 << 19;
@@ -200,7 +200,7 @@ fn favored_datanodes_are_chosen_unless_they_are_unknown_or_excluded() {
 /// Two DataNodes are still in the pipeline, so "could only be written to 2 of the 1 nodes" would
 /// make no sense.
 #[test]
-fn a_pipeline_that_gets_no_replacement_is_not_called_too_short() {
+fn failed_pipeline_replacement_has_its_own_error_message() {
     let mut w = World::active(config(), &["/a"; 3]);
     let existing = [w.dns[0].uuid, w.dns[1].uuid];
     let failed = [w.dns[2].uuid];
@@ -215,7 +215,7 @@ fn a_pipeline_that_gets_no_replacement_is_not_called_too_short() {
 }
 
 #[test]
-fn a_replacement_respects_the_nodes_that_stay() {
+fn replacement_accounts_for_racks_of_existing_nodes() {
     let mut w = World::active(config(), &["/a", "/a", "/a", "/b", "/b"]);
     let existing = [w.dns[0].uuid, w.dns[1].uuid];
     for _ in 0..50 {
@@ -246,7 +246,7 @@ fn readers_get_the_nearest_replica_first() {
 }
 
 #[test]
-fn the_same_seed_places_the_same() {
+fn placement_is_deterministic_for_a_seed() {
     let run = || {
         let mut w = World::active(config(), &["/a", "/a", "/b", "/b"]);
         let mut names = Vec::new();

@@ -24,7 +24,7 @@ fn start(w: &mut World, id: BlockId) -> Result<GenerationStamp, RecoveryError> {
     Ok(stamp)
 }
 
-fn orders(w: &mut World) -> Vec<(usize, RecoveryWork)> {
+fn recovery_commands(w: &mut World) -> Vec<(usize, RecoveryWork)> {
     let mut found = Vec::new();
     for dn in 0..w.dns.len() {
         for action in w.execute(dn) {
@@ -37,13 +37,13 @@ fn orders(w: &mut World) -> Vec<(usize, RecoveryWork)> {
 }
 
 #[test]
-fn a_live_primary_gets_the_order_with_all_replicas_that_may_take_part() {
+fn live_primary_receives_all_candidate_replicas() {
     let mut w = World::active(config(), &[RACK; 3]);
     let open = open_on(&mut w, &[0, 1, 2]);
     let id = start(&mut w, open.id).unwrap();
     let state = w.m.stored(open.id).unwrap().state;
     assert_eq!(state, BlockState::UnderRecovery);
-    let found = orders(&mut w);
+    let found = recovery_commands(&mut w);
     assert_eq!(found.len(), 1);
     let work = &found[0].1;
     assert_eq!((work.block, work.recovery_id), (open, id));
@@ -77,7 +77,7 @@ fn a_live_primary_gets_the_order_with_all_replicas_that_may_take_part() {
 }
 
 #[test]
-fn recoveries_do_not_pile_up_and_the_next_one_has_another_primary() {
+fn recoveries_do_not_overlap_and_rotate_the_primary() {
     let mut w = World::active(config(), &[RACK; 3]);
     let open = open_on(&mut w, &[0, 1]);
     let first = start(&mut w, open.id).unwrap();
@@ -88,13 +88,13 @@ fn recoveries_do_not_pile_up_and_the_next_one_has_another_primary() {
             running: first
         })
     );
-    let primary = orders(&mut w)[0].0;
+    let primary = recovery_commands(&mut w)[0].0;
     let mut primaries = vec![primary];
     for _ in 0..3 {
         w.advance(30_000);
         (0..3).for_each(|dn| drop(w.heartbeat(dn)));
         start(&mut w, open.id).unwrap();
-        primaries.push(orders(&mut w)[0].0);
+        primaries.push(recovery_commands(&mut w)[0].0);
     }
     assert!(
         primaries.windows(2).all(|pair| pair[0] != pair[1]),
@@ -103,15 +103,15 @@ fn recoveries_do_not_pile_up_and_the_next_one_has_another_primary() {
 }
 
 #[test]
-fn a_primary_that_died_is_not_waited_for() {
-    let patient = hadal_blocks::BlockConfig {
+fn recovery_does_not_wait_for_a_dead_primary() {
+    let long_timeout = hadal_blocks::BlockConfig {
         recovery_timeout_ms: 10_000_000,
         ..config()
     };
-    let mut w = World::active(patient, &[RACK; 3]);
+    let mut w = World::active(long_timeout, &[RACK; 3]);
     let open = open_on(&mut w, &[0, 1]);
     start(&mut w, open.id).unwrap();
-    let dead = orders(&mut w)[0].0;
+    let dead = recovery_commands(&mut w)[0].0;
     for _ in 0..100 {
         w.advance(3_000);
         (0..3).filter(|dn| *dn != dead).for_each(|dn| {
@@ -125,7 +125,7 @@ fn a_primary_that_died_is_not_waited_for() {
     w.run_due();
     assert_eq!(w.m.check_start(w.now, open.id), Ok(()));
     start(&mut w, open.id).unwrap();
-    let found = orders(&mut w);
+    let found = recovery_commands(&mut w);
     assert_eq!((found[0].0, found[0].1.locations.len()), (1 - dead, 1));
 }
 
@@ -138,7 +138,7 @@ fn dead_datanodes_are_not_asked_to_recover() {
     w.heartbeat(2);
     w.run_due();
     start(&mut w, open.id).unwrap();
-    let found = orders(&mut w);
+    let found = recovery_commands(&mut w);
     assert_eq!(found[0].0, 1);
     assert_eq!(found[0].1.locations.len(), 1);
 }
@@ -163,7 +163,7 @@ fn after_a_failover_restarted_replicas_wait_for_better_ones() {
     assert_eq!(start(&mut w, open.id), refused);
     w.report_with(1, &[], vec![replica(open, ReplicaState::Rbw, 9)]);
     start(&mut w, open.id).unwrap();
-    assert_eq!(orders(&mut w)[0].1.locations.len(), 2);
+    assert_eq!(recovery_commands(&mut w)[0].1.locations.len(), 2);
 
     let (mut w, open) = restarted();
     w.report_with(1, &[], vec![replica(open, ReplicaState::Rwr, 9)]);
@@ -209,7 +209,7 @@ fn a_block_that_was_never_written_cannot_be_recovered() {
 }
 
 #[test]
-fn after_a_failover_reports_tell_who_takes_part_in_a_recovery() {
+fn reports_determine_recovery_participants_after_failover() {
     let mut w = World::active(config(), &[RACK; 2]);
     w.m.become_standby(w.now, HaState::Standby);
     let open = open_on(&mut w, &[0, 1]);
@@ -218,11 +218,11 @@ fn after_a_failover_reports_tell_who_takes_part_in_a_recovery() {
         (dn.acknowledged, dn.executed) = (Epoch(4), 0);
     }
     start(&mut w, open.id).unwrap();
-    assert_eq!(orders(&mut w)[0].1.locations.len(), 2);
+    assert_eq!(recovery_commands(&mut w)[0].1.locations.len(), 2);
 }
 
 #[test]
-fn a_recovery_started_by_the_old_active_is_refused_by_the_new_one() {
+fn new_active_rejects_recovery_started_by_the_old_active() {
     let mut w = World::active(config(), &[RACK; 2]);
     let open = open_on(&mut w, &[0, 1]);
     let id = start(&mut w, open.id).unwrap();
@@ -237,7 +237,7 @@ fn a_recovery_started_by_the_old_active_is_refused_by_the_new_one() {
 }
 
 #[test]
-fn a_committed_block_that_is_recovered_keeps_no_replica_of_the_old_stamp() {
+fn recovering_a_committed_block_drops_replicas_with_the_old_stamp() {
     let two = hadal_blocks::BlockConfig {
         min_replication: 2,
         ..config()

@@ -143,19 +143,19 @@ fn transfers_are_limited(whole_copy_bytes: u64, blocks: usize, each: usize) {
 }
 
 #[test]
-fn transfers_per_datanode_are_limited_and_a_lost_copy_is_ordered_again() {
+fn transfers_per_datanode_are_limited_and_retried_on_timeout() {
     transfers_are_limited(1, 10, 2);
 }
 
 /// HDFS counts blocks regardless of their length, so it would send only two small blocks per
 /// heartbeat.
 #[test]
-fn small_blocks_take_a_share_of_a_transfer_each() {
+fn small_blocks_count_as_partial_transfers() {
     transfers_are_limited(64 << 20, 80, 32);
 }
 
 #[test]
-fn closing_a_file_copies_nothing_while_its_pipeline_still_reports() {
+fn closing_a_file_waits_for_pipeline_reports_before_replicating() {
     let mut w = World::active(config(), &[RACK; 4]);
     let open = w.allocate(3);
     let nodes: Vec<_> = w.dns[..3]
@@ -181,7 +181,7 @@ fn closing_a_file_copies_nothing_while_its_pipeline_still_reports() {
 /// DataNodes choose the volume themselves. The NameNode must not wait for a report from the volume
 /// that it expected, and it must still create the missing replica.
 #[test]
-fn a_replica_on_another_volume_than_expected_is_not_awaited() {
+fn replica_on_an_unexpected_volume_is_not_left_pending() {
     let mut w = World::active(config(), &[RACK; 3]);
     let mut expected = Vec::new();
     for dn in 0..2 {
@@ -205,7 +205,7 @@ fn a_replica_on_another_volume_than_expected_is_not_awaited() {
 }
 
 #[test]
-fn lowering_and_raising_the_replication_deletes_and_copies() {
+fn changing_replication_deletes_or_adds_replicas() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(3, &[0, 1, 2]);
     let mut has = vec![vec![b]; 3];
@@ -218,7 +218,7 @@ fn lowering_and_raising_the_replication_deletes_and_copies() {
 }
 
 #[test]
-fn excess_goes_from_the_crowded_rack_and_where_space_is_scarce() {
+fn excess_replica_is_deleted_from_fullest_node_on_shared_rack() {
     let mut w = World::active(config(), &["/a", "/a", "/b", "/b"]);
     w.dns[0].remaining = 5 * GB;
     w.dns[2].remaining = GB;
@@ -266,9 +266,9 @@ fn corrupt_replicas_are_deleted_after_enough_good_ones_exist() {
     w.m.report_bad_blocks(w.now, &report);
     w.m.report_bad_blocks(w.now, &report);
     let events = core::iter::from_fn(|| w.m.poll_event());
-    let told =
+    let corruptions =
         events.filter(|event| matches!(event, BlockEvent::Corrupt { name, .. } if name == "dn1"));
-    assert_eq!(told.count(), 1, "told once");
+    assert_eq!(corruptions.count(), 1, "told once");
     assert_eq!(w.locations(b.id), ["dn0"]);
     assert_eq!((w.m.stats().corrupt, w.m.stats().under_replicated), (1, 1));
     assert_eq!(w.m.corrupt(9)[0].block, b);
@@ -306,7 +306,7 @@ fn the_last_replica_is_never_deleted_for_being_corrupt() {
 }
 
 #[test]
-fn deletions_of_two_actives_never_destroy_the_last_replica() {
+fn deletions_by_two_actives_never_destroy_the_last_replica() {
     // NN1 scheduled the excess replicas of 30 blocks for deletion. NN2 takes over without knowing
     // which replicas were deleted.
     let mut w = World::active(config(), &[RACK; 3]);
@@ -381,7 +381,7 @@ fn deletions_queued_before_a_change_of_role_are_dropped() {
 }
 
 #[test]
-fn excess_replicas_are_kept_when_needed_again_before_the_order_was_sent() {
+fn unsent_deletion_is_canceled_if_the_replica_is_needed_again() {
     let mut w = World::active(config(), &[RACK; 3]);
     let (a, b) = (w.stored_on(3, &[0, 1, 2]), w.stored_on(3, &[0, 1, 2]));
     w.committed = 0;
@@ -403,7 +403,7 @@ fn excess_replicas_are_kept_when_needed_again_before_the_order_was_sent() {
 }
 
 #[test]
-fn a_deletion_of_a_replica_that_was_replaced_is_dropped() {
+fn deletion_is_dropped_if_the_replica_was_replaced() {
     let mut w = World::active(config(), &[RACK; 2]);
     let b = w.stored_on(1, &[0]);
     let stale = block(b.id.0, b.generation_stamp.0 - 1, 100);
@@ -432,7 +432,7 @@ fn deletions_of_corrupt_replicas_wait_for_fresh_reports_too() {
 }
 
 #[test]
-fn the_scan_finds_after_promotion_what_was_missed_before() {
+fn scan_after_promotion_queues_under_replicated_blocks() {
     let small = BlockConfig {
         scan_batch: 7,
         ..config()
@@ -452,7 +452,7 @@ fn the_scan_finds_after_promotion_what_was_missed_before() {
 }
 
 #[test]
-fn removing_a_block_under_copy_frees_its_source() {
+fn removing_a_block_during_transfer_frees_its_source() {
     let mut w = World::active(config(), &[RACK; 3]);
     for _ in 0..30 {
         let b = w.stored_on(2, &[0]);

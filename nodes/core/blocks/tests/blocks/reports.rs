@@ -71,7 +71,7 @@ impl Helpers for Threads {
 }
 
 #[test]
-fn a_large_report_says_the_same_with_the_help_of_other_threads() {
+fn helper_threads_do_not_change_the_result_of_a_large_report() {
     let outcome = |help: bool| {
         let mut w = World::active(config(), &[RACK; 3]);
         if help {
@@ -82,14 +82,14 @@ fn a_large_report_says_the_same_with_the_help_of_other_threads() {
             let some = blocks.iter().filter(|b| b.id.0 % 5 != rest);
             some.copied().collect()
         };
-        let (strangers, gone) = (3_000, blocks[0].id.0 + 1_000_000);
+        let (orphans, gone) = (3_000, blocks[0].id.0 + 1_000_000);
         w.report(0, &blocks);
         w.report(1, &some(0));
         w.report(2, &some(1));
         // These replicas have the wrong length or belong to no block.
         let mut odd = some(2);
         odd.iter_mut().step_by(9).for_each(|b| b.length += 1);
-        odd.extend((0..strangers).map(|n| block(gone + n, 1, 1)));
+        odd.extend((0..orphans).map(|n| block(gone + n, 1, 1)));
         w.report(0, &odd);
         // An unsorted report is rejected, and the next report repairs the map.
         let mut reversed = World::packed(&blocks).to_vec();
@@ -108,7 +108,7 @@ fn a_large_report_says_the_same_with_the_help_of_other_threads() {
 }
 
 #[test]
-fn a_report_in_parts_says_the_same_wherever_it_is_cut() {
+fn result_does_not_depend_on_how_a_report_is_split() {
     for seed in 0..40u64 {
         let mut w = World::active(config(), &[RACK, RACK]);
         let blocks: Vec<Block> = (0..400).map(|n| w.create(2, n)).collect();
@@ -137,7 +137,7 @@ fn a_report_in_parts_says_the_same_wherever_it_is_cut() {
 }
 
 #[test]
-fn malformed_reports_are_refused_and_leave_the_slot() {
+fn malformed_reports_are_rejected_and_release_the_slot() {
     let mut w = World::active(config(), &[RACK]);
     let blocks: Vec<Block> = (0..50).map(|n| w.create(1, n)).collect();
     let mut reversed = Vec::new();
@@ -161,7 +161,7 @@ fn malformed_reports_are_refused_and_leave_the_slot() {
 
 /// A rejection that looked like success would keep a DataNode from reporting for hours.
 #[test]
-fn a_refused_report_is_an_error_and_a_slot_comes_by_heartbeat() {
+fn rejected_report_is_an_error_and_heartbeats_grant_slots() {
     let one = BlockConfig {
         report_slots: 1,
         ..config()
@@ -189,7 +189,7 @@ fn a_refused_report_is_an_error_and_a_slot_comes_by_heartbeat() {
 }
 
 #[test]
-fn a_report_under_way_goes_on_after_its_slot_ended() {
+fn report_in_progress_continues_after_its_slot_expires() {
     let one = BlockConfig {
         report_slots: 1,
         ..config()
@@ -208,7 +208,7 @@ fn a_report_under_way_goes_on_after_its_slot_ended() {
 }
 
 #[test]
-fn a_repeated_report_is_processed_once_and_a_broken_off_one_in_full() {
+fn duplicate_report_is_ignored_and_aborted_report_is_redone() {
     let mut w = World::active(config(), &[RACK]);
     let blocks: Vec<Block> = (0..100).map(|n| w.create(1, n)).collect();
     let packed = World::packed(&blocks);
@@ -298,7 +298,7 @@ fn a_report_does_not_undo_changes_that_are_newer_than_it() {
 }
 
 #[test]
-fn unknown_replicas_are_deleted_by_an_active_only() {
+fn unknown_replicas_are_deleted_only_by_an_active() {
     let stray = |w: &mut World| {
         let stray = w.create(1, 9);
         w.remove(&[stray.id]);
@@ -322,7 +322,7 @@ fn unknown_replicas_are_deleted_by_an_active_only() {
 }
 
 #[test]
-fn an_active_neither_takes_nor_deletes_replicas_newer_than_any_edit() {
+fn active_neither_accepts_nor_deletes_replicas_newer_than_any_edit() {
     let mut w = World::active(config(), &[RACK]);
     let known = w.create(1, 1);
     let ahead = [block(known.id.0 + 50, 5, 1), block(known.id.0, 99_999, 1)];
@@ -334,7 +334,7 @@ fn an_active_neither_takes_nor_deletes_replicas_newer_than_any_edit() {
 }
 
 #[test]
-fn a_standby_queues_reports_in_order_until_the_edit_comes() {
+fn standby_queues_reports_in_order_until_the_edit_arrives() {
     let mut w = standby(2);
     let next = block(1, 1001, 0);
     let done = block(1, 1001, 70);
@@ -394,7 +394,7 @@ fn an_append_reported_before_its_edits_corrupts_nothing() {
 }
 
 #[test]
-fn content_stale_ends_only_with_a_report_made_under_the_new_epoch() {
+fn only_a_report_from_the_new_epoch_clears_content_stale() {
     let mut w = World::active(config(), &[RACK]);
     w.m.become_active(w.now, Epoch(8));
     w.run_due();
@@ -448,7 +448,7 @@ fn a_datanode_that_fills_the_queue_must_register_again() {
 }
 
 #[test]
-fn a_delete_that_comes_before_the_edit_it_follows_stays_in_order() {
+fn deletion_reported_before_its_edit_is_applied_in_order() {
     let mut w = standby(1);
     let b = block(1, 1001, 5);
     w.received(0, b);
@@ -510,7 +510,7 @@ fn random_reports_match_a_model() {
 }
 
 #[test]
-fn counts_of_first_reports_hold_after_promotion() {
+fn counts_from_initial_reports_are_correct_after_promotion() {
     let mut w = standby(3);
     let blocks: Vec<Block> = (0..90).map(|n| w.create(2, n)).collect();
     w.report(0, &blocks[..60]);
@@ -532,7 +532,7 @@ fn counts_of_first_reports_hold_after_promotion() {
 }
 
 #[test]
-fn packed_entries_are_what_the_protocol_says() {
+fn packed_entries_match_the_protocol_encoding() {
     let mut packed = Vec::new();
     ReportEntries::push(&mut packed, &block(1, 2, 3));
     assert_eq!(World::packed(&[block(1, 2, 3)]), packed);

@@ -19,18 +19,18 @@ struct Image {
 /// Returns the image that would be saved for these blocks.
 fn saved(w: &World, blocks: &[(Block, u16)]) -> Image {
     let storages = w.m.storages();
-    let place = |storage: u32| {
+    let image_index = |storage: u32| {
         let before = storages[..storage as usize].iter().flatten();
         before.count() as u32
     };
     let blocks = blocks.iter().map(|(block, replication)| {
-        let mut places = Vec::new();
+        let mut image_indices = Vec::new();
         w.m.each_replica(block.id, |storage| {
             if storages[storage as usize].is_some() {
-                places.push(place(storage));
+                image_indices.push(image_index(storage));
             }
         });
-        (*block, *replication, places)
+        (*block, *replication, image_indices)
     });
     Image {
         blocks: blocks.collect(),
@@ -51,9 +51,13 @@ fn loaded(old: &World, image: &Image, config: BlockConfig, remember: bool, activ
         w.m.remember_storages(image.storages.clone());
     }
     w.m.reserve(image.blocks.len() as u64);
-    for (block, replication, places) in &image.blocks {
-        let places = if remember { places.as_slice() } else { &[] };
-        w.m.load_remembered(*block, InodeId(7), *replication, false, places);
+    for (block, replication, image_indices) in &image.blocks {
+        let image_indices = if remember {
+            image_indices.as_slice()
+        } else {
+            &[]
+        };
+        w.m.load_remembered(*block, InodeId(7), *replication, false, image_indices);
     }
     w.m.become_standby(w.now, HaState::Standby);
     w.applied();
@@ -113,7 +117,7 @@ fn one_small_call_confirms_a_storage_after_a_restart() {
 
 /// Locations that do not fit inline in a map entry are remembered too.
 #[test]
-fn blocks_of_many_replicas_are_remembered() {
+fn blocks_with_many_replicas_are_remembered() {
     let (old, blocks, disks) = stored(6, 300, 5);
     let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
     for (dn, disk) in disks.iter().enumerate() {
@@ -127,14 +131,14 @@ fn blocks_of_many_replicas_are_remembered() {
 /// Only the leaves that changed while the NameNode was down are transferred. The rest are confirmed
 /// while descending the digest tree.
 #[test]
-fn what_differs_costs_its_leaves_only() {
+fn only_differing_leaves_are_transferred() {
     let (old, blocks, mut disks) = stored(3, 6_000, 3);
     let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
     let lost = blocks[17].0;
     disks[1].remove(&lost.id.0);
-    let cut = blocks[99].0;
-    let shorter = block(cut.id.0, cut.generation_stamp.0, 1);
-    disks[1].insert(cut.id.0, (shorter, ReplicaState::Finalized));
+    let truncated = blocks[99].0;
+    let shorter = block(truncated.id.0, truncated.generation_stamp.0, 1);
+    disks[1].insert(truncated.id.0, (shorter, ReplicaState::Finalized));
     for (dn, disk) in disks.iter().enumerate() {
         w.register(dn);
         let cost = digest(&mut w, dn, disk);
@@ -145,7 +149,7 @@ fn what_differs_costs_its_leaves_only() {
         assert_eq!(cost.rounds, ["Root", "Nodes", "Leaves", "Replicas"]);
         assert!(cost.replicas < 20, "{cost:?}");
     }
-    assert_eq!((w.live(lost.id), w.live(cut.id)), (2, 2));
+    assert_eq!((w.live(lost.id), w.live(truncated.id)), (2, 2));
     assert!(!w.locations(lost.id).contains(&"dn1".to_owned()));
     assert_eq!(w.m.unconfirmed(), 0);
     assert!(w.m.digests_hold());
@@ -154,7 +158,7 @@ fn what_differs_costs_its_leaves_only() {
 /// If everything differs, the DataNode falls back to a full report and the remembered locations are
 /// dropped.
 #[test]
-fn a_full_report_replaces_what_is_remembered() {
+fn full_report_replaces_remembered_locations() {
     let (old, blocks, _) = stored(3, 5_000, 3);
     let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
     w.register(0);
@@ -173,7 +177,7 @@ fn a_full_report_replaces_what_is_remembered() {
 /// An incremental report that arrives before the digest replaces the remembered locations of its
 /// blocks.
 #[test]
-fn changes_before_the_digest_are_believed() {
+fn incremental_reports_override_remembered_locations() {
     let (old, blocks, mut disks) = stored(3, 500, 3);
     let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
     w.register(0);
@@ -225,7 +229,7 @@ fn edits_newer_than_the_image_apply() {
 /// If a storage is lost or never registers, its remembered locations are never counted and are
 /// eventually dropped.
 #[test]
-fn storages_that_never_register_are_given_up() {
+fn locations_of_storages_that_never_register_are_dropped() {
     let (old, blocks, disks) = stored(3, 200, 3);
     let mut w = loaded(&old, &saved(&old, &blocks), config(), true, true);
     w.register(0);
@@ -271,7 +275,7 @@ fn known_at_registration() -> (bool, u64) {
 /// No matter how disks and blocks have changed since the image, a NameNode that uses remembered
 /// locations and digest reports ends up with the same map as one that uses only full reports.
 #[test]
-fn a_restart_ends_where_full_reports_end() {
+fn remembered_locations_and_full_reports_produce_the_same_map() {
     let mut short = 0;
     for seed in 1..60 {
         let mut random = Random(seed * 7_919);
@@ -366,7 +370,7 @@ fn a_restart_ends_where_full_reports_end() {
 
 /// Blocks that are looked up before the image is sorted also have no locations.
 #[test]
-fn nothing_is_known_while_the_image_is_loaded() {
+fn blocks_have_no_locations_while_the_image_is_loading() {
     let mut m = BlockManager::new(config(), crate::world::info(), 1);
     m.remember_storages(vec![(DatanodeUuid(100), StorageUuid(1_000))]);
     for id in 1..200 {

@@ -42,7 +42,7 @@ fn added_blocks_count_whether_the_edit_or_the_report_comes_first() {
 }
 
 #[test]
-fn deleted_blocks_leave_the_counts_and_never_below_zero() {
+fn deleting_blocks_lowers_the_counts_without_underflow() {
     // The blocks are deleted before any replica is reported.
     let (mut w, blocks) = restarted(5);
     assert_eq!(w.safe(), (0, 5));
@@ -92,7 +92,7 @@ fn open_blocks_are_not_counted() {
 }
 
 #[test]
-fn blocks_of_an_image_are_complete_except_the_last_of_open_files() {
+fn loaded_blocks_are_complete_unless_open() {
     let mut w = World::new(config(), &[RACK]);
     w.m.load(block(1, 1, 10), InodeId(2), 3, false);
     w.m.load(block(2, 1, 5), InodeId(2), 3, true);
@@ -125,7 +125,7 @@ fn safe_mode_ends_after_the_threshold_and_the_extension() {
 }
 
 #[test]
-fn safe_mode_waits_for_the_minimum_of_datanodes() {
+fn safe_mode_waits_for_the_minimum_number_of_datanodes() {
     let two = BlockConfig {
         safe_mode_min_datanodes: 2,
         ..config()
@@ -165,7 +165,7 @@ fn the_safe_mode_message_names_missing_blocks_and_dead_datanodes() {
 }
 
 #[test]
-fn manual_safe_mode_needs_a_manual_leave() {
+fn manual_safe_mode_must_be_left_manually() {
     let mut w = World::active(config(), &[RACK]);
     w.m.enter_safe_mode(w.now);
     w.advance(100_000);
@@ -197,7 +197,7 @@ fn a_namenode_promoted_in_safe_mode_leaves_it_with_the_right_counts() {
 }
 
 #[test]
-fn a_standby_out_of_safe_mode_queues_no_copies() {
+fn standby_queues_no_replication_after_leaving_safe_mode() {
     let (mut w, blocks) = restarted(4);
     let txid = w.next_txid();
     let ids: Vec<BlockId> = blocks.iter().map(|b| b.id).collect();

@@ -23,7 +23,7 @@ fn to(dn: usize, ms: u32) -> RoundTrip {
 }
 
 #[test]
-fn a_datanode_whose_network_is_slow_is_found_by_the_others() {
+fn slow_network_is_detected_from_peer_measurements() {
     let mut w = World::active(config(), &["/a"; 4]);
     assert!(slow(&mut w).is_empty(), "nothing is known");
     w.dns[0].round_trips = vec![to(1, 1), to(2, 80), to(3, 2)];
@@ -41,7 +41,7 @@ fn a_datanode_whose_network_is_slow_is_found_by_the_others() {
 }
 
 #[test]
-fn a_datanode_whose_disk_is_slow_is_found() {
+fn slow_disk_is_detected() {
     let mut w = World::active(config(), &["/a"; 3]);
     (w.dns[0].sync_us, w.dns[1].sync_us) = (9_000, 400_000);
     assert!(slow(&mut w).is_empty(), "two disks cannot be compared");

@@ -28,7 +28,7 @@ fn an_rbw_replica_of_a_closed_block_is_late_not_corrupt() {
 }
 
 #[test]
-fn replicas_of_another_stamp_or_length_are_corrupt_and_deleted_once_enough_are_good() {
+fn mismatched_replicas_are_corrupt_and_deleted_once_enough_are_good() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.create(2, 100);
     let stale = block(b.id.0, b.generation_stamp.0 - 1, 100);
@@ -64,7 +64,7 @@ fn replicas_of_another_stamp_or_length_are_corrupt_and_deleted_once_enough_are_g
 }
 
 #[test]
-fn a_block_is_committed_until_minimal_replication_is_reported() {
+fn block_stays_committed_until_it_has_minimum_replication() {
     let two = BlockConfig {
         min_replication: 2,
         ..config()

@@ -47,7 +47,7 @@ fn the_replication_of_a_large_file_changes_in_steps_and_in_order() {
 }
 
 #[test]
-fn a_round_of_copies_is_ordered_in_steps() {
+fn replication_round_runs_in_steps() {
     let mut w = World::active(config(), &RACKS);
     // There is no DataNode available for these blocks' third replicas.
     for _ in 0..1_000 {

@@ -45,7 +45,7 @@ fn a_replica_is_corrupt_only_if_its_datanode_says_so() {
 
 /// DataNodes are not asked to verify blocks that they do not have.
 #[test]
-fn what_is_said_of_unknown_replicas_is_ignored() {
+fn reports_about_unknown_replicas_are_ignored() {
     let mut w = World::active(config(), &[RACK; 2]);
     let b = w.stored_on(1, &[0]);
     let older = Block {

@@ -65,7 +65,7 @@ fn spare_replicas_are_not_kept() {
 }
 
 #[test]
-fn what_newer_metadata_may_need_is_not_removed() {
+fn replicas_set_aside_for_an_unknown_upgrade_are_kept() {
     let mut w = World::active(config(), &[RACK]);
     w.committed = 100;
     w.dns[0].set_aside = vec![TxId(101)];
@@ -92,12 +92,12 @@ fn a_datanode_that_missed_rollbacks_registers_again() {
         w.dns[0].set_aside = vec![back.upgrade];
         assert_eq!(w.execute(0), [Action::Register]);
     }
-    let answer = w.call(0, Request::VersionRequest);
-    let told = match answer {
+    let response = w.call(0, Request::VersionRequest);
+    let reported = match response {
         Ok(Response::Version { rolled_back, .. }) => rolled_back,
         other => panic!("{other:?}"),
     };
-    assert_eq!(told, rolled_back);
+    assert_eq!(reported, rolled_back);
     // The DataNode has restored the replicas.
     w.dns[0].set_aside.clear();
     assert_eq!(w.execute(0), []);

@@ -33,9 +33,9 @@ pub(super) enum Pending {
         id: Option<CommandId>,
         peer: usize,
         /// The call that asked the peer to stand for election, once it has been sent.
-        told: Option<CallTag>,
-        /// The previous value of `Controller::ordered`, which is restored if the handover fails.
-        ordered: bool,
+        stand_call: Option<CallTag>,
+        /// The previous value of `Controller::manually_activated`, which is restored if the handover fails.
+        manually_activated: bool,
         until: Tick,
     },
     /// This NameNode is becoming a standby and is waiting for the driver to resign.
@@ -106,7 +106,7 @@ impl Controller {
                 _ if self.observer => Ok(true),
                 Phase::Follower => {
                     self.observer = true;
-                    self.ordered = false;
+                    self.manually_activated = false;
                     let state = HaState::Observer;
                     self.outputs.push_back(Output::Follow { state });
                     Ok(true)
@@ -174,7 +174,7 @@ impl Controller {
     /// Returns whether this NameNode is already a standby. If not, the command finishes once the
     /// driver has resigned.
     fn transition_to_standby(&mut self, now: Tick, id: CommandId) -> bool {
-        self.ordered = false;
+        self.manually_activated = false;
         if self.observer {
             self.observer = false;
             let state = HaState::Standby;
@@ -182,7 +182,7 @@ impl Controller {
             return true;
         }
         if self.config.automatic {
-            self.yield_by_order(now);
+            self.yield_on_command(now);
         }
         match self.phase {
             Phase::Follower => return true,
@@ -228,7 +228,7 @@ impl Controller {
     pub(super) fn activated(&mut self) {
         if let Some(Pending::Activate { id, .. }) = self.pending {
             self.pending = None;
-            self.ordered = !self.config.automatic;
+            self.manually_activated = !self.config.automatic;
             self.done(id, Ok(()));
         }
     }
@@ -243,7 +243,7 @@ impl Controller {
         }
     }
 
-    pub(super) fn start_hand_over(
+    pub(super) fn start_handover(
         &mut self,
         now: Tick,
         id: Option<CommandId>,
@@ -275,40 +275,43 @@ impl Controller {
         self.pending = Some(Pending::HandOver {
             id,
             peer,
-            told: None,
-            ordered: self.ordered,
+            stand_call: None,
+            manually_activated: self.manually_activated,
             until,
         });
-        self.ordered = false;
+        self.manually_activated = false;
         self.phase = Phase::Resigning {
             epoch,
-            hand_over: Some(peer),
+            handover: Some(peer),
             until,
         };
     }
 
     /// Continues the pending role change after the driver has resigned and the lease has been
     /// released or reserved.
-    pub(super) fn resigned(&mut self, now: Tick, hand_over: Option<usize>) {
+    pub(super) fn resigned(&mut self, now: Tick, handover: Option<usize>) {
         match self.pending {
             Some(Pending::Demote { id }) => {
                 self.pending = None;
                 self.done(Some(id), Ok(()));
             }
             Some(Pending::HandOver {
-                id, peer, ordered, ..
-            }) if hand_over.is_some() => {
+                id,
+                peer,
+                manually_activated,
+                ..
+            }) if handover.is_some() => {
                 match id {
-                    Some(_) => self.yield_by_order(now),
+                    Some(_) => self.yield_on_command(now),
                     None => self.yield_for_health(now),
                 }
                 let from = self.config.name.clone();
-                let told = self.peer_call(peer, Request::Stand { from });
+                let stand_call = self.peer_call(peer, Request::Stand { from });
                 self.pending = Some(Pending::HandOver {
                     id,
                     peer,
-                    told: Some(told),
-                    ordered,
+                    stand_call: Some(stand_call),
+                    manually_activated,
                     until: now.after_ms(self.config.command_timeout_ms),
                 });
             }
@@ -362,7 +365,7 @@ impl Controller {
             let peer = self.peers[peer].name.clone();
             self.done(Some(id), Err(CommandError::NotReady { peer, reason }));
         } else {
-            self.start_hand_over(now, Some(id), peer, "an operator ordered it".to_string());
+            self.start_handover(now, Some(id), peer, "an operator ordered it".to_string());
         }
     }
 
@@ -384,25 +387,29 @@ impl Controller {
     /// Handles a peer's refusal to stand for election.
     pub(super) fn stand_refused(&mut self, now: Tick, call: CallTag, reason: &str) {
         if let Some(Pending::HandOver {
-            told: Some(told), ..
+            stand_call: Some(stand_call),
+            ..
         }) = self.pending
-            && told == call
+            && stand_call == call
         {
-            self.hand_over_failed(now, reason);
+            self.handover_failed(now, reason);
         }
     }
 
     /// Abandons the handover and stands for election again. This applies even if this NameNode
     /// stepped down because it was unhealthy, since the cluster needs an active.
-    fn hand_over_failed(&mut self, now: Tick, reason: &str) {
+    fn handover_failed(&mut self, now: Tick, reason: &str) {
         let Some(Pending::HandOver {
-            id, peer, ordered, ..
+            id,
+            peer,
+            manually_activated,
+            ..
         }) = self.pending
         else {
             return;
         };
         self.pending = None;
-        self.ordered = ordered;
+        self.manually_activated = manually_activated;
         self.yielded_until = now;
         let peer = self.peers[peer].name.clone();
         let reason = reason.to_string();
@@ -411,14 +418,14 @@ impl Controller {
 
     pub(super) fn advance_command(&mut self, now: Tick) {
         let other = self.other_active(now);
-        if self.ordered
+        if self.manually_activated
             && matches!(self.phase, Phase::Follower)
             && other
                 .as_ref()
                 .is_some_and(|it| it.serving && it.epoch > self.last_epoch)
         {
             // An operator made another NameNode active while this one was unreachable.
-            self.ordered = false;
+            self.manually_activated = false;
         }
         match self.pending {
             Some(Pending::Activate { id, since, until }) => {
@@ -450,21 +457,18 @@ impl Controller {
             Some(Pending::HandOver {
                 id,
                 peer,
-                told,
+                stand_call,
                 until,
                 ..
             }) => {
                 let name = &self.peers[peer].name;
-                if told.is_some() && other.is_some_and(|it| it.serving && it.name == *name) {
+                if stand_call.is_some() && other.is_some_and(|it| it.serving && it.name == *name) {
                     self.pending = None;
                     self.done(id, Ok(()));
-                } else if told.is_some() && self.is_vacant(now) {
-                    self.hand_over_failed(
-                        now,
-                        "it did not take the lease that was reserved for it",
-                    );
-                } else if told.is_some() && until <= now {
-                    self.hand_over_failed(now, "it did not say in time that it serves");
+                } else if stand_call.is_some() && self.is_vacant(now) {
+                    self.handover_failed(now, "it did not take the lease that was reserved for it");
+                } else if stand_call.is_some() && until <= now {
+                    self.handover_failed(now, "it did not say in time that it serves");
                 }
             }
             Some(Pending::Check { id, until, .. }) if until <= now => {
@@ -499,16 +503,16 @@ impl Controller {
 
     /// Abandons a handover if its final edits were not committed in time. The driver stops, and
     /// this NameNode stands for election again.
-    pub(super) fn advance_hand_over(&mut self, now: Tick) {
+    pub(super) fn advance_handover(&mut self, now: Tick) {
         if let Phase::Resigning {
             epoch,
-            hand_over: Some(_),
+            handover: Some(_),
             until,
         } = self.phase
             && until <= now
         {
             self.step_down(now, epoch, StepDownReason::JournalStalled);
-            self.hand_over_failed(now, "the last edits were not committed in time");
+            self.handover_failed(now, "the last edits were not committed in time");
         }
     }
 
@@ -516,13 +520,17 @@ impl Controller {
         match self.pending {
             Some(Pending::Activate { until, .. } | Pending::Check { until, .. }) => until,
             Some(Pending::HandOver {
-                told: Some(_),
+                stand_call: Some(_),
                 until,
                 ..
             }) => until,
-            Some(Pending::HandOver { told: None, .. } | Pending::Demote { .. }) | None => {
-                Tick::NEVER
-            }
+            Some(
+                Pending::HandOver {
+                    stand_call: None, ..
+                }
+                | Pending::Demote { .. },
+            )
+            | None => Tick::NEVER,
         }
     }
 }

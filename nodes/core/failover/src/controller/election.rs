@@ -22,7 +22,7 @@ impl Controller {
             Phase::Claiming { epoch, .. } | Phase::Serving { epoch, .. } => epoch,
             Phase::Follower | Phase::Asking { .. } | Phase::Resigning { .. } => return,
         };
-        if self.lease_runs(now) || Planted::ResumeAfterLapse.is_on() {
+        if self.lease_is_valid(now) || Planted::ResumeAfterLapse.is_on() {
             return;
         }
         let (times, since) = &mut self.lapses;
@@ -41,7 +41,7 @@ impl Controller {
         self.note_end_of_service(now);
         self.phase = Phase::Resigning {
             epoch,
-            hand_over: None,
+            handover: None,
             until: now,
         };
         self.outputs.push_back(Output::StepDown { reason });
@@ -53,8 +53,8 @@ impl Controller {
         match self.phase {
             Phase::Asking { .. } | Phase::Claiming { .. } | Phase::Serving { .. } => true,
             Phase::Resigning {
-                hand_over, until, ..
-            } => hand_over.is_some() && now < until,
+                handover, until, ..
+            } => handover.is_some() && now < until,
             Phase::Follower => false,
         }
     }
@@ -64,7 +64,7 @@ impl Controller {
         self.note_reachable(now);
         self.note_successor(now);
         self.advance_command(now);
-        self.advance_hand_over(now);
+        self.advance_handover(now);
         match self.phase {
             Phase::Follower => {
                 self.ready_at = if self.wants_role(now) {
@@ -115,11 +115,10 @@ impl Controller {
         } else {
             self.reachable_since = None;
         }
-        let nobody_else = |name: &str| name.is_empty() || name == self.config.name;
-        let vacant = self
-            .lease
-            .fresh(now, self.ttl())
-            .filter(|(_, view)| nobody_else(&view.holder) && nobody_else(&view.reserved_for));
+        let is_self_or_empty = |name: &str| name.is_empty() || name == self.config.name;
+        let vacant = self.lease.fresh(now, self.ttl()).filter(|(_, view)| {
+            is_self_or_empty(&view.holder) && is_self_or_empty(&view.reserved_for)
+        });
         let enough = vacant.count() >= self.lease.majority();
         if enough && matches!(self.phase, Phase::Follower | Phase::Asking { .. }) {
             self.vacant_since.get_or_insert(now);
@@ -155,7 +154,7 @@ impl Controller {
             return true;
         }
         if !self.config.automatic {
-            return self.ordered;
+            return self.manually_activated;
         }
         self.is_healthy() && (self.yielded_until <= now || self.is_vacant(now))
     }
@@ -214,7 +213,7 @@ impl Controller {
     }
 
     fn count_grants(&mut self, now: Tick, until: Tick) {
-        if self.lease_runs(now) {
+        if self.lease_is_valid(now) {
             self.start_claim();
             return;
         }

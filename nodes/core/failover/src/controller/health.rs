@@ -16,9 +16,9 @@ pub(super) struct Peer {
     /// The peer's last health response and when it arrived.
     health: Option<(Tick, Health)>,
     /// Why there is no health response.
-    trouble: String,
+    last_error: String,
     /// The probe in flight and its deadline.
-    asked: Option<(CallTag, Tick)>,
+    pending_probe: Option<(CallTag, Tick)>,
     probe_at: Tick,
 }
 
@@ -27,8 +27,8 @@ impl Peer {
         Self {
             name,
             health: None,
-            trouble: "no answer yet".to_string(),
-            asked: None,
+            last_error: "no answer yet".to_string(),
+            pending_probe: None,
             probe_at: Tick(0),
         }
     }
@@ -100,12 +100,14 @@ impl Controller {
         match outcome {
             Ok(response) => {
                 if let Some(it) = self.peers.iter_mut().find(|it| it.name == peer)
-                    && it.asked.is_some_and(|(asked, _)| asked == id)
+                    && it
+                        .pending_probe
+                        .is_some_and(|(pending_probe, _)| pending_probe == id)
                 {
-                    it.asked = None;
+                    it.pending_probe = None;
                     if let Response::Health { health } = response {
                         it.health = Some((now, health));
-                        it.trouble.clear();
+                        it.last_error.clear();
                     }
                     self.peer_probed(now, id);
                 }
@@ -126,10 +128,13 @@ impl Controller {
         let Some(it) = self.peers.iter_mut().find(|it| it.name == peer) else {
             return;
         };
-        if it.asked.is_some_and(|(asked, _)| asked == id) {
-            it.asked = None;
+        if it
+            .pending_probe
+            .is_some_and(|(pending_probe, _)| pending_probe == id)
+        {
+            it.pending_probe = None;
             it.health = None;
-            it.trouble = reason.to_string();
+            it.last_error = reason.to_string();
             self.peer_probed(now, id);
         }
         self.stand_refused(now, id, reason);
@@ -149,7 +154,7 @@ impl Controller {
             .as_ref()
             .filter(|(at, _)| now < at.after_ms(window))
         else {
-            return Some(it.trouble.clone());
+            return Some(it.last_error.clone());
         };
         if health.state != HaState::Standby {
             return Some(alloc::format!("it is {}", health.state));
@@ -175,7 +180,7 @@ impl Controller {
         let id = self.peer_call(peer, Request::GetHealth);
         let interval = self.config.probe_interval_ms;
         let it = &mut self.peers[peer];
-        it.asked = Some((id, now.after_ms(2 * interval)));
+        it.pending_probe = Some((id, now.after_ms(2 * interval)));
         it.probe_at = now.after_ms(interval);
         if let Some(Pending::Check {
             peer: checked,
@@ -206,16 +211,16 @@ impl Controller {
             self.step_down(now, epoch, StepDownReason::Hung);
         }
         for peer in 0..self.peers.len() {
-            if let Some((id, until)) = self.peers[peer].asked
+            if let Some((id, until)) = self.peers[peer].pending_probe
                 && until <= now
             {
                 let it = &mut self.peers[peer];
-                it.asked = None;
+                it.pending_probe = None;
                 it.health = None;
-                it.trouble = "no answer".to_string();
+                it.last_error = "no answer".to_string();
                 self.peer_probed(now, id);
             }
-            if self.peers[peer].asked.is_none() && self.peers[peer].probe_at <= now {
+            if self.peers[peer].pending_probe.is_none() && self.peers[peer].probe_at <= now {
                 self.probe(now, peer);
             }
         }
@@ -225,7 +230,7 @@ impl Controller {
             && let Some(peer) = self.fit_peer(now)
         {
             let reason = alloc::format!("unhealthy: {}", self.reason);
-            self.start_hand_over(now, None, peer, reason);
+            self.start_handover(now, None, peer, reason);
         }
     }
 
@@ -259,8 +264,8 @@ impl Controller {
 
     /// Stays out of elections after a command to step down, until another NameNode is serving or
     /// `rejoin_ms` has passed.
-    pub(super) fn yield_by_order(&mut self, now: Tick) {
-        self.yielded_by_order = true;
+    pub(super) fn yield_on_command(&mut self, now: Tick) {
+        self.yielded_on_command = true;
         self.yielded_until = now.after_ms(self.config.rejoin_ms);
     }
 
@@ -268,7 +273,7 @@ impl Controller {
     /// is serving. Waiting any longer would slow down a failover that happens soon afterward.
     pub(super) fn note_successor(&mut self, now: Tick) {
         let served = |it: super::ActiveHint| it.serving && it.epoch > self.last_epoch;
-        if self.yielded_by_order
+        if self.yielded_on_command
             && self.yielded_until > now
             && self.other_active(now).is_some_and(served)
         {
@@ -279,7 +284,7 @@ impl Controller {
     /// Stays out of elections for a while after stepping down as unhealthy. The delay grows each
     /// time, so that an intermittently unhealthy NameNode does not keep taking the role back.
     pub(super) fn yield_for_health(&mut self, now: Tick) {
-        self.yielded_by_order = false;
+        self.yielded_on_command = false;
         let wait = self
             .config
             .rejoin_ms
@@ -299,7 +304,7 @@ impl Controller {
     }
 
     pub(super) fn health_timeout(&self) -> Tick {
-        let due = |peer: &Peer| match peer.asked {
+        let due = |peer: &Peer| match peer.pending_probe {
             Some((_, until)) => until,
             None => peer.probe_at,
         };

@@ -28,7 +28,7 @@ pub(super) struct Link {
     /// The arrival time and contents of the node's last response.
     pub(super) heard: Option<(Tick, ActiveView)>,
     /// Why the last call to the node failed.
-    pub(super) trouble: Option<String>,
+    pub(super) last_error: Option<String>,
 }
 
 /// A call in flight.

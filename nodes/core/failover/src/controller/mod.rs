@@ -52,12 +52,12 @@ enum Phase {
     Claiming { epoch: Epoch, claimed: bool },
     /// Holds the lease and is serving requests.
     Serving { epoch: Epoch, since: Tick },
-    /// The driver has been told to stop but has not confirmed yet. If `hand_over` is set, the role
+    /// The driver has been told to stop but has not confirmed yet. If `handover` is set, the role
     /// goes to that peer, and the lease is renewed in the meantime so that no other NameNode takes
     /// it.
     Resigning {
         epoch: Epoch,
-        hand_over: Option<usize>,
+        handover: Option<usize>,
         until: Tick,
     },
 }
@@ -79,7 +79,7 @@ pub struct Controller {
     barred: Option<String>,
     /// In manual mode, whether an operator made this NameNode active. If so, it stands for election
     /// again after an outage.
-    ordered: bool,
+    manually_activated: bool,
     /// The last epoch that this process claimed.
     last_epoch: Epoch,
     peers: Vec<Peer>,
@@ -92,7 +92,7 @@ pub struct Controller {
     /// After stepping down, this NameNode does not stand for election until this time.
     yielded_until: Tick,
     /// Whether this NameNode stepped down on command rather than because it was unhealthy.
-    yielded_by_order: bool,
+    yielded_on_command: bool,
     /// The number of consecutive times that this NameNode stepped down because it was unhealthy.
     yields: u32,
     /// The earliest time to request the lease again after a failed attempt.
@@ -134,14 +134,14 @@ impl Controller {
             observer: false,
             ready: true,
             barred: None,
-            ordered: false,
+            manually_activated: false,
             last_epoch: Epoch(0),
             peers,
             bad_probes: 0,
             probed_at: now,
             reason: String::new(),
             yielded_until: Tick(0),
-            yielded_by_order: false,
+            yielded_on_command: false,
             yields: 0,
             backoff_until: now,
             ask_at: now,
@@ -171,7 +171,7 @@ impl Controller {
         let Some(sent) = self.lease.take(jn, id) else {
             return;
         };
-        let asked_now = sent.lease && sent.term == self.term;
+        let is_current_request = sent.lease && sent.term == self.term;
         match outcome {
             Ok(response) => {
                 let (granted, refusal, view) = match response {
@@ -182,12 +182,12 @@ impl Controller {
                 self.note_renewal(now, &view);
                 let too_early = refusal.as_ref().is_some_and(|it| is_too_early(it, &view));
                 let link = &mut self.lease.links[jn];
-                if asked_now {
+                if is_current_request {
                     link.too_early = too_early;
                 }
                 link.heard = Some((now, view));
-                link.trouble = None;
-                if granted && asked_now && self.wants_renewal(now) {
+                link.last_error = None;
+                if granted && is_current_request && self.wants_renewal(now) {
                     let counted = if Planted::CountFromReceive.is_on() {
                         now
                     } else {
@@ -196,14 +196,14 @@ impl Controller {
                     self.lease.granted(jn, counted);
                 }
                 if let Some(refusal) = refusal {
-                    self.refused(jn, asked_now, refusal);
+                    self.refused(jn, is_current_request, refusal);
                 }
             }
             Err(fault) => {
                 let link = &mut self.lease.links[jn];
-                link.trouble = Some(fault.message);
+                link.last_error = Some(fault.message);
                 link.heard = None;
-                link.refused |= asked_now;
+                link.refused |= is_current_request;
             }
         }
         self.advance(now);
@@ -225,9 +225,9 @@ impl Controller {
         self.other_renewed
     }
 
-    /// Handles a rejection from a JournalNode. `asked_now` is true if the request was for the lease
+    /// Handles a rejection from a JournalNode. `is_current_request` is true if the request was for the lease
     /// in the current term.
-    fn refused(&mut self, jn: Jn, asked_now: bool, refusal: Refusal) {
+    fn refused(&mut self, jn: Jn, is_current_request: bool, refusal: Refusal) {
         if let Refusal::Stale { term, .. } = refusal {
             if term > self.term {
                 // The durable start count was lost, so this term is lower than an earlier one. Skip
@@ -239,7 +239,7 @@ impl Controller {
             }
             return;
         }
-        if asked_now {
+        if is_current_request {
             self.lease.links[jn].refused = true;
         }
     }
@@ -249,7 +249,7 @@ impl Controller {
         self.note_lapse(now);
         if let Some(sent) = self.lease.take(jn, id) {
             let link = &mut self.lease.links[jn];
-            link.trouble = Some(reason.to_string());
+            link.last_error = Some(reason.to_string());
             link.refused |= sent.lease && sent.term == self.term;
         }
         self.advance(now);
@@ -339,16 +339,16 @@ impl Controller {
     /// called.
     pub fn handle_resigned(&mut self, now: Tick) {
         self.note_lapse(now);
-        let hand_over = match self.phase {
-            Phase::Resigning { hand_over, .. } => hand_over,
+        let handover = match self.phase {
+            Phase::Resigning { handover, .. } => handover,
             Phase::Claiming { .. } | Phase::Serving { .. } => None,
             Phase::Follower | Phase::Asking { .. } => return,
         };
-        let to = hand_over.map(|peer| self.peers[peer].name.clone());
+        let to = handover.map(|peer| self.peers[peer].name.clone());
         self.release(now, to.as_deref());
         self.phase = Phase::Follower;
         self.back_off(now);
-        self.resigned(now, hand_over);
+        self.resigned(now, handover);
         self.advance(now);
     }
 
@@ -371,22 +371,22 @@ impl Controller {
                 }
             }
             Phase::Resigning {
-                hand_over: Some(_),
+                handover: Some(_),
                 until,
                 ..
             } if self.renew_at < until => self.ask_at.min(self.renew_at),
             Phase::Resigning { .. } => self.ask_at,
         };
-        let hand_over = match self.phase {
+        let handover = match self.phase {
             Phase::Resigning {
-                hand_over: Some(_),
+                handover: Some(_),
                 until,
                 ..
             } => until,
             _ => Tick::NEVER,
         };
         phase
-            .min(hand_over)
+            .min(handover)
             .min(self.health_timeout())
             .min(self.command_timeout())
     }
@@ -401,7 +401,7 @@ impl Controller {
     #[must_use]
     pub fn holds_lease(&self, now: Tick) -> bool {
         match self.phase {
-            Phase::Claiming { .. } | Phase::Serving { .. } => self.lease_runs(now),
+            Phase::Claiming { .. } | Phase::Serving { .. } => self.lease_is_valid(now),
             Phase::Follower | Phase::Asking { .. } | Phase::Resigning { .. } => false,
         }
     }
@@ -414,9 +414,9 @@ impl Controller {
     #[must_use]
     pub fn may_serve(&self, now: Tick, epoch: Epoch) -> bool {
         match self.phase {
-            Phase::Serving { epoch: ours, .. } => ours == epoch && self.lease_runs(now),
+            Phase::Serving { epoch: ours, .. } => ours == epoch && self.lease_is_valid(now),
             Phase::Resigning { epoch: ours, .. } => {
-                Planted::ServeWhileReleasing.is_on() && ours == epoch && self.lease_runs(now)
+                Planted::ServeWhileReleasing.is_on() && ours == epoch && self.lease_is_valid(now)
             }
             Phase::Follower | Phase::Asking { .. } | Phase::Claiming { .. } => false,
         }
@@ -477,7 +477,7 @@ impl Controller {
         links
             .filter(|(_, link)| !link.heard.as_ref().is_some_and(|(at, _)| fresh(*at)))
             .map(|(name, link)| {
-                let reason = link.trouble.clone();
+                let reason = link.last_error.clone();
                 (name.clone(), reason.unwrap_or_else(|| "no answer".into()))
             })
             .collect()
@@ -488,7 +488,7 @@ impl Controller {
     #[must_use]
     pub fn active_hint(&self, now: Tick) -> Option<ActiveHint> {
         if let Phase::Serving { epoch, .. } = self.phase
-            && self.lease_runs(now)
+            && self.lease_is_valid(now)
         {
             return Some(ActiveHint {
                 name: self.config.name.clone(),
@@ -563,7 +563,7 @@ impl Controller {
         u64::from(self.config.lease_ttl_ms)
     }
 
-    fn lease_runs(&self, now: Tick) -> bool {
+    fn lease_is_valid(&self, now: Tick) -> bool {
         self.config.leaseless() || self.lease.end().is_some_and(|end| now < end)
     }
 }

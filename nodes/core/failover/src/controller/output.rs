@@ -96,12 +96,12 @@ pub enum StepDownReason {
 }
 
 /// After this many lease expirations, the message suggests a remedy.
-const OFTEN: u32 = 3;
+const FREQUENT_LAPSES: u32 = 3;
 
 impl fmt::Display for StepDownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::LeaseLapsed { times, ttl_ms } if *times >= OFTEN => {
+            Self::LeaseLapsed { times, ttl_ms } if *times >= FREQUENT_LAPSES => {
                 return write!(
                     f,
                     "the active lease lapsed {times} times within ten minutes: the hosts of this NameNode and of the JournalNodes need more processor time, or a longer ha.lease_ttl than {ttl_ms} ms"

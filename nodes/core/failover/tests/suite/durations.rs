@@ -24,7 +24,7 @@ enum Before {
 }
 
 /// Returns the time in milliseconds from the active's death until the other NameNode is serving.
-fn nobody_serves(seed: u64, before: Before) -> u64 {
+fn outage_ms(seed: u64, before: Before) -> u64 {
     let mut world = World::new(seed, true);
     let alone = |world: &World| world.serving().len() == 1;
     assert!(world.run_until(8_000, alone), "seed {seed}: no election");
@@ -80,20 +80,20 @@ fn hand_over(world: &mut World) {
 }
 
 fn within_the_lease(before: Before) {
-    let mut took: Vec<u64> = (0..SEEDS).map(|seed| nobody_serves(seed, before)).collect();
+    let mut took: Vec<u64> = (0..SEEDS).map(|seed| outage_ms(seed, before)).collect();
     let worst = took.iter().max().copied();
     let seed = took.iter().position(|ms| Some(*ms) == worst);
     took.sort_unstable();
     let at = |percent: usize| took[(took.len() - 1) * percent / 100];
-    let told = format!(
+    let summary = format!(
         "{before:?}: {} ms at best, half within {}, 95 of 100 within {}, worst {} (seed {seed:?})",
         at(0),
         at(50),
         at(95),
         at(100)
     );
-    println!("{told}");
-    assert!(at(100) <= u64::from(TTL) + BEYOND_LEASE_MS, "{told}");
+    println!("{summary}");
+    assert!(at(100) <= u64::from(TTL) + BEYOND_LEASE_MS, "{summary}");
 }
 
 /// Covers the first failover in an otherwise undisturbed cluster.
@@ -110,13 +110,13 @@ fn the_next_failover_takes_no_longer() {
 
 /// A NameNode that has just handed over the role takes it back as quickly as any other standby.
 #[test]
-fn a_failover_soon_after_a_hand_over_takes_no_longer() {
+fn failover_soon_after_a_handover_takes_no_longer() {
     within_the_lease(Before::HandedOver);
     within_the_lease(Before::ThereAndBack);
 }
 
 /// A NameNode that was just told to become a standby also takes over without extra delay.
 #[test]
-fn a_failover_soon_after_an_order_to_standby_takes_no_longer() {
+fn failover_soon_after_a_transition_to_standby_takes_no_longer() {
     within_the_lease(Before::Ceded);
 }

@@ -1,21 +1,21 @@
 //! Randomized runs with message loss, delays, crashes and partitions. The runs must find no
 //! violation normally, and must find one when a safety rule is disabled ([`planted`]).
 
-use crate::world::{MS, Weather, World};
+use crate::world::{MS, NetworkConditions, World};
 use hadal_failover::Command;
 
 /// Runs `storms` periods of random network quality, with crashes, restarts, pauses and handovers.
 fn storm(world: &mut World, storms: u64) {
     for _ in 0..storms {
-        world.weather = match world.rng.below(4) {
-            0 => Weather::FINE,
-            1 => Weather {
+        world.network = match world.rng.below(4) {
+            0 => NetworkConditions::FINE,
+            1 => NetworkConditions {
                 loss: 0,
                 repeat: 10,
                 delay_ms: 300,
                 long_delay_ms: 1_200,
             },
-            _ => Weather::STORM,
+            _ => NetworkConditions::STORM,
         };
         let nn = world.rng.below(2) as usize;
         match world.rng.below(13) {
@@ -48,7 +48,7 @@ fn storm(world: &mut World, storms: u64) {
             7 if world.is_up(nn) => world.fence(nn),
             8 => {
                 let slow = [0, 0, 100, 400, 800];
-                world.slow_answers[nn] = slow[world.rng.below(5) as usize];
+                world.extra_reply_delay_ms[nn] = slow[world.rng.below(5) as usize];
             }
             10 if world.is_up(nn) => {
                 world.command(nn, Command::TransitionToStandby);
@@ -71,9 +71,9 @@ fn storm(world: &mut World, storms: u64) {
 }
 
 fn heal(world: &mut World) {
-    world.weather = Weather::FINE;
+    world.network = NetworkConditions::FINE;
     world.healthy = [true; 2];
-    world.slow_answers = [0; 2];
+    world.extra_reply_delay_ms = [0; 2];
     for nn in 0..2 {
         (0..3).for_each(|jn| world.set_reachable(nn, jn, true));
         world.start(nn);
@@ -84,8 +84,8 @@ fn heal(world: &mut World) {
 /// Two NameNodes never serve at the same time, and neither serves without all committed edits. Once
 /// the network recovers, a NameNode is serving within 8 s and then keeps the role.
 #[test]
-fn at_most_one_serves_and_somebody_does() {
-    let (mut elections, mut lapses, mut hand_overs) = (0, 0, 0);
+fn at_most_one_namenode_serves_and_one_eventually_does() {
+    let (mut elections, mut lapses, mut handovers) = (0, 0, 0);
     for seed in 0..600 {
         let mut world = World::new(seed, true);
         storm(&mut world, 60);
@@ -117,13 +117,13 @@ fn at_most_one_serves_and_somebody_does() {
         );
         elections += world.elections;
         lapses += world.lapses;
-        hand_overs += world.hand_overs;
+        handovers += world.handovers;
         assert!(world.now > 30_000 * MS);
     }
     // Make sure that the runs actually exercised the behavior under test.
     assert!(elections > 4_000, "{elections} elections");
     assert!(lapses > 2_000, "{lapses} lapses");
-    assert!(hand_overs > 200, "{hand_overs} hand-overs");
+    assert!(handovers > 200, "{handovers} hand-overs");
 }
 
 #[cfg(planted_faults)]
@@ -143,7 +143,7 @@ mod planted {
     }
 
     #[test]
-    fn the_runs_notice_every_missing_rule() {
+    fn random_runs_detect_every_planted_fault() {
         for faults in [
             &[Planted::GrantOverLease][..],
             &[Planted::CountFromReceive],

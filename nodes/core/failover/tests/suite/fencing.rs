@@ -16,7 +16,7 @@ fn plan() -> FailoverPlan {
 }
 
 /// The scripted outcome of each step, where `false` means failure.
-struct Answers {
+struct Outcomes {
     ready: bool,
     demotes: bool,
     fences: bool,
@@ -26,7 +26,7 @@ struct Answers {
     fences_target: bool,
 }
 
-const GOOD: Answers = Answers {
+const GOOD: Outcomes = Outcomes {
     ready: true,
     demotes: true,
     fences: true,
@@ -37,7 +37,7 @@ const GOOD: Answers = Answers {
 };
 
 /// Runs a failover to completion. Returns the steps taken and the result.
-fn run(plan: FailoverPlan, answers: &Answers) -> (String, Result<FailedOver, FailoverError>) {
+fn run(plan: FailoverPlan, outcomes: &Outcomes) -> (String, Result<FailedOver, FailoverError>) {
     let mut failover = Failover::new(plan);
     let mut steps = Vec::new();
     let fenced = |good: bool| {
@@ -49,35 +49,35 @@ fn run(plan: FailoverPlan, answers: &Answers) -> (String, Result<FailedOver, Fai
             }
         }
     };
-    let say = |good: bool, what: &str| good.then_some(()).ok_or_else(|| what.to_string());
+    let result = |good: bool, what: &str| good.then_some(()).ok_or_else(|| what.to_string());
     loop {
         let name = match failover.step().clone() {
             Step::CheckTarget => {
-                failover.handle_ready(say(answers.ready, "in safe mode"));
+                failover.handle_ready(result(outcomes.ready, "in safe mode"));
                 "check"
             }
             Step::Demote => {
-                failover.handle_demoted(say(answers.demotes, "no route"));
+                failover.handle_demoted(result(outcomes.demotes, "no route"));
                 "demote"
             }
             Step::Fence => {
-                failover.handle_fenced(fenced(answers.fences));
+                failover.handle_fenced(fenced(outcomes.fences));
                 "fence"
             }
             Step::Promote => {
-                failover.handle_promoted(say(answers.promotes, "edits are missing"));
+                failover.handle_promoted(result(outcomes.promotes, "edits are missing"));
                 "promote"
             }
             Step::Withdraw => {
-                failover.handle_withdrawn(say(answers.withdraws, "no answer"));
+                failover.handle_withdrawn(result(outcomes.withdraws, "no answer"));
                 "withdraw"
             }
             Step::FenceTarget => {
-                failover.handle_target_fenced(fenced(answers.fences_target));
+                failover.handle_target_fenced(fenced(outcomes.fences_target));
                 "fence-target"
             }
             Step::Restore => {
-                failover.handle_restored(say(answers.restores, "no majority"));
+                failover.handle_restored(result(outcomes.restores, "no majority"));
                 "restore"
             }
             Step::Done(outcome) => return (steps.join(" "), outcome),
@@ -87,7 +87,7 @@ fn run(plan: FailoverPlan, answers: &Answers) -> (String, Result<FailedOver, Fai
 }
 
 #[test]
-fn a_graceful_failover_fences_nobody() {
+fn graceful_failover_does_not_fence() {
     let (steps, outcome) = run(plan(), &GOOD);
     assert_eq!(steps, "check demote promote");
     let over = FailedOver {
@@ -124,7 +124,7 @@ fn forced_fencing_runs_with_the_targets_environment() {
 }
 
 #[test]
-fn missing_fencers_are_refused_before_anything_is_done() {
+fn missing_fencing_command_is_rejected_up_front() {
     for (required, forced) in [(true, false), (false, true), (true, true)] {
         let plan = FailoverPlan {
             fence_required: required,
@@ -147,11 +147,11 @@ fn missing_fencers_are_refused_before_anything_is_done() {
 
 #[test]
 fn a_target_that_is_not_ready_changes_nothing() {
-    let answers = Answers {
+    let outcomes = Outcomes {
         ready: false,
         ..GOOD
     };
-    let (steps, outcome) = run(plan(), &answers);
+    let (steps, outcome) = run(plan(), &outcomes);
     assert_eq!(steps, "check");
     let message = outcome.expect_err("refused").to_string();
     assert_eq!(message, "nn2 is not ready to become active: in safe mode");
@@ -159,12 +159,12 @@ fn a_target_that_is_not_ready_changes_nothing() {
         force_active: true,
         ..plan()
     };
-    assert_eq!(run(forced, &answers).0, "demote promote");
+    assert_eq!(run(forced, &outcomes).0, "demote promote");
 }
 
 #[test]
-fn an_unreachable_active_is_fenced_once_where_that_is_required() {
-    let answers = Answers {
+fn unreachable_active_is_fenced_only_if_required() {
+    let outcomes = Outcomes {
         demotes: false,
         ..GOOD
     };
@@ -172,18 +172,18 @@ fn an_unreachable_active_is_fenced_once_where_that_is_required() {
         fence_required: true,
         ..plan()
     };
-    let (steps, outcome) = run(required, &answers);
+    let (steps, outcome) = run(required, &outcomes);
     assert_eq!(steps, "check demote fence promote");
     assert!(outcome.is_ok_and(|over| over.fenced && !over.left_to_lease));
     // If fencing is not required, the lease and the epoch stop the old active.
-    let (steps, outcome) = run(plan(), &answers);
+    let (steps, outcome) = run(plan(), &outcomes);
     assert_eq!(steps, "check demote promote");
     assert!(outcome.is_ok_and(|over| !over.fenced && over.left_to_lease));
 }
 
 #[test]
-fn failed_fencing_promotes_nobody() {
-    let answers = Answers {
+fn failed_fencing_prevents_promotion() {
+    let outcomes = Outcomes {
         demotes: false,
         fences: false,
         ..GOOD
@@ -192,7 +192,7 @@ fn failed_fencing_promotes_nobody() {
         fence_required: true,
         ..plan()
     };
-    let (steps, outcome) = run(required, &answers);
+    let (steps, outcome) = run(required, &outcomes);
     assert_eq!(steps, "check demote fence");
     let message = outcome.expect_err("stops").to_string();
     assert!(
@@ -203,11 +203,11 @@ fn failed_fencing_promotes_nobody() {
 
 #[test]
 fn the_old_active_is_restored_when_the_target_fails() {
-    let mut answers = Answers {
+    let mut outcomes = Outcomes {
         promotes: false,
         ..GOOD
     };
-    let (steps, outcome) = run(plan(), &answers);
+    let (steps, outcome) = run(plan(), &outcomes);
     assert_eq!(steps, "check demote promote restore");
     assert!(
         outcome
@@ -215,8 +215,8 @@ fn the_old_active_is_restored_when_the_target_fails() {
             .to_string()
             .ends_with("nn1 is active again")
     );
-    answers.restores = false;
-    let message = run(plan(), &answers).1.expect_err("failed").to_string();
+    outcomes.restores = false;
+    let message = run(plan(), &outcomes).1.expect_err("failed").to_string();
     assert!(
         message.ends_with("nn1 is not active either: no majority"),
         "{message}"
@@ -226,7 +226,7 @@ fn the_old_active_is_restored_when_the_target_fails() {
         force_fence: true,
         ..plan()
     };
-    assert_eq!(run(forced, &answers).0, "check demote fence promote");
+    assert_eq!(run(forced, &outcomes).0, "check demote fence promote");
 }
 
 /// Without a lease, a failed target must be back in standby or fenced before the old active serves
@@ -237,21 +237,21 @@ fn a_failed_target_is_stopped_before_the_old_active_is_restored() {
         fence_required: true,
         ..plan()
     };
-    let mut answers = Answers {
+    let mut outcomes = Outcomes {
         promotes: false,
         ..GOOD
     };
-    let (steps, outcome) = run(required(), &answers);
+    let (steps, outcome) = run(required(), &outcomes);
     assert_eq!(steps, "check demote promote withdraw restore");
     let message = outcome.expect_err("failed").to_string();
     assert!(message.ends_with("nn1 is active again"), "{message}");
-    answers.withdraws = false;
-    let (steps, outcome) = run(required(), &answers);
+    outcomes.withdraws = false;
+    let (steps, outcome) = run(required(), &outcomes);
     assert_eq!(steps, "check demote promote withdraw fence-target restore");
     let message = outcome.expect_err("failed").to_string();
     assert!(message.ends_with("nn1 is active again"), "{message}");
-    answers.fences_target = false;
-    let (steps, outcome) = run(required(), &answers);
+    outcomes.fences_target = false;
+    let (steps, outcome) = run(required(), &outcomes);
     assert_eq!(steps, "check demote promote withdraw fence-target");
     let message = outcome.expect_err("failed").to_string();
     assert!(
@@ -262,7 +262,7 @@ fn a_failed_target_is_stopped_before_the_old_active_is_restored() {
 }
 
 #[test]
-fn the_same_node_twice_is_refused() {
+fn failover_to_the_same_node_is_rejected() {
     let same = FailoverPlan {
         to: "nn1".into(),
         ..plan()
@@ -275,7 +275,7 @@ fn the_same_node_twice_is_refused() {
 
 /// An active NameNode that responds but does not hand over is not fenced and remains active.
 #[test]
-fn an_active_that_answers_is_not_fenced() {
+fn responsive_active_is_not_fenced() {
     let mut failover = Failover::new(FailoverPlan {
         fence_required: true,
         ..plan()

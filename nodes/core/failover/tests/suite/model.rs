@@ -9,7 +9,7 @@ use hadal_types::{Epoch, Tick};
 
 /// Two controllers and three grantors that share a clock. Messages are delivered immediately or not
 /// at all.
-struct Hand {
+struct Harness {
     now: u64,
     nns: Vec<Controller>,
     jns: Vec<Grantor>,
@@ -20,7 +20,7 @@ struct Hand {
     steps_down: [u32; 2],
 }
 
-impl Hand {
+impl Harness {
     fn new() -> Self {
         let controller = |nn: usize| Controller::new(controller_config(nn), nn as u64, Tick(0));
         Self {
@@ -106,40 +106,40 @@ impl Hand {
 
 /// nn1's lease expires after a majority has promised it epoch 1. Then nn2 is elected, claims epoch
 /// 2, writes and dies. Returns whether nn1 goes on to serve based on its old promises.
-fn old_promises_serve() -> (bool, Hand) {
-    let mut hand = Hand::new();
-    hand.elected(0);
-    hand.claim(0, 1);
-    hand.reach = [false, true];
-    hand.elected(1);
-    hand.claim(1, 2);
-    assert!(hand.serve(1, 2));
-    hand.reach = [false, false];
-    hand.pass(u64::from(TTL));
-    hand.reach = [true, false];
-    hand.pass(2 * u64::from(TTL));
-    let serves = hand.serve(0, 1);
-    (serves, hand)
+fn old_promises_serve() -> (bool, Harness) {
+    let mut harness = Harness::new();
+    harness.elected(0);
+    harness.claim(0, 1);
+    harness.reach = [false, true];
+    harness.elected(1);
+    harness.claim(1, 2);
+    assert!(harness.serve(1, 2));
+    harness.reach = [false, false];
+    harness.pass(u64::from(TTL));
+    harness.reach = [true, false];
+    harness.pass(2 * u64::from(TTL));
+    let serves = harness.serve(0, 1);
+    (serves, harness)
 }
 
 #[test]
-fn a_lapsed_claim_serves_nothing() {
-    let (serves, mut hand) = old_promises_serve();
+fn claim_with_an_expired_lease_cannot_serve() {
+    let (serves, mut harness) = old_promises_serve();
     assert!(!serves);
-    assert_eq!(hand.steps_down[0], 1);
+    assert_eq!(harness.steps_down[0], 1);
     // nn1 starts over in a new epoch.
-    let now = hand.tick();
-    hand.nns[0].handle_resigned(now);
-    hand.elected(0);
-    hand.claim(0, 3);
-    assert!(hand.serve(0, 3));
-    assert_eq!(hand.steps_down[0], 1);
+    let now = harness.tick();
+    harness.nns[0].handle_resigned(now);
+    harness.elected(0);
+    harness.claim(0, 3);
+    assert!(harness.serve(0, 3));
+    assert_eq!(harness.steps_down[0], 1);
 }
 
 /// Neither promising a higher epoch nor restarting causes a JournalNode to grant the lease while
 /// another NameNode may still hold it.
 #[test]
-fn a_promise_takes_no_lease_over() {
+fn promise_does_not_override_a_lease() {
     let mut table = Table::new();
     table.promised = 1;
     assert_eq!(table.lease(0, 1, 1), Ok(()));
@@ -156,73 +156,76 @@ fn a_promise_takes_no_lease_over() {
 
 /// The check applies to a specific epoch, so a call evaluated in an earlier epoch is not served.
 #[test]
-fn an_earlier_epoch_answers_nothing() {
-    let mut hand = Hand::new();
-    hand.elected(0);
-    hand.claim(0, 1);
-    assert!(hand.serve(0, 1));
-    hand.reach[0] = false;
-    hand.pass(u64::from(TTL));
-    assert_eq!(hand.steps_down[0], 1);
-    let now = hand.tick();
-    assert!(!hand.nns[0].may_serve(now, Epoch(1)));
-    hand.nns[0].handle_resigned(now);
-    hand.reach[0] = true;
-    hand.elected(0);
-    hand.claim(0, 2);
-    let now = hand.tick();
-    assert!(!hand.nns[0].may_serve(now, Epoch(2)), "not past recovery");
-    assert!(hand.serve(0, 2));
-    assert!(!hand.nns[0].may_serve(now, Epoch(1)));
+fn calls_from_an_earlier_epoch_are_not_served() {
+    let mut harness = Harness::new();
+    harness.elected(0);
+    harness.claim(0, 1);
+    assert!(harness.serve(0, 1));
+    harness.reach[0] = false;
+    harness.pass(u64::from(TTL));
+    assert_eq!(harness.steps_down[0], 1);
+    let now = harness.tick();
+    assert!(!harness.nns[0].may_serve(now, Epoch(1)));
+    harness.nns[0].handle_resigned(now);
+    harness.reach[0] = true;
+    harness.elected(0);
+    harness.claim(0, 2);
+    let now = harness.tick();
+    assert!(
+        !harness.nns[0].may_serve(now, Epoch(2)),
+        "not past recovery"
+    );
+    assert!(harness.serve(0, 2));
+    assert!(!harness.nns[0].may_serve(now, Epoch(1)));
     // The NameNode does not serve in epochs that it never claimed, either.
-    assert!(!hand.nns[0].may_serve(now, Epoch(0)));
-    assert!(!hand.nns[0].may_serve(now, Epoch(3)));
+    assert!(!harness.nns[0].may_serve(now, Epoch(0)));
+    assert!(!harness.nns[0].may_serve(now, Epoch(3)));
 }
 
 /// A candidate has no epoch yet, so it gets the lease even if another NameNode claimed a higher
 /// epoch and died.
 #[test]
-fn a_candidate_is_granted_whatever_was_promised() {
-    let mut hand = Hand::new();
-    hand.elected(0);
-    hand.claim(0, 7);
-    hand.reach = [false, true];
-    hand.elected(1);
-    assert!(hand.now < 10 * u64::from(TTL));
-    hand.claim(1, 8);
-    assert!(hand.serve(1, 8));
+fn candidate_gets_the_lease_regardless_of_promised_epoch() {
+    let mut harness = Harness::new();
+    harness.elected(0);
+    harness.claim(0, 7);
+    harness.reach = [false, true];
+    harness.elected(1);
+    assert!(harness.now < 10 * u64::from(TTL));
+    harness.claim(1, 8);
+    assert!(harness.serve(1, 8));
 }
 
 /// After the claim is complete, the writer may still request a promise from a JournalNode that was
 /// down. That does not affect the claim.
 #[test]
 fn late_promises_do_not_undo_a_claim() {
-    let mut hand = Hand::new();
-    hand.elected(0);
-    hand.claim(0, 1);
-    hand.claim_message(0, 1);
-    assert!(hand.serve(0, 1));
-    hand.claim_message(0, 1);
-    assert!(hand.nns[0].may_serve(hand.tick(), Epoch(1)));
+    let mut harness = Harness::new();
+    harness.elected(0);
+    harness.claim(0, 1);
+    harness.claim_message(0, 1);
+    assert!(harness.serve(0, 1));
+    harness.claim_message(0, 1);
+    assert!(harness.nns[0].may_serve(harness.tick(), Epoch(1)));
 }
 
 /// The lease is valid for 90% of its duration, measured from when the second most recent granted
 /// request was sent.
 #[test]
 fn the_lease_counts_from_the_second_newest_acknowledged_send() {
-    let mut hand = Hand::new();
-    hand.elected(0);
-    hand.claim(0, 1);
-    assert!(hand.serve(0, 1));
-    let last_sent = hand.now;
-    hand.reach[0] = false;
-    let end = hand.nns[0].lease_end().expect("it holds");
+    let mut harness = Harness::new();
+    harness.elected(0);
+    harness.claim(0, 1);
+    assert!(harness.serve(0, 1));
+    let last_sent = harness.now;
+    harness.reach[0] = false;
+    let end = harness.nns[0].lease_end().expect("it holds");
     assert!(end <= Tick::from_ms(last_sent + u64::from(TTL) * 9 / 10));
     let before = Tick(end.0 - 1);
-    assert!(hand.nns[0].may_serve(before, Epoch(1)));
-    assert!(!hand.nns[0].may_serve(end, Epoch(1)));
+    assert!(harness.nns[0].may_serve(before, Epoch(1)));
+    assert!(!harness.nns[0].may_serve(end, Epoch(1)));
     // Once the lease has expired, it stays expired.
-    let mut late = hand.nns[0].clone();
+    let mut late = harness.nns[0].clone();
     late.handle_timeout(end);
     assert!(!late.may_serve(before, Epoch(1)));
 }
@@ -235,7 +238,7 @@ mod planted {
     /// Two rules prevent a NameNode from serving based on old promises, and either one is
     /// sufficient.
     #[test]
-    fn old_promises_serve_without_both_rules() {
+    fn old_promises_are_used_only_if_both_rules_are_disabled() {
         let serves = |faults: &[Planted]| {
             let _planted = plant(faults);
             old_promises_serve().0

@@ -31,7 +31,7 @@ fn first(world: &mut World) -> usize {
     world.serving()[0]
 }
 
-fn order(world: &mut World, nn: usize, command: Command) -> Result<(), String> {
+fn run_command(world: &mut World, nn: usize, command: Command) -> Result<(), String> {
     let id = world.command(nn, command);
     assert!(world.run_until(30_000, |world| world.outcome(id).is_some()));
     assert_eq!(world.violation, None);
@@ -40,7 +40,7 @@ fn order(world: &mut World, nn: usize, command: Command) -> Result<(), String> {
 
 fn failover(world: &mut World, from: usize, to: usize) -> Result<(), String> {
     let peer = crate::world::names()[to].to_string();
-    order(
+    run_command(
         world,
         from,
         Command::FailoverTo {
@@ -107,7 +107,7 @@ fn an_active_that_hangs_loses_the_role() {
 /// Each NameNode loses the lease twice, and then the driver reports that it lost the role. Each
 /// loss causes one election.
 #[test]
-fn a_lost_lease_is_a_failover() {
+fn losing_the_lease_causes_a_failover() {
     let mut world = world(3);
     let mut active = first(&mut world);
     for _ in 0..4 {
@@ -129,7 +129,7 @@ fn a_lost_lease_is_a_failover() {
 /// A majority of the JournalNodes, or all of them, are unreachable for a long time and may restart.
 /// Afterward, a single election makes the same NameNode active again.
 #[test]
-fn an_outage_of_the_journalnodes_changes_no_role() {
+fn journalnode_outage_does_not_change_roles() {
     for seed in 0..40 {
         for restart in [false, true] {
             for gone in [2, 3] {
@@ -175,29 +175,29 @@ fn an_outage_of_the_journalnodes_changes_no_role() {
 /// The active becomes unhealthy and the standby takes over. When the new active dies, the original
 /// takes over again once it is healthy.
 #[test]
-fn ill_health_moves_the_role_and_back() {
+fn unhealthy_active_hands_over_and_can_return() {
     let mut world = world(5);
-    let ill = first(&mut world);
-    world.healthy[ill] = false;
-    serves(&mut world, 1 - ill);
-    assert_eq!(world.hand_overs, 1);
+    let flaky = first(&mut world);
+    world.healthy[flaky] = false;
+    serves(&mut world, 1 - flaky);
+    assert_eq!(world.handovers, 1);
     world.run_for(20_000);
     assert_eq!(
         world.serving(),
-        [1 - ill],
+        [1 - flaky],
         "an unhealthy one does not stand"
     );
-    world.crash(1 - ill);
+    world.crash(1 - flaky);
     world.run_for(5_000);
     assert!(world.serving().is_empty());
-    world.healthy[ill] = true;
-    serves(&mut world, ill);
+    world.healthy[flaky] = true;
+    serves(&mut world, flaky);
 }
 
 /// The role moves only after three consecutive failed health checks, and only to a peer that is
 /// ready.
 #[test]
-fn only_lasting_ill_health_moves_the_role() {
+fn only_persistent_health_failures_move_the_role() {
     let mut world = world(6);
     let active = first(&mut world);
     for _ in 0..5 {
@@ -206,12 +206,12 @@ fn only_lasting_ill_health_moves_the_role() {
         world.healthy[active] = true;
         world.run_for(1_500);
     }
-    assert_eq!((world.hand_overs, world.serving()), (0, vec![active]));
+    assert_eq!((world.handovers, world.serving()), (0, vec![active]));
     // The peer is not ready.
     world.ready[1 - active] = Err("in safe mode");
     world.healthy[active] = false;
     world.run_for(10_000);
-    assert_eq!((world.hand_overs, world.serving()), (0, vec![active]));
+    assert_eq!((world.handovers, world.serving()), (0, vec![active]));
     world.ready[1 - active] = Ok(());
     serves(&mut world, 1 - active);
 }
@@ -220,30 +220,30 @@ fn only_lasting_ill_health_moves_the_role() {
 /// the only peer is down. While the NameNode is deferring, it takes the role only after the lease
 /// has been free for two lease durations. Otherwise, it takes over immediately.
 #[test]
-fn a_namenode_that_is_ill_again_and_again_stands_back_for_longer() {
+fn rejoin_delay_grows_for_a_repeatedly_unhealthy_namenode() {
     let mut world = world(24);
-    let ill = first(&mut world);
+    let flaky = first(&mut world);
     // The successive rejoin delays are 10, 20, 40 and 60 s.
-    for (rest_ms, stands_back) in [
+    for (rest_ms, defers) in [
         (11_000, false),
         (11_000, true),
         (21_000, true),
         (65_000, false),
     ] {
-        world.healthy[ill] = false;
-        serves(&mut world, 1 - ill);
-        world.healthy[ill] = true;
+        world.healthy[flaky] = false;
+        serves(&mut world, 1 - flaky);
+        world.healthy[flaky] = true;
         world.run_for(rest_ms);
-        world.crash(1 - ill);
+        world.crash(1 - flaky);
         let died = world.now;
-        serves(&mut world, ill);
+        serves(&mut world, flaky);
         let took_ms = (world.now - died) / MS;
         assert_eq!(
             took_ms >= 2 * u64::from(TTL),
-            stands_back,
+            defers,
             "{took_ms} ms after {rest_ms} ms"
         );
-        world.start(1 - ill);
+        world.start(1 - flaky);
         world.run_for(3_000);
     }
 }
@@ -251,11 +251,11 @@ fn a_namenode_that_is_ill_again_and_again_stands_back_for_longer() {
 /// A NameNode that has stepped down does not wait out its full rejoin delay if no other NameNode is
 /// serving.
 #[test]
-fn a_namenode_that_gave_the_role_up_returns_when_nobody_serves() {
+fn demoted_namenode_takes_over_if_no_other_is_serving() {
     let mut world = world(7);
     let active = first(&mut world);
     assert_eq!(
-        order(&mut world, active, Command::TransitionToStandby),
+        run_command(&mut world, active, Command::TransitionToStandby),
         Ok(())
     );
     serves(&mut world, 1 - active);
@@ -269,7 +269,7 @@ fn a_namenode_that_gave_the_role_up_returns_when_nobody_serves() {
 /// The active loses its lease while the standby is unhealthy. The standby does not take over, and
 /// the old active regains the role.
 #[test]
-fn an_ill_standby_does_not_take_over() {
+fn unhealthy_standby_does_not_take_over() {
     let mut world = world(8);
     let active = first(&mut world);
     world.healthy[1 - active] = false;
@@ -297,12 +297,12 @@ fn a_failed_promotion_releases_the_lease() {
 /// An active that is told to become a standby confirms within a second. Its peer takes over, and it
 /// remains the standby.
 #[test]
-fn an_active_ordered_to_standby_leaves_the_role_to_the_other() {
+fn transition_to_standby_lets_the_peer_take_over() {
     let mut world = world(10);
     let active = first(&mut world);
     let before = world.now;
     assert_eq!(
-        order(&mut world, active, Command::TransitionToStandby),
+        run_command(&mut world, active, Command::TransitionToStandby),
         Ok(())
     );
     assert!(world.now - before < 1_000 * MS);
@@ -315,11 +315,11 @@ fn an_active_ordered_to_standby_leaves_the_role_to_the_other() {
 
 /// Manual failover and failback work in both automatic and manual mode, without any lease expiring.
 #[test]
-fn an_ordered_failover_works_there_and_back() {
+fn manual_failover_and_failback_succeed() {
     for automatic in [true, false] {
         let mut world = World::new(11, automatic);
         if !automatic {
-            assert_eq!(order(&mut world, 0, ACTIVE), Ok(()));
+            assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
         }
         let active = first(&mut world);
         let elections = world.elections;
@@ -331,7 +331,7 @@ fn an_ordered_failover_works_there_and_back() {
         serves(&mut world, active);
         world.run_for(30_000);
         assert_eq!(world.serving(), [active]);
-        assert_eq!((world.elections - elections, world.hand_overs), (2, 2));
+        assert_eq!((world.elections - elections, world.handovers), (2, 2));
         assert_eq!(world.lapses, 0, "a lease lapsed on the way");
     }
 }
@@ -339,7 +339,7 @@ fn an_ordered_failover_works_there_and_back() {
 /// Failing over to a target that is not ready changes nothing. If the target's claim fails, one of
 /// the NameNodes starts serving again.
 #[test]
-fn a_hand_over_that_fails_leaves_somebody_serving() {
+fn failed_handover_leaves_a_namenode_serving() {
     let mut world = world(12);
     let active = first(&mut world);
     world.ready[1 - active] = Err("in safe mode");
@@ -370,7 +370,7 @@ fn a_hand_over_that_fails_leaves_somebody_serving() {
     // In manual mode, that must be the old active, because no other NameNode can stand for
     // election.
     let mut world = manual(12);
-    assert_eq!(order(&mut world, 0, ACTIVE), Ok(()));
+    assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
     world.claims_fail[1] = true;
     assert!(failover(&mut world, 0, 1).is_err());
     serves(&mut world, 0);
@@ -400,15 +400,15 @@ fn the_old_active_returns_when_its_successor_dies() {
 /// If a handover's final edits are never committed, the command fails with that reason and one of
 /// the NameNodes starts serving again.
 #[test]
-fn a_hand_over_that_does_not_end_is_given_up() {
+fn stuck_handover_is_abandoned() {
     for automatic in [true, false] {
         let mut world = World::new(21, automatic);
         if !automatic {
-            assert_eq!(order(&mut world, 0, ACTIVE), Ok(()));
+            assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
         }
         let active = first(&mut world);
         world.run_for(2_000);
-        world.hand_overs_hang[active] = true;
+        world.handovers_hang[active] = true;
         let error = failover(&mut world, active, 1 - active).expect_err("given up");
         assert!(error.contains("not committed in time"), "{error}");
         assert!(world.run_until(5_000, |world| !world.serving().is_empty()));
@@ -421,11 +421,11 @@ fn a_hand_over_that_does_not_end_is_given_up() {
 
 /// A NameNode does not become active after its activation has been reported as failed.
 #[test]
-fn an_activation_that_timed_out_is_not_carried_on() {
+fn timed_out_activation_is_abandoned() {
     let mut world = manual(22);
     world.run_for(2_000);
     world.claims_hang[0] = true;
-    let error = order(&mut world, 0, ACTIVE).expect_err("timed out");
+    let error = run_command(&mut world, 0, ACTIVE).expect_err("timed out");
     assert!(error.starts_with("not done within 13000 ms"), "{error}");
     world.run_for(1_000);
     assert!(world.resigned(0));
@@ -435,14 +435,14 @@ fn an_activation_that_timed_out_is_not_carried_on() {
     world.claims_hang[0] = false;
     world.run_for(10_000);
     assert!(world.serving().is_empty(), "nobody ordered it");
-    assert_eq!(order(&mut world, 1, ACTIVE), Ok(()));
+    assert_eq!(run_command(&mut world, 1, ACTIVE), Ok(()));
     assert_eq!(world.serving(), [1]);
 }
 
 /// The journal stalls after a handover is requested but before it starts. The role moves
 /// immediately, and the command fails.
 #[test]
-fn a_journal_stall_goes_before_an_ordered_hand_over() {
+fn journal_stall_preempts_a_requested_handover() {
     let mut world = world(23);
     let active = first(&mut world);
     world.run_for(2_000);
@@ -472,17 +472,20 @@ fn an_observer_never_becomes_active_directly() {
         (Command::TransitionToObserver, HaState::Observer),
         (Command::TransitionToObserver, HaState::Observer),
     ] {
-        assert_eq!(order(&mut world, 0, command), Ok(()));
+        assert_eq!(run_command(&mut world, 0, command), Ok(()));
         assert_eq!(world.states()[0], Some(state));
     }
-    let error = order(&mut world, 0, ACTIVE).expect_err("refused");
+    let error = run_command(&mut world, 0, ACTIVE).expect_err("refused");
     assert!(error.contains("observer cannot become active"), "{error}");
-    assert_eq!(order(&mut world, 0, Command::TransitionToStandby), Ok(()));
+    assert_eq!(
+        run_command(&mut world, 0, Command::TransitionToStandby),
+        Ok(())
+    );
     for _ in 0..2 {
-        assert_eq!(order(&mut world, 0, ACTIVE), Ok(()));
+        assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
         assert_eq!(world.states()[0], Some(HaState::Active));
     }
-    let error = order(&mut world, 0, Command::TransitionToObserver).expect_err("refused");
+    let error = run_command(&mut world, 0, Command::TransitionToObserver).expect_err("refused");
     assert!(error.contains("active cannot become observer"), "{error}");
     assert_eq!(world.states()[0], Some(HaState::Active));
     assert_eq!(world.elections, 1);
@@ -491,16 +494,16 @@ fn an_observer_never_becomes_active_directly() {
 /// A NameNode that is told to become active cannot take the lease from another NameNode, even by
 /// force. It can acquire the lease once the holder is down.
 #[test]
-fn a_transition_to_active_takes_no_lease_over() {
+fn transition_to_active_does_not_steal_the_lease() {
     let mut world = manual(14);
-    assert_eq!(order(&mut world, 0, ACTIVE), Ok(()));
+    assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
     let error =
-        order(&mut world, 1, Command::TransitionToActive { force: true }).expect_err("held");
+        run_command(&mut world, 1, Command::TransitionToActive { force: true }).expect_err("held");
     assert!(error.starts_with("nn1 is active"), "{error}");
     assert_eq!(world.serving(), [0]);
     world.crash(0);
     assert_eq!(
-        order(&mut world, 1, Command::TransitionToActive { force: true }),
+        run_command(&mut world, 1, Command::TransitionToActive { force: true }),
         Ok(())
     );
     world.start(0);
@@ -509,18 +512,18 @@ fn a_transition_to_active_takes_no_lease_over() {
     // In automatic mode, a transition must be forced.
     let mut world = self::world(14);
     let active = first(&mut world);
-    let error = order(&mut world, 1 - active, ACTIVE).expect_err("automatic");
+    let error = run_command(&mut world, 1 - active, ACTIVE).expect_err("automatic");
     assert!(error.contains("ha.automatic"), "{error}");
 }
 
 /// In manual mode, no NameNode stands for election on its own, except that the manually activated
 /// one resumes after an outage.
 #[test]
-fn manual_mode_keeps_the_ordered_active() {
+fn manual_mode_keeps_the_chosen_active() {
     let mut world = manual(15);
     world.run_for(10_000);
     assert!(world.serving().is_empty());
-    assert_eq!(order(&mut world, 1, ACTIVE), Ok(()));
+    assert_eq!(run_command(&mut world, 1, ACTIVE), Ok(()));
     cut(&mut world, 1, true);
     world.run_for(5_000);
     assert!(world.serving().is_empty(), "the other one was not ordered");
@@ -529,7 +532,7 @@ fn manual_mode_keeps_the_ordered_active() {
     // If an operator activates the other NameNode during the outage, the original stays a standby.
     cut(&mut world, 1, true);
     world.run_for(2_000);
-    assert_eq!(order(&mut world, 0, ACTIVE), Ok(()));
+    assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
     cut(&mut world, 1, false);
     world.run_for(2_000);
     world.crash(0);
@@ -545,7 +548,7 @@ fn only_the_active_hands_over() {
     let active = first(&mut world);
     let error = failover(&mut world, 1 - active, active).expect_err("standby");
     assert!(error.contains("is not active, nn"), "{error}");
-    let error = order(
+    let error = run_command(
         &mut world,
         active,
         Command::FailoverTo {
@@ -559,7 +562,7 @@ fn only_the_active_hands_over() {
 /// A NameNode that has lost its start count raises its term above the one that the JournalNodes
 /// remember, so they accept its requests again.
 #[test]
-fn a_lost_start_count_heals() {
+fn namenode_recovers_from_a_lost_start_count() {
     let mut world = world(17);
     let active = first(&mut world);
     world.crash(1 - active);
@@ -572,7 +575,7 @@ fn a_lost_start_count_heals() {
 /// This simulates a CPU-starved host. The role moves each time the lease expires, and the log
 /// message suggests a fix.
 #[test]
-fn a_lease_that_lapses_often_names_the_remedy() {
+fn repeated_lease_expiration_suggests_a_fix() {
     let mut world = world(40);
     let mut active = first(&mut world);
     for _ in 0..6 {
@@ -582,14 +585,14 @@ fn a_lease_that_lapses_often_names_the_remedy() {
         world.run_for(1_000);
         active = 1 - active;
     }
-    let told = world.last_lapse.expect("it lapsed").to_string();
-    assert!(told.contains("3 times"), "{told}");
-    assert!(told.contains("ha.lease_ttl"), "{told}");
+    let message = world.last_lapse.expect("it lapsed").to_string();
+    assert!(message.contains("3 times"), "{message}");
+    assert!(message.contains("ha.lease_ttl"), "{message}");
 }
 
 /// A cluster's only NameNode claims the journal immediately, without requesting a lease.
 #[test]
-fn alone_it_claims_at_once_and_needs_no_lease() {
+fn single_namenode_claims_immediately_without_a_lease() {
     let config = ControllerConfig::new("nn1".into(), vec![], vec!["jn1".into()]);
     assert!(config.alone);
     let now = Tick::from_ms(5);
@@ -634,7 +637,7 @@ fn a_stalled_journal_moves_the_role_to_a_ready_peer() {
     world.run_for(2_000);
     world.stall(active);
     assert!(world.serving().is_empty());
-    assert_eq!(world.hand_overs, 0);
+    assert_eq!(world.handovers, 0);
     serves(&mut world, 1 - active);
     world.run_for(2_000);
     world.ready[active] = Err("in safe mode");
@@ -644,7 +647,7 @@ fn a_stalled_journal_moves_the_role_to_a_ready_peer() {
     serves(&mut world, 1 - active);
     // In manual mode, only an operator can move the role.
     let mut world = manual(18);
-    assert_eq!(order(&mut world, 1, ACTIVE), Ok(()));
+    assert_eq!(run_command(&mut world, 1, ACTIVE), Ok(()));
     world.run_for(3_000);
     world.stall(1);
     serves(&mut world, 1);
@@ -655,7 +658,7 @@ fn a_stalled_journal_moves_the_role_to_a_ready_peer() {
 
 /// A handover takes tens of milliseconds rather than a full lease duration.
 #[test]
-fn a_hand_over_does_not_wait_for_the_lease_to_end() {
+fn handover_does_not_wait_for_the_lease_to_expire() {
     for seed in 0..20 {
         let mut world = world(seed);
         let active = first(&mut world);
@@ -712,14 +715,14 @@ fn a_barred_namenode_never_becomes_active() {
     world.set_barred(other, Some("in safe mode"));
     let elections = world.elections;
     let forced = Command::TransitionToActive { force: true };
-    let error = order(&mut world, other, forced.clone()).expect_err("barred");
+    let error = run_command(&mut world, other, forced.clone()).expect_err("barred");
     assert!(error.contains("in safe mode"), "{error}");
     let peer = crate::world::names()[other].to_string();
     let hand_over = Command::FailoverTo {
         peer,
         force_active: true,
     };
-    let error = order(&mut world, active, hand_over).expect_err("barred");
+    let error = run_command(&mut world, active, hand_over).expect_err("barred");
     assert!(error.contains("in safe mode"), "{error}");
     serves(&mut world, active);
     world.crash(active);

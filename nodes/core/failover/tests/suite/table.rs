@@ -33,7 +33,7 @@ impl Table {
         }
     }
 
-    pub fn say(&mut self, nn: usize, call: Call) -> Response {
+    pub fn send(&mut self, nn: usize, call: Call) -> Response {
         let request = Request {
             namespace_id: 7,
             call,
@@ -63,7 +63,7 @@ impl Table {
             last_epoch: Epoch(last),
             serving: false,
         };
-        match self.say(nn, Call::Lease { lease }) {
+        match self.send(nn, Call::Lease { lease }) {
             Response::Granted { .. } => Ok(()),
             Response::Refused { refusal, .. } => Err(refusal),
             Response::View { .. } => panic!("an answer to another question"),
@@ -73,7 +73,7 @@ impl Table {
     pub fn release(&mut self, nn: usize, term: u64) -> ActiveView {
         self.seq += 1;
         let seq = self.seq;
-        view(self.say(nn, Call::Release { term, seq }))
+        view(self.send(nn, Call::Release { term, seq }))
     }
 
     pub fn reserve(&mut self, nn: usize, term: u64, to: usize) -> ActiveView {
@@ -83,7 +83,7 @@ impl Table {
             seq: self.seq,
             to: principal(to).name,
         };
-        view(self.say(nn, call))
+        view(self.send(nn, call))
     }
 }
 
@@ -95,7 +95,7 @@ fn view(response: Response) -> ActiveView {
 }
 
 #[test]
-fn one_lease_at_a_time_until_it_ends() {
+fn lease_is_exclusive_until_it_expires() {
     let mut table = Table::new();
     assert_eq!(table.lease(0, 1, 0), Ok(()));
     assert_eq!(table.lease(1, 1, 0), Err(Refusal::Held));
@@ -136,7 +136,7 @@ fn a_restarted_journalnode_grants_nothing_at_first() {
 }
 
 #[test]
-fn renewals_below_the_promise_are_refused_candidates_are_not() {
+fn renewal_below_promised_epoch_is_rejected_but_candidate_is_not() {
     let mut table = Table::new();
     table.promised = 5;
     assert_eq!(table.lease(0, 1, 4), Err(Refusal::BelowPromise));
@@ -165,7 +165,7 @@ fn a_reservation_keeps_others_out_for_one_ttl() {
 }
 
 #[test]
-fn only_the_holder_reserves() {
+fn only_the_holder_can_reserve_the_lease() {
     let mut table = Table::new();
     assert_eq!(table.lease(0, 1, 3), Ok(()));
     let view = table.reserve(1, 1, 1);
@@ -176,7 +176,7 @@ fn only_the_holder_reserves() {
 }
 
 #[test]
-fn late_and_repeated_messages_do_nothing() {
+fn late_and_duplicate_messages_are_ignored() {
     let mut table = Table::new();
     assert_eq!(table.lease(0, 2, 0), Ok(()));
     let stale = Err(Refusal::Stale { term: 2, seq: 1 });
@@ -268,7 +268,7 @@ fn only_namenodes_of_the_namespace_get_the_lease() {
 /// A NameNode that assumed a longer lease than the JournalNodes grant would keep serving after it
 /// expired. The error names the setting to fix.
 #[test]
-fn a_namenode_that_counts_on_longer_leases_is_refused() {
+fn request_for_a_longer_lease_is_rejected() {
     let mut grantor = Grantor::new(grantor_config(0), Tick(0));
     let request = Request {
         namespace_id: 7,
@@ -296,17 +296,17 @@ fn a_namenode_that_counts_on_longer_leases_is_refused() {
 }
 
 #[test]
-fn views_tell_who_and_how_long() {
+fn view_reports_the_holder_and_remaining_time() {
     let mut table = Table::new();
     table.promised = 3;
     assert_eq!(table.lease(0, 1, 3), Ok(()));
     table.now += 100;
-    let seen = view(table.say(1, Call::Ask));
+    let seen = view(table.send(1, Call::Ask));
     assert_eq!(seen.holder, "nn1");
     assert_eq!((seen.epoch, seen.promised), (Epoch(3), Epoch(3)));
     assert_eq!((seen.left_ms, seen.free_in_ms), (500, 500));
-    assert_eq!(view(table.say(0, Call::Ask)).free_in_ms, 0);
+    assert_eq!(view(table.send(0, Call::Ask)).free_in_ms, 0);
     table.now += 500;
-    let seen = view(table.say(1, Call::Ask));
+    let seen = view(table.send(1, Call::Ask));
     assert_eq!((seen.holder.as_str(), seen.free_in_ms), ("", 0));
 }

@@ -24,7 +24,7 @@ fn upload(txid: u64, targets: &[usize]) -> Option<CheckpointOrder> {
 /// Simulates the interval from `from` to `to` at one edit per second. Saves are instantaneous, and
 /// `answer` supplies the outcome of each upload. Returns the time of each save, and the time and
 /// target of each upload attempt.
-fn live(
+fn simulate(
     policy: &mut Checkpointer,
     from: u64,
     to: u64,
@@ -59,7 +59,7 @@ fn live(
 /// No checkpoint starts at startup. After that, each periodic check starts one if enough edits or
 /// time have accumulated.
 #[test]
-fn images_are_due_by_edits_and_by_time() {
+fn edit_count_and_period_trigger_checkpoints() {
     let mut policy = policy(1);
     assert_eq!(policy.poll_order(at(0), TxId(5_000_000)), None);
     assert_eq!(policy.poll_timeout(), Some(at(MINUTE)));
@@ -113,7 +113,7 @@ fn nothing_is_saved_without_new_edits() {
 
 /// The period is measured from the completion of the previous checkpoint.
 #[test]
-fn a_long_checkpoint_is_not_followed_by_another_at_once() {
+fn slow_checkpoint_is_not_immediately_followed_by_another() {
     let mut policy = policy(1);
     assert_eq!(
         policy.poll_order(at(HOUR), TxId(10)),
@@ -123,7 +123,7 @@ fn a_long_checkpoint_is_not_followed_by_another_at_once() {
     policy.handle_saved(at(done), TxId(10));
     assert_eq!(policy.poll_order(at(done), TxId(20)), upload(10, &[0]));
     policy.handle_uploaded(at(done + HOUR / 2), 0, TxId(10), UploadOutcome::Published);
-    let (saved, _) = live(&mut policy, done + HOUR / 2, done + 3 * HOUR, |_| {
+    let (saved, _) = simulate(&mut policy, done + HOUR / 2, done + 3 * HOUR, |_| {
         UploadOutcome::Published
     });
     assert_eq!(saved, [done + HOUR, done + 2 * HOUR, done + 3 * HOUR]);
@@ -139,14 +139,14 @@ fn a_namenode_that_is_down_causes_no_extra_images() {
         0 => UploadOutcome::Published,
         _ => UploadOutcome::Failed,
     };
-    let (saved, tried) = live(&mut policy, 0, 10 * HOUR, down);
+    let (saved, tried) = simulate(&mut policy, 0, 10 * HOUR, down);
     assert!((9..=10).contains(&saved.len()), "{saved:?}");
     let to = |number| tried.iter().filter(|(_, target)| *target == number).count();
     // The standby is not primary until the quiet period ends, so it does not upload the first
     // image.
     assert_eq!(to(0), saved.len() - usize::from(to(0) < saved.len()));
     assert!(to(1) <= 2 * saved.len() + 8, "{} tries", to(1));
-    let (saved, tried) = live(&mut policy, 10 * HOUR, 12 * HOUR, |_| {
+    let (saved, tried) = simulate(&mut policy, 10 * HOUR, 12 * HOUR, |_| {
         UploadOutcome::Published
     });
     assert!(saved.len() <= 2);
@@ -156,7 +156,7 @@ fn a_namenode_that_is_down_causes_no_extra_images() {
 #[test]
 fn one_image_per_period_when_all_others_are_down() {
     let mut policy = policy(2);
-    let (saved, tried) = live(&mut policy, 0, 10 * HOUR, |_| UploadOutcome::Failed);
+    let (saved, tried) = simulate(&mut policy, 0, 10 * HOUR, |_| UploadOutcome::Failed);
     assert!((9..=10).contains(&saved.len()), "{saved:?}");
     assert!(tried.len() <= 60, "{} tries", tried.len());
 }
@@ -166,23 +166,23 @@ fn one_image_per_period_when_all_others_are_down() {
 #[test]
 fn one_standby_uploads_until_it_falls_silent() {
     let mut first = policy(2);
-    let (_, tried) = live(&mut first, 0, 89 * MINUTE, |_| UploadOutcome::Published);
+    let (_, tried) = simulate(&mut first, 0, 89 * MINUTE, |_| UploadOutcome::Published);
     assert!(tried.is_empty(), "quiet for 90 minutes");
-    let (_, tried) = live(&mut first, 89 * MINUTE, 2 * HOUR, |_| {
+    let (_, tried) = simulate(&mut first, 89 * MINUTE, 2 * HOUR, |_| {
         UploadOutcome::Published
     });
     assert!(tried.len() >= 2 && first.is_primary());
     // The second standby receives those images and uploads nothing.
     let mut second = policy(2);
     for hour in 1..20 {
-        let (saved, tried) = live(&mut second, (hour - 1) * HOUR + 1, hour * HOUR - 1, |_| {
+        let (saved, tried) = simulate(&mut second, (hour - 1) * HOUR + 1, hour * HOUR - 1, |_| {
             UploadOutcome::Published
         });
         assert_eq!((saved.len(), tried.len()), (0, 0), "hour {hour}");
         second.handle_received(at(hour * HOUR), TxId(hour * 3_600));
     }
     assert!(!second.is_primary());
-    let (saved, tried) = live(&mut second, 19 * HOUR, 22 * HOUR, |_| {
+    let (saved, tried) = simulate(&mut second, 19 * HOUR, 22 * HOUR, |_| {
         UploadOutcome::Published
     });
     assert!(!saved.is_empty() && !tried.is_empty() && second.is_primary());
@@ -198,28 +198,34 @@ fn one_standby_uploads_until_it_falls_silent() {
 
 /// Offered images are rejected if they are not newer or arrive too soon.
 #[test]
-fn unwanted_images_are_refused() {
+fn unwanted_images_are_rejected() {
     let mut policy = policy(1);
-    assert_eq!(policy.judge(at(0), TxId(0)), Err(Unwanted::HasOne(TxId(0))));
     assert_eq!(
-        policy.judge(at(0), TxId(12)),
+        policy.check_offer(at(0), TxId(0)),
+        Err(Unwanted::HasOne(TxId(0)))
+    );
+    assert_eq!(
+        policy.check_offer(at(0), TxId(12)),
         Ok(()),
         "the first is welcome"
     );
     policy.handle_received(at(HOUR), TxId(12));
     assert_eq!(
-        policy.judge(at(2 * HOUR), TxId(12)),
+        policy.check_offer(at(2 * HOUR), TxId(12)),
         Err(Unwanted::HasOne(TxId(12)))
     );
-    let too_fresh = policy.judge(at(HOUR + MINUTE), TxId(13));
+    let too_fresh = policy.check_offer(at(HOUR + MINUTE), TxId(13));
     assert_eq!(too_fresh, Err(Unwanted::TooFresh(44 * MINUTE)));
-    assert_eq!(policy.judge(at(HOUR + MINUTE), TxId(1_000_012)), Ok(()));
-    assert_eq!(policy.judge(at(HOUR + 45 * MINUTE), TxId(13)), Ok(()));
+    assert_eq!(
+        policy.check_offer(at(HOUR + MINUTE), TxId(1_000_012)),
+        Ok(())
+    );
+    assert_eq!(policy.check_offer(at(HOUR + 45 * MINUTE), TxId(13)), Ok(()));
 }
 
 /// A target that replies "later" is offered the newest image after the delay.
 #[test]
-fn a_refused_upload_is_offered_again_later() {
+fn rejected_upload_is_retried_later() {
     let mut policy = policy(1);
     policy.handle_saved(at(HOUR), TxId(10));
     assert_eq!(policy.poll_order(at(HOUR), TxId(10)), upload(10, &[0]));
@@ -236,7 +242,7 @@ fn a_refused_upload_is_offered_again_later() {
 /// A failover cancels work in progress without delaying the next checkpoint. No checkpoint starts
 /// while another failover is likely.
 #[test]
-fn a_cancelled_checkpoint_does_not_delay_the_next() {
+fn canceled_checkpoint_does_not_delay_the_next() {
     let mut policy = policy(1);
     let now = at(HOUR);
     assert_eq!(
@@ -266,7 +272,7 @@ fn a_cancelled_checkpoint_does_not_delay_the_next() {
 /// The NameNode leaves standby during an upload, and no new command follows when the upload
 /// finishes. This is a regression test: an active NameNode used to restart uploads forever.
 #[test]
-fn an_upload_that_ends_after_the_role_orders_nothing() {
+fn upload_finishing_after_leaving_standby_starts_no_work() {
     for outcome in [UploadOutcome::Cancelled, UploadOutcome::Failed] {
         let mut policy = policy(1);
         let now = at(HOUR);

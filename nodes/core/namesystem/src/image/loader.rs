@@ -2,7 +2,9 @@
 
 use super::locations;
 use super::records::Reader;
-use super::work::{ChunkDone, ChunkWork, Directories, Done, FileRange, Inodes, Work, wrong};
+use super::work::{
+    ChunkDone, ChunkWork, Directories, Done, FileRange, Inodes, Work, invalid_entry,
+};
 use super::{ImageError, Section};
 use crate::children::{self, Children};
 use crate::config::NamesystemConfig;
@@ -65,7 +67,7 @@ pub struct ImageLoader {
     header: Option<Header>,
     after: Section,
     /// Number of work items issued whose results have not been merged yet.
-    under_way: usize,
+    outstanding: usize,
     tree: Tree,
     last_inode: u64,
     /// Number of inodes that are marked as open files.
@@ -80,7 +82,7 @@ pub struct ImageLoader {
     /// Total number of entries across all directories.
     linked: u64,
     /// (directory, subdirectory) pairs, sorted by directory.
-    below: Vec<(u64, u64)>,
+    subdirectories: Vec<(u64, u64)>,
     leases: Leases,
     open: u64,
     retry: RetryCache,
@@ -107,7 +109,7 @@ impl ImageLoader {
             readable: config.formats,
             header: None,
             after: Section::Header,
-            under_way: 0,
+            outstanding: 0,
             tree: Tree::default(),
             last_inode: 0,
             marked_open: 0,
@@ -115,7 +117,7 @@ impl ImageLoader {
             entries: Vec::new(),
             children: Vec::new(),
             linked: 0,
-            below: Vec::new(),
+            subdirectories: Vec::new(),
             leases: Leases::default(),
             open: 0,
             retry: RetryCache::new(config.retry_cache_ms, config.retry_cache_max),
@@ -202,7 +204,7 @@ impl ImageLoader {
     }
 
     fn work(&mut self, work: Work) -> ChunkWork {
-        self.under_way += 1;
+        self.outstanding += 1;
         ChunkWork(work)
     }
 
@@ -214,7 +216,10 @@ impl ImageLoader {
     /// # Panics
     /// Panics if no work item is outstanding.
     pub fn take(&mut self, done: ChunkDone) -> Result<(), ImageError> {
-        self.under_way = self.under_way.checked_sub(1).expect("something was begun");
+        self.outstanding = self
+            .outstanding
+            .checked_sub(1)
+            .expect("something was begun");
         match done.0? {
             Done::Inodes(done) => self.take_inodes(done),
             Done::Directories(done) => self.take_directories(done),
@@ -269,7 +274,7 @@ impl ImageLoader {
     /// Finishes all sections that precede `section`.
     fn end_sections_before(&mut self, section: Section) -> Result<(), ImageError> {
         assert!(
-            self.under_way == 0 || section == self.after,
+            self.outstanding == 0 || section == self.after,
             "what is under way of a section is taken before the next begins"
         );
         if section > Section::Directories {
@@ -317,7 +322,7 @@ impl ImageLoader {
             self.end_directory();
             (self.directory, self.entries) = (run.directory, run.entries);
         }
-        self.below.extend(done.below);
+        self.subdirectories.extend(done.subdirectories);
         Ok(())
     }
 
@@ -330,7 +335,7 @@ impl ImageLoader {
             };
             let names = name(*last).zip(name(*first));
             if names.is_none_or(|(last, first)| children::name_order(last, first).is_ge()) {
-                return Err(wrong(self.directory, children::id_of(*first)));
+                return Err(invalid_entry(self.directory, children::id_of(*first)));
             }
         }
         self.entries.extend_from_slice(entries);
@@ -378,7 +383,7 @@ impl ImageLoader {
             let blocks = self.chunk_starts.get(at).map(|(_, blocks)| *blocks);
             blocks.unwrap_or(self.tree.counts.blocks)
         };
-        let about = before(to).saturating_sub(before(from));
+        let estimated_blocks = before(to).saturating_sub(before(from));
         self.pending_bytes = 0;
         let range = FileRange {
             tree: self.tree.clone(),
@@ -386,7 +391,7 @@ impl ImageLoader {
             to,
             chunks: core::mem::take(&mut self.pending),
             storages: self.storages.len(),
-            about: usize::try_from(about).unwrap_or(0),
+            estimated_blocks: usize::try_from(estimated_blocks).unwrap_or(0),
         };
         self.work(Work::Blocks(range))
     }
@@ -427,14 +432,14 @@ impl ImageLoader {
                 self.take(work.run())?;
             }
         }
-        assert!(self.under_way == 0, "what is under way is taken first");
+        assert!(self.outstanding == 0, "what is under way is taken first");
         let header = self.header.take().ok_or(ImageError::NoHeader)?;
         let counts = self.tree.counts;
         let root = self.tree.get(InodeId::ROOT);
         // The root and detached directories are not listed in any directory.
         let tops = header.detached.len() as u64;
         let linked = self.linked + u64::from(root.is_some_and(|root| root.inode.is_dir())) + tops;
-        let reachable = reachable(&self.below, &header.detached);
+        let reachable = reachable(&self.subdirectories, &header.detached);
         let open = self.marked_open;
         for (what, expected, found) in [
             ("directories", header.counts.directories, counts.directories),
@@ -468,7 +473,7 @@ impl ImageLoader {
             }
         }
         let detached = self.tree.set_detached(header.detached);
-        detached.map_err(|inode| wrong(0, inode.0))?;
+        detached.map_err(|inode| invalid_entry(0, inode.0))?;
         self.retry.set_clock(header.clock);
         Ok(Loaded {
             state: State {
@@ -488,14 +493,14 @@ impl ImageLoader {
 /// Counts the directories reachable from the root and from detached directories, including those
 /// starting points. If some directories form a cycle, the count is lower than the total.
 /// [`Directories`] has already verified that each directory is listed only once, by its parent.
-fn reachable(below: &[(u64, u64)], detached: &BTreeSet<u64>) -> u64 {
+fn reachable(subdirectories: &[(u64, u64)], detached: &BTreeSet<u64>) -> u64 {
     let mut count = 0;
     let mut pending = alloc::vec![InodeId::ROOT.0];
     pending.extend(detached);
     while let Some(directory) = pending.pop() {
         count += 1;
-        let from = below.partition_point(|(parent, _)| *parent < directory);
-        let children = below[from..].iter();
+        let from = subdirectories.partition_point(|(parent, _)| *parent < directory);
+        let children = subdirectories[from..].iter();
         pending.extend(
             children
                 .take_while(|(parent, _)| *parent == directory)

@@ -35,7 +35,7 @@ pub(crate) fn first_file(chunk: &[u8]) -> Result<u64, ImageError> {
 }
 
 /// Reads location chunks in lockstep with a walk over the files in the tree.
-pub(crate) struct LocationsAt<'a> {
+pub(crate) struct LocationCursor<'a> {
     chunks: core::slice::Iter<'a, Bytes>,
     input: Reader<'a>,
     /// Number of storages in the image.
@@ -46,7 +46,7 @@ pub(crate) struct LocationsAt<'a> {
     before: u64,
 }
 
-impl<'a> LocationsAt<'a> {
+impl<'a> LocationCursor<'a> {
     pub(crate) fn new(chunks: &'a [Bytes], storages: usize) -> Result<Self, ImageError> {
         let mut at = Self {
             chunks: chunks.iter(),

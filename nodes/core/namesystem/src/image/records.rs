@@ -436,7 +436,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_differences_survive() {
+    fn varints_and_deltas_round_trip() {
         let values: Vec<u64> = (0..64)
             .flat_map(|bit| [(1u64 << bit) - 1, 1 << bit, (1 << bit) | 1, u64::MAX >> bit])
             .collect();
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn overlong_numbers_and_text_are_refused() {
+    fn overlong_numbers_and_text_are_rejected() {
         let overlong = [0xff; 11];
         assert!(Reader::new(Section::Inodes, &overlong).number().is_err());
         let mut out = Vec::new();

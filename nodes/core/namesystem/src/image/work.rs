@@ -1,7 +1,7 @@
 //! The parts of image loading that need only one chunk and can run on any core.
 //! [`super::ImageLoader`] merges the results.
 
-use super::locations::LocationsAt;
+use super::locations::LocationCursor;
 use super::records::Reader;
 use super::{ENTRIES_PER_RECORD, ImageError, Section};
 use crate::children;
@@ -116,7 +116,7 @@ impl Inodes {
 pub(super) struct Directories {
     pub(super) runs: Vec<Run>,
     /// (directory, subdirectory) pairs.
-    pub(super) below: Vec<(u64, u64)>,
+    pub(super) subdirectories: Vec<(u64, u64)>,
 }
 
 /// Entries of one directory, in name order.
@@ -127,7 +127,7 @@ pub(super) struct Run {
 }
 
 /// Builds the error for an inode that is not a valid entry of `directory`.
-pub(super) fn wrong(directory: u64, inode: u64) -> ImageError {
+pub(super) fn invalid_entry(directory: u64, inode: u64) -> ImageError {
     ImageError::Entry {
         directory: InodeId(directory),
         inode: InodeId(inode),
@@ -174,7 +174,7 @@ impl Directories {
         };
         let here = tree.get(InodeId(directory));
         if !here.is_some_and(|entry| entry.inode.is_dir()) {
-            return Err(wrong(directory, *first));
+            return Err(invalid_entry(directory, *first));
         }
         let mut before: &[u8] = &[];
         let mut page = None;
@@ -186,16 +186,16 @@ impl Directories {
             }
             let (inode, name) = page
                 .and_then(|page| page.raw(slot(*id)))
-                .ok_or_else(|| wrong(directory, *id))?;
+                .ok_or_else(|| invalid_entry(directory, *id))?;
             // Names must be strictly ascending. `before` starts out empty, so this also rejects an
             // empty name.
             let is_ascending = children::name_order(before, name).is_lt();
             if !is_ascending || *id == InodeId::ROOT.0 || inode.parent() != directory {
-                return Err(wrong(directory, *id));
+                return Err(invalid_entry(directory, *id));
             }
             before = name;
             if inode.is_dir() {
-                self.below.push((directory, *id));
+                self.subdirectories.push((directory, *id));
             }
             *id = children::entry(*id, name);
         }
@@ -218,13 +218,13 @@ pub(super) struct FileRange {
     /// Number of storages in the image.
     pub(super) storages: usize,
     /// Estimated number of blocks, used to preallocate memory.
-    pub(super) about: usize,
+    pub(super) estimated_blocks: usize,
 }
 
 impl FileRange {
     fn blocks(self) -> Result<Staged, ImageError> {
-        let mut staged = Staged::with_room(self.about);
-        let mut known = LocationsAt::new(&self.chunks, self.storages)?;
+        let mut staged = Staged::with_room(self.estimated_blocks);
+        let mut known = LocationCursor::new(&self.chunks, self.storages)?;
         let (mut next, mut places) = (self.from, Vec::new());
         'pages: while let Some((base, page)) = self.tree.next_page(next) {
             for (slot, inode) in page.inodes() {

@@ -89,8 +89,8 @@ fn check(page: &InodePage, model: &BTreeMap<u32, Model>) {
     assert_eq!(&all, model);
     assert_eq!(page.is_empty(), model.is_empty());
     // The page stores no unused or duplicate entries.
-    let of_use = |at: usize| page.records.iter().any(|it| usize::from(it.common) == at);
-    assert!((0..page.common.len()).all(of_use));
+    let is_used = |at: usize| page.records.iter().any(|it| usize::from(it.common) == at);
+    assert!((0..page.common.len()).all(is_used));
     assert!((0..page.common.len()).all(|at| !page.common[..at].contains(&page.common[at])));
     let mut overflow: Vec<usize> = page.records.iter().filter_map(Record::overflow).collect();
     overflow.sort_unstable();
@@ -98,7 +98,7 @@ fn check(page: &InodePage, model: &BTreeMap<u32, Model>) {
 }
 
 #[test]
-fn a_page_is_what_was_done_to_it() {
+fn page_matches_model_under_random_operations() {
     let mut page = InodePage::default();
     let mut model: BTreeMap<u32, Model> = BTreeMap::new();
     let mut seed = 3u64;
@@ -239,7 +239,7 @@ fn a_page_is_what_was_done_to_it() {
 }
 
 #[test]
-fn a_built_page_is_the_inserted_one() {
+fn builder_and_insert_produce_the_same_page() {
     let (mut builder, mut inserted) = (PageBuilder::default(), InodePage::default());
     assert!(builder.take().is_none());
     for round in 0..2u32 {
@@ -270,7 +270,7 @@ fn a_built_page_is_the_inserted_one() {
 }
 
 #[test]
-fn a_full_page_has_no_room_to_spare() {
+fn full_page_has_no_spare_capacity() {
     let mut page = InodePage::default();
     for slot in 0..64 {
         page.insert(slot, file(BlockList::One(block(1))), "part-00000001");
@@ -284,7 +284,7 @@ fn a_full_page_has_no_room_to_spare() {
 }
 
 #[test]
-fn few_that_are_left_do_not_keep_the_room_of_all() {
+fn mostly_empty_page_releases_memory() {
     let mut page = InodePage::default();
     for slot in 0..64 {
         page.insert(slot, file(BlockList::One(block(1))), "part-00000001");
@@ -303,7 +303,7 @@ fn few_that_are_left_do_not_keep_the_room_of_all() {
 }
 
 #[test]
-fn names_may_be_as_long_as_names_can_be() {
+fn page_holds_maximum_length_names() {
     let mut page = InodePage::default();
     let long = |slot: u32| alloc::format!("{slot:0255}");
     for slot in (0..64).rev() {

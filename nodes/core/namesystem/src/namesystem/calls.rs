@@ -309,7 +309,7 @@ impl Namesystem {
         self.state.leases.set_now(now);
         // Monitoring must keep working while the journal is stuck. None of this information is part
         // of the namespace.
-        let is_watching = matches!(
+        let is_monitoring = matches!(
             request,
             admin::Request::GetStatus
                 | admin::Request::NamenodeStats
@@ -318,14 +318,14 @@ impl Namesystem {
                     action: SafeModeAction::Get | SafeModeAction::Enter | SafeModeAction::Leave
                 }
         );
-        if !is_watching && let Some(fault) = self.overloaded() {
+        if !is_monitoring && let Some(fault) = self.overloaded() {
             return self.barrier.send(ticket, Answer::Admin(Err(fault)));
         }
         if matches!(request, admin::Request::NamespaceDigest) {
             return self.begin_digest(ticket);
         }
         let answer = Answer::Admin(self.admin_call(now, wall_ms, request));
-        if is_watching {
+        if is_monitoring {
             self.barrier.send(ticket, answer);
         } else {
             self.barrier.answer(self.applied(), ticket, answer);

@@ -45,7 +45,7 @@ impl Namesystem {
             let checker = self.checker(context.caller);
             let resolved = checker.resolve_for(path, Intent::Write, Access::OWNER)?;
             let target = resolved.require_or("Directory/File does not exist ")?;
-            if let Some(why) = change.flaw(target.inode.is_dir()) {
+            if let Some(why) = change.violation(target.inode.is_dir()) {
                 let fault = invalid(format!("Invalid ACL: {why} Path: {resolved}"));
                 return Err(fault.thrown_as(JavaException::Acl));
             }
@@ -74,7 +74,7 @@ impl Namesystem {
 
 impl AclChange<'_> {
     /// Returns the reason HDFS would reject the resulting ACL, if any.
-    fn flaw(self, is_dir: bool) -> Option<&'static str> {
+    fn violation(self, is_dir: bool) -> Option<&'static str> {
         let entries = match self {
             Self::Remove(entries) => {
                 let removes_base = entries.iter().any(|entry| shift_of(entry).is_some());

@@ -193,7 +193,10 @@ impl Namesystem {
         FsStats {
             inodes: counts.directories + counts.files,
             blocks: counts.blocks,
-            tree_bytes: self.state.tree.heap_bytes_about(self.state.counters.inode),
+            tree_bytes: self
+                .state
+                .tree
+                .estimate_heap_bytes(self.state.counters.inode),
             ..self.blocks.fs_stats()
         }
     }

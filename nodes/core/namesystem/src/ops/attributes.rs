@@ -17,7 +17,7 @@ impl Namesystem {
     fn owned(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
         let checker = self.checker(context.caller);
         let resolved = checker.resolve(path, Intent::Write)?;
-        resolved.refuse_reserved()?;
+        resolved.reject_reserved()?;
         checker.check(&resolved, Access::OWNER)?;
         Ok(resolved.require_or("Directory/File does not exist ")?.id)
     }

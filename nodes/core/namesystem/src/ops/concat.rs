@@ -100,7 +100,7 @@ impl Namesystem {
         let (tree, checker) = (&self.state.tree, self.checker(context.caller));
         let joined = resolved.last();
         let directory = resolved.parent().expect("a file is in a directory");
-        let Some(entry) = file_beside(tree, resolved, source) else {
+        let Some(entry) = sibling_file(tree, resolved, source) else {
             // The call is going to fail, so it is fine to do a full lookup to find the right error.
             let elsewhere = checker.resolve_for(source, Intent::Write, Access::target(READ))?;
             checker.check(&elsewhere, Access::REMOVE)?;
@@ -141,7 +141,7 @@ impl Namesystem {
 
 /// Returns the file at `source` if it is in the same directory as `target`. Compares the path
 /// strings, because resolving thousands of deep paths would take too long.
-fn file_beside<'t>(tree: &'t Tree, target: &Resolved<'_>, source: &str) -> Option<Entry<'t>> {
+fn sibling_file<'t>(tree: &'t Tree, target: &Resolved<'_>, source: &str) -> Option<Entry<'t>> {
     let (directory, name) = source.trim_end_matches('/').rsplit_once('/')?;
     let (_, expected) = target.components.split_last()?;
     if !source.starts_with('/') || !names(directory).eq(expected.iter().copied()) {

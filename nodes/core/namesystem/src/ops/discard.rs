@@ -54,7 +54,7 @@ impl Namesystem {
         if !file.is_open {
             return now == last;
         }
-        let is_its_own = match (now, last) {
+        let is_same_block = match (now, last) {
             (None, None) => true,
             // The writer may already have a newer generation stamp for a pipeline it has not
             // reported yet.
@@ -63,6 +63,6 @@ impl Namesystem {
             }
             _ => false,
         };
-        is_its_own && self.state.leases.holder(entry.id) == Some(context.client())
+        is_same_block && self.state.leases.holder(entry.id) == Some(context.client())
     }
 }

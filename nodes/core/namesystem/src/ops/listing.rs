@@ -22,15 +22,15 @@ const LARGEST_FILES_PAGE: usize = 25;
 
 /// The remaining budget for a page. The page ends with the entry that exhausts any of the three
 /// limits.
-struct Room {
+struct PageBudget {
     entries: usize,
     blocks: usize,
     /// `None` for a listing without locations.
     replicas: Option<usize>,
 }
 
-impl Room {
-    fn is_used_up(&self) -> bool {
+impl PageBudget {
+    fn is_exhausted(&self) -> bool {
         self.entries == 0 || self.blocks == 0 || self.replicas == Some(0)
     }
 }
@@ -44,7 +44,12 @@ impl Namesystem {
         limit: u32,
         locations: bool,
     ) -> Result<Response, Fault> {
-        let listing = self.list(caller, path, start_after, &mut self.room(limit, locations))?;
+        let listing = self.list(
+            caller,
+            path,
+            start_after,
+            &mut self.budget(limit, locations),
+        )?;
         Ok(Response::Listing { listing })
     }
 
@@ -62,14 +67,14 @@ impl Namesystem {
                 paths.len()
             )));
         }
-        let (mut room, mut listings) = (self.room(0, locations), Vec::new());
+        let (mut budget, mut listings) = (self.budget(0, locations), Vec::new());
         let mut cursor = from.clone();
         while let Some(path) = paths.get(cursor.path as usize) {
-            if room.is_used_up() {
+            if budget.is_exhausted() {
                 let next = Some(cursor);
                 return Ok(Response::BatchedListing { listings, next });
             }
-            let listed = self.list(caller, path, &cursor.start_after, &mut room);
+            let listed = self.list(caller, path, &cursor.start_after, &mut budget);
             let listed = listed.and_then(|listing| {
                 let message = || format!("Path {path} does not exist");
                 listing.ok_or_else(|| Fault::new(FaultClass::NotFound, message()))
@@ -96,10 +101,10 @@ impl Namesystem {
 
     /// Returns the budget for a new page of at most `limit` entries. A `limit` of 0 means the
     /// configured maximum.
-    fn room(&self, limit: u32, locations: bool) -> Room {
+    fn budget(&self, limit: u32, locations: bool) -> PageBudget {
         let most = self.config.listing_limit.max(1);
         let blocks = self.config.max_blocks_per_file;
-        Room {
+        PageBudget {
             entries: if limit == 0 { most } else { limit.min(most) } as usize,
             blocks: blocks.saturating_mul(LARGEST_FILES_PAGE),
             // HDFS applies the entry limit to replicas as well.
@@ -107,13 +112,13 @@ impl Namesystem {
         }
     }
 
-    /// Lists a path until `room` is exhausted. Returns `None` if the path does not exist.
+    /// Lists a path until `budget` is exhausted. Returns `None` if the path does not exist.
     fn list(
         &self,
         caller: &Caller,
         path: &str,
         start_after: &str,
-        room: &mut Room,
+        budget: &mut PageBudget,
     ) -> Result<Option<Listing>, Fault> {
         let tree = &self.state.tree;
         let checker = self.checker(caller);
@@ -145,14 +150,14 @@ impl Namesystem {
             return Ok(None);
         };
         if !entry.inode.is_dir() {
-            return whole(vec![self.list_entry(entry, room)], true);
+            return whole(vec![self.list_entry(entry, budget)], true);
         }
         checker.check(&resolved, Access::target(READ | EXECUTE))?;
         let (left, children) = tree.children_after(entry.inode, start_after);
-        let mut entries = Vec::with_capacity(room.entries.min(left));
+        let mut entries = Vec::with_capacity(budget.entries.min(left));
         for child in children {
-            entries.push(self.list_entry(child, room));
-            if room.is_used_up() {
+            entries.push(self.list_entry(child, budget));
+            if budget.is_exhausted() {
                 break;
             }
         }
@@ -176,14 +181,14 @@ impl Namesystem {
         })
     }
 
-    /// Returns the status of one entry and charges it to `room`. As in HDFS, a user who can list a
+    /// Returns the status of one entry and charges it to `budget`. As in HDFS, a user who can list a
     /// file sees its block locations, but gets no tokens to read the blocks.
-    fn list_entry(&self, entry: Entry<'_>, room: &mut Room) -> FileStatus {
+    fn list_entry(&self, entry: Entry<'_>, budget: &mut PageBudget) -> FileStatus {
         let mut status = file_status(&self.state.tree, entry);
-        room.entries -= 1;
+        budget.entries -= 1;
         if let Some(file) = entry.inode.file() {
-            room.blocks = room.blocks.saturating_sub(file.blocks.len());
-            if let Some(replicas) = &mut room.replicas {
+            budget.blocks = budget.blocks.saturating_sub(file.blocks.len());
+            if let Some(replicas) = &mut budget.replicas {
                 let wanted = file.blocks.len() * usize::from(file.replication);
                 *replicas = replicas.saturating_sub(wanted);
                 status.locations = Some(Box::new(self.locate_file(entry.id, file, None)));

@@ -58,11 +58,11 @@ pub(super) fn implicit_permission(template: u16) -> u16 {
 }
 
 /// The size class of a subtree that is about to be deleted.
-pub(super) enum Below {
+pub(super) enum Subtree {
     /// Small enough to remove in a single edit.
-    Little,
+    Small,
     /// Too large for a single edit. The caller is allowed to delete all of it.
-    Much,
+    Large,
     /// So large that checking the caller's permissions requires a walk.
     Unchecked(Walker),
 }
@@ -159,17 +159,17 @@ impl Namesystem {
         let op = {
             let checker = self.checker(context.caller);
             let resolved = checker.resolve(path, Intent::Write)?;
-            resolved.refuse_reserved()?;
+            resolved.reject_reserved()?;
             checker.check(&resolved, Access::REMOVE)?;
             let Some(target) = resolved.target() else {
                 return nothing;
             };
             let inode = target.id;
-            let op = match self.look_below(&checker, target, checked)? {
-                Below::Little => EditOp::Delete { inode },
-                Below::Unchecked(walker) if recursive => return Ok(Progress::Unfinished(walker)),
+            let op = match self.inspect_subtree(&checker, target, checked)? {
+                Subtree::Small => EditOp::Delete { inode },
+                Subtree::Unchecked(walker) if recursive => return Ok(Progress::Unfinished(walker)),
                 // Without `recursive`, the call fails below anyway, so skip the walk.
-                Below::Much | Below::Unchecked(_) => EditOp::Detach { inode },
+                Subtree::Large | Subtree::Unchecked(_) => EditOp::Detach { inode },
             };
             if !recursive && target.inode.child_count() > 0 {
                 return Err(Fault::new(
@@ -191,14 +191,14 @@ impl Namesystem {
     ///
     /// # Errors
     /// Returns `AccessDenied` if the caller is not allowed to delete all of it.
-    pub(super) fn look_below(
+    pub(super) fn inspect_subtree(
         &self,
         checker: &Checker<'_>,
         target: Entry<'_>,
         checked: Option<CheckedSubtree>,
-    ) -> Result<Below, Fault> {
+    ) -> Result<Subtree, Fault> {
         if target.inode.child_count() == 0 {
-            return Ok(Below::Little);
+            return Ok(Subtree::Small);
         }
         let rights = Rights {
             access: ALL,
@@ -213,9 +213,9 @@ impl Namesystem {
         };
         let seen_all = walker.run(checker, &mut { self.config.inodes_at_once })?;
         Ok(match (seen_all, rights) {
-            (true, _) if !is_large => Below::Little,
-            (false, Some(_)) => Below::Unchecked(walker),
-            _ => Below::Much,
+            (true, _) if !is_large => Subtree::Small,
+            (false, Some(_)) => Subtree::Unchecked(walker),
+            _ => Subtree::Large,
         })
     }
 

@@ -17,7 +17,7 @@ use hadal_proto::{Fault, FaultClass, inode_path};
 use hadal_types::{Block, BlockId, BlockState, ClientId, InodeId, Tick};
 
 /// Maximum number of client leases that the lease monitor checks per run.
-const LEASES_PER_TURN: usize = 1_000;
+const LEASES_PER_RUN: usize = 1_000;
 /// Delay between lease monitor runs while there is a backlog, in milliseconds. The pause lets other
 /// calls proceed.
 const BUSY_PAUSE_MS: u64 = 2;
@@ -175,7 +175,7 @@ impl Namesystem {
         let most = self.config.lease_checks_max.max(1);
         let limit_ms = self.config.lease_hard_limit_ms;
         let mut due = self.lease_monitor.due(now, most);
-        let (expired, mut more) = self.state.leases.expired(now, limit_ms, LEASES_PER_TURN);
+        let (expired, mut more) = self.state.leases.expired(now, limit_ms, LEASES_PER_RUN);
         let expired = expired.into_iter();
         let is_new = |inode: &InodeId| !self.lease_monitor.contains(*inode);
         due.extend(expired.filter(is_new).take(most - due.len()));

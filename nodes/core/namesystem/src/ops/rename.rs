@@ -1,7 +1,7 @@
 //! The two HDFS rename operations. They share the same checks, but the original `rename` returns
 //! `false` where `rename2` fails.
 
-use super::namespace::Below;
+use super::namespace::Subtree;
 use super::refused;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
@@ -39,7 +39,8 @@ impl Namesystem {
             checker.check(&source, Access::REMOVE)?;
             if options.to_trash
                 && let Some(moved) = source.target()
-                && let Below::Unchecked(walker) = self.look_below(&checker, moved, checked)?
+                && let Subtree::Unchecked(walker) =
+                    self.inspect_subtree(&checker, moved, checked)?
             {
                 return Ok(Progress::Unfinished(walker));
             }
@@ -49,7 +50,7 @@ impl Namesystem {
                 let message = format!("The source {source} and destination {target} are the same");
                 return Err(Fault::new(FaultClass::AlreadyExists, message));
             }
-            refuse_reserved(&target)?;
+            reject_reserved(&target)?;
             let parent = new_parent(&source, &target, options.overwrite)?;
             // Overwriting removes the target, so the sticky bit applies. HDFS does not check it
             // here.
@@ -83,7 +84,7 @@ impl Namesystem {
             if source.components == target.components {
                 return answer(true);
             }
-            refuse_reserved(&target)?;
+            reject_reserved(&target)?;
             let Ok(parent) = new_parent(&source, &target, false) else {
                 return answer(false);
             };
@@ -118,7 +119,7 @@ fn movable<'a>(source: &Resolved<'a>) -> Result<Entry<'a>, Fault> {
     })
 }
 
-fn refuse_reserved(target: &Resolved<'_>) -> Result<(), Fault> {
+fn reject_reserved(target: &Resolved<'_>) -> Result<(), Fault> {
     match target.is_reserved() {
         true => Err(invalid_path("Cannot rename to or from /.reserved")),
         false => Ok(()),

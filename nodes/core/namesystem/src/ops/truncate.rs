@@ -48,7 +48,7 @@ impl Namesystem {
         let entry = self.state.tree.get(inode).expect("resolved just now");
         let file = entry.inode.file().expect("checked to be a file");
         let stamp = self.state.counters.generation_stamp.next();
-        let recovering = cut(file.blocks, length).map(|block| Block {
+        let recovering = truncated_block(file.blocks, length).map(|block| Block {
             generation_stamp: stamp,
             ..block
         });
@@ -90,7 +90,7 @@ impl Namesystem {
 
 /// Returns the block that `length` falls inside, with its truncated length. Returns `None` on a
 /// block boundary.
-fn cut(blocks: BlocksRef<'_>, length: u64) -> Option<Block> {
+fn truncated_block(blocks: BlocksRef<'_>, length: u64) -> Option<Block> {
     let mut start = 0;
     for block in blocks.iter() {
         if length <= start {

@@ -210,8 +210,8 @@ impl Namesystem {
             }
             return Err(refused(format!(
                 "Cannot allocate block in {path}: passed 'previous' block {} does not match actual last block in file {}",
-                shown(previous),
-                shown(open.last)
+                display_block(previous),
+                display_block(open.last)
             )));
         }
         if let (Some(previous), Some(last)) = (previous, open.last) {
@@ -465,7 +465,7 @@ impl Namesystem {
             (Some(reported), known) => {
                 return Err(refused(format!(
                     "Cannot complete {path}: {reported} is not its last block, which is {}",
-                    shown(known)
+                    display_block(known)
                 )));
             }
         }
@@ -551,7 +551,7 @@ impl Namesystem {
             Some(last) if last.id == block.id => Ok(last),
             last => Err(refused(format!(
                 "{block} is not under construction in {path}, whose last block is {}",
-                shown(last)
+                display_block(last)
             ))),
         }
     }
@@ -683,6 +683,6 @@ fn located(block: Block, offset: u64, locations: Vec<ReplicaTarget>) -> LocatedB
     }
 }
 
-fn shown(block: Option<Block>) -> alloc::string::String {
+fn display_block(block: Option<Block>) -> alloc::string::String {
     block.map_or_else(|| "null".into(), |block| format!("{block}"))
 }

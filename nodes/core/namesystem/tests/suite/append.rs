@@ -43,11 +43,11 @@ fn append_reopens_a_partial_block_under_a_new_stamp() {
     );
     assert_replays(&world);
 
-    let nodes_of_it = reopened.locations.clone();
-    let new = update_pipeline(&mut world, "/f", inode, blocks[1], nodes_of_it);
+    let pipeline = reopened.locations.clone();
+    let new = update_pipeline(&mut world, "/f", inode, blocks[1], pipeline);
     let done = of_length(new, 300);
     // A replica with the old generation stamp is not enough to close the file.
-    nodes[0].says(&mut world, ChangeKind::Received, blocks[1]);
+    nodes[0].reports(&mut world, ChangeKind::Received, blocks[1]);
     assert_ne!(world.ok(complete("/f", inode, Some(done))), YES);
     received(&mut world, &mut nodes, done);
     assert_eq!(world.ok(complete("/f", inode, Some(done))), YES);
@@ -60,7 +60,7 @@ fn append_reopens_a_partial_block_under_a_new_stamp() {
 
 /// A full last block stays COMPLETE. The writer starts a new block and must not modify the old one.
 #[test]
-fn append_to_a_full_block_begins_a_new_one() {
+fn append_to_a_full_block_starts_a_new_one() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK]);
     let (reopened, last, _) = appended(world.ok(append("/f", false)));
@@ -132,7 +132,7 @@ fn an_append_that_writes_nothing_changes_nothing() {
 
 /// Each rejection uses the same message as HDFS.
 #[test]
-fn append_refuses_what_cannot_be_appended_to() {
+fn append_rejects_invalid_targets() {
     let (mut world, mut nodes) = cluster();
     world.mkdirs("/d");
     written(&mut world, &mut nodes, "/f", &[100]);

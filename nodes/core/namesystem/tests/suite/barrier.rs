@@ -10,7 +10,7 @@ use hadal_types::{CallId, ClientId, HaState, TxId};
 /// A mutation waits for its edit to commit, as do any later reads and errors. An earlier read does
 /// not wait.
 #[test]
-fn no_answer_leaves_before_the_edits_it_could_have_seen() {
+fn replies_wait_for_the_edits_they_could_have_seen() {
     let mut world = World::new();
     let early = world.send(&root(), 1, 1, info("/"));
     assert!(world.answer(early).is_some(), "nothing is uncommitted");
@@ -44,7 +44,7 @@ fn no_answer_leaves_before_the_edits_it_could_have_seen() {
 /// Under random load with random commit points, every reply carries a committed txid, and every
 /// call eventually gets exactly one reply.
 #[test]
-fn answers_never_overtake_the_journal_under_random_load() {
+fn replies_never_overtake_the_journal_under_random_load() {
     for seed in 0..20 {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
@@ -83,7 +83,7 @@ fn answers_never_overtake_the_journal_under_random_load() {
 /// are applied and emitted as edits in order. A single sync then releases the replies to all the
 /// calls it covers.
 #[test]
-fn changes_go_on_while_the_journal_syncs() {
+fn changes_continue_while_the_journal_syncs() {
     let mut world = World::new();
     world.mkdirs("/before");
     world.auto_commit = false;
@@ -115,7 +115,7 @@ fn changes_go_on_while_the_journal_syncs() {
 
 /// Edits made between two polls form one batch, so they share a single sync.
 #[test]
-fn edits_of_a_burst_are_one_batch() {
+fn burst_of_edits_forms_one_batch() {
     let mut world = World::new();
     let first = world.ns.applied().next();
     for call in 0..50 {
@@ -168,7 +168,7 @@ fn stepping_down_fails_waiting_calls_and_says_whether_to_reload() {
 /// A driver that sends replies from other threads receives them immediately, each with the txid it
 /// must wait for. Replies to DataNodes and operators still wait at the barrier.
 #[test]
-fn a_driver_that_holds_answers_back_learns_what_they_wait_for() {
+fn driver_held_replies_carry_the_txid_to_wait_for() {
     let mut world = World::new();
     world.auto_commit = false;
     world.ns.let_driver_hold_answers();
@@ -210,7 +210,7 @@ fn a_driver_that_holds_answers_back_learns_what_they_wait_for() {
 
 /// A standby replies immediately with the name of the active NameNode.
 #[test]
-fn a_standby_sends_clients_to_the_active() {
+fn standby_redirects_clients_to_the_active() {
     let mut world = World::standby(crate::support::fresh(crate::support::config()));
     world.ns.set_active_hint("nn2");
     for request in [mkdirs("/a"), info("/")] {
@@ -228,7 +228,7 @@ fn a_standby_sends_clients_to_the_active() {
 
 /// Once the limit is reached, callers are told to retry later and their changes are not applied.
 #[test]
-fn the_queue_of_waiting_answers_is_bounded() {
+fn reply_queue_is_bounded() {
     let mut config = crate::support::config();
     config.awaiting_commit_max = 10;
     let mut world = World::with(config);
@@ -249,7 +249,7 @@ fn the_queue_of_waiting_answers_is_bounded() {
 
 /// Safe mode rejects changes but allows reads. A retried call still gets its original response.
 #[test]
-fn safe_mode_refuses_changes() {
+fn safe_mode_rejects_changes() {
     let mut world = World::new();
     let ran = world.send(&root(), 5, 1, mkdirs("/a"));
     let first = world.answer(ran).unwrap().unwrap();
@@ -279,7 +279,7 @@ fn safe_mode_refuses_changes() {
 
 /// RollEdits ends the current segment with an `EndSegment` edit and starts the next one.
 #[test]
-fn rolling_edits_marks_the_border() {
+fn rolling_edits_marks_the_segment_boundary() {
     use hadal_proto::edit::EditOp;
     let mut world = World::new();
     world.mkdirs("/a");

@@ -1,7 +1,7 @@
 //! Tests that every call does a bounded amount of work, regardless of the size of its arguments or
 //! how deep renames have made the tree.
 
-use crate::datanode::{Node, YES, add, cluster, complete, open_wide, written};
+use crate::datanode::{Node, YES, add, cluster, complete, open_replicated, written};
 use crate::support::{World, config, delete, info, list, mkdirs, reload, rename};
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::client::{BadReplica, Request, Response};
@@ -42,7 +42,7 @@ fn too_deep() -> (World, InodeId) {
 }
 
 #[test]
-fn a_file_that_is_too_deep_goes_by_its_number_until_it_is_moved_back() {
+fn overly_deep_file_is_listed_by_inode_id_until_moved_back() {
     let (mut world, file) = too_deep();
     let listed = world.ok(Request::ListOpenFiles {
         after: InodeId(0),
@@ -71,7 +71,7 @@ fn a_file_that_is_too_deep_goes_by_its_number_until_it_is_moved_back() {
 }
 
 #[test]
-fn its_owner_deletes_a_tree_that_is_too_deep() {
+fn owner_can_delete_an_overly_deep_tree() {
     let (mut world, _) = too_deep();
     assert_eq!(world.call_as(&ann(), 2, delete("/deep", true)), Ok(YES));
     // The first reclaim batch does not reach the bottom, so it removes nothing.
@@ -94,7 +94,7 @@ fn its_owner_deletes_a_tree_that_is_too_deep() {
 }
 
 #[test]
-fn a_report_of_bad_blocks_in_deep_files_is_cut_short() {
+fn bad_block_report_for_deep_files_is_truncated() {
     let (mut world, mut nodes) = cluster();
     let path = format!("{}/file", chain("/deep"));
     let (_, blocks) = written(&mut world, &mut nodes, &path, &[100]);
@@ -115,9 +115,9 @@ fn a_report_of_bad_blocks_in_deep_files_is_cut_short() {
 }
 
 #[test]
-fn long_lists_are_refused_before_they_are_looked_at() {
+fn long_lists_are_rejected_up_front() {
     let (mut world, _nodes) = cluster();
-    let file = open_wide(&mut world, "/file");
+    let file = open_replicated(&mut world, "/file");
     let mut add_block = add("/file", file, None);
     if let Request::AddBlock { exclude, .. } = &mut add_block {
         *exclude = vec![DatanodeUuid(9); 100_000];
@@ -135,7 +135,7 @@ fn long_lists_are_refused_before_they_are_looked_at() {
 
 /// Concat sources do not go through normal path resolution.
 #[test]
-fn the_sources_of_a_concat_must_be_plain_paths_in_the_targets_directory() {
+fn concat_sources_must_be_plain_paths_in_the_target_directory() {
     let (mut world, mut nodes) = cluster();
     let [_, _, second, _] = ["/d/e/0", "/d/e/1", "/d/e/2", "/e/1"]
         .map(|path| written(&mut world, &mut nodes, path, &[10]).0);

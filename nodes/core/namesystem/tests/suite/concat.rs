@@ -1,6 +1,8 @@
 //! Tests for the HDFS `concat` rules and for the blocks that it moves.
 
-use crate::datanode::{BLOCK, NO, assert_replays, cluster, locate, open_wide, truncate, written};
+use crate::datanode::{
+    BLOCK, NO, assert_replays, cluster, locate, open_replicated, truncate, written,
+};
 use crate::support::{config, delete, root};
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::FaultClass::{AccessDenied, InvalidArgument, IsDirectory, NotFound};
@@ -53,13 +55,13 @@ fn concat_moves_the_blocks() {
 
 /// Each rejection uses the same message as HDFS and changes nothing.
 #[test]
-fn concat_refuses() {
+fn concat_rejects_invalid_requests() {
     let (mut world, mut nodes) = cluster();
     for path in ["/d/a", "/d/b", "/e/c"] {
         written(&mut world, &mut nodes, path, &[10]);
     }
     world.touch("/d/empty");
-    open_wide(&mut world, "/d/open");
+    open_replicated(&mut world, "/d/open");
     world.ok(Request::Create {
         path: "/d/large".into(),
         permission: 0o644,
@@ -177,7 +179,7 @@ fn a_retried_concat_runs_once() {
 }
 
 #[test]
-fn concat_keeps_the_bound_on_blocks() {
+fn concat_enforces_the_block_limit() {
     let mut world = crate::support::World::with(NamesystemConfig {
         max_blocks_per_file: 2,
         ..config()

@@ -164,7 +164,7 @@ impl Node {
         assert!(answer.is_ok(), "{answer:?}");
     }
 
-    pub(crate) fn says(&mut self, world: &mut World, kind: ChangeKind, block: Block) {
+    pub(crate) fn reports(&mut self, world: &mut World, kind: ChangeKind, block: Block) {
         self.sequence += 1;
         let report = IncrementalReport {
             uuid: DatanodeUuid(self.id),
@@ -280,7 +280,7 @@ pub(crate) fn of_length(block: Block, length: u64) -> Block {
 pub(crate) const BLOCK: u64 = 1024;
 
 /// Creates a file with block size [`BLOCK`] and three replicas, and leaves it open for client 1.
-pub(crate) fn open_wide(world: &mut World, path: &str) -> InodeId {
+pub(crate) fn open_replicated(world: &mut World, path: &str) -> InodeId {
     let request = Request::Create {
         path: path.into(),
         permission: 0o644,
@@ -305,7 +305,7 @@ pub(crate) fn written(
     path: &str,
     lengths: &[u64],
 ) -> (InodeId, Vec<Block>) {
-    let inode = open_wide(world, path);
+    let inode = open_replicated(world, path);
     let mut blocks: Vec<Block> = Vec::new();
     for length in lengths {
         let block = added(world.ok(add(path, inode, blocks.last().copied()))).block;
@@ -321,7 +321,7 @@ pub(crate) fn written(
 /// Makes every DataNode report a finalized replica of `block`.
 pub(crate) fn received(world: &mut World, nodes: &mut [Node], block: Block) {
     for node in nodes {
-        node.says(world, ChangeKind::Received, block);
+        node.reports(world, ChangeKind::Received, block);
     }
 }
 

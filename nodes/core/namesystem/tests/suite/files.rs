@@ -21,9 +21,9 @@ fn complete_waits_for_minimal_replication() {
     let block = of_length(found.block, 700);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), NO);
     let by = found.locations[0].datanode.0 as usize - 1;
-    nodes[by].says(&mut world, ChangeKind::Receiving, found.block);
+    nodes[by].reports(&mut world, ChangeKind::Receiving, found.block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), NO);
-    nodes[by].says(&mut world, ChangeKind::Received, block);
+    nodes[by].reports(&mut world, ChangeKind::Received, block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
     let status = world.stat("/f").unwrap();
@@ -43,16 +43,16 @@ fn complete_waits_for_minimal_replication() {
 /// all earlier stamps for any file. This still holds after replaying the journal or loading an
 /// image.
 #[test]
-fn generation_stamps_only_rise() {
+fn generation_stamps_always_increase() {
     let (mut world, _nodes) = cluster();
     let hand_out = |world: &mut World, client, path: &str, last: GenerationStamp| {
-        let mut ask = |request| world.call_as(&root(), client, request).expect("answered");
-        let Response::Created { status, .. } = ask(create(path)) else {
+        let mut call_ok = |request| world.call_as(&root(), client, request).expect("answered");
+        let Response::Created { status, .. } = call_ok(create(path)) else {
             panic!("create answers a status");
         };
-        let block = added(ask(add(path, status.inode, None))).block;
+        let block = added(call_ok(add(path, status.inode, None))).block;
         assert!(block.generation_stamp > last, "{path}");
-        let answer = ask(Request::UpdateBlockForPipeline {
+        let answer = call_ok(Request::UpdateBlockForPipeline {
             path: path.into(),
             inode: status.inode,
             block,
@@ -81,7 +81,7 @@ fn generation_stamps_only_rise() {
 
 /// Adding a block commits the previous one. Adding a third block requires the first to be complete.
 #[test]
-fn the_next_block_commits_the_one_before() {
+fn adding_a_block_commits_the_previous_one() {
     let (mut world, mut nodes) = cluster();
     let inode = world.open("/f");
     let first = added(world.ok(add("/f", inode, None)));
@@ -93,7 +93,7 @@ fn the_next_block_commits_the_one_before() {
     let second_block = of_length(second.block, 1 << 20);
     let third = world.fails(add("/f", inode, Some(second_block)));
     assert_eq!(third.0, NotReplicatedYet);
-    nodes[first.locations[0].datanode.0 as usize - 1].says(
+    nodes[first.locations[0].datanode.0 as usize - 1].reports(
         &mut world,
         ChangeKind::Received,
         first_block,
@@ -109,7 +109,7 @@ fn the_next_block_commits_the_one_before() {
 }
 
 #[test]
-fn add_block_checks_what_the_client_says() {
+fn add_block_validates_its_arguments() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
     let found = added(world.ok(add("/f", inode, None)));
@@ -126,9 +126,9 @@ fn add_block_checks_what_the_client_says() {
         assert_eq!(class, InvalidArgument, "{message}");
     }
     assert_eq!(world.fails(add("/f", InodeId(999), None)).0, NotFound);
-    let mut lonely = World::new();
-    let inode = lonely.open("/f");
-    let (class, message) = lonely.fails(add("/f", inode, None));
+    let mut no_datanodes = World::new();
+    let inode = no_datanodes.open("/f");
+    let (class, message) = no_datanodes.fails(add("/f", inode, None));
     assert_eq!(class, NoDatanodes);
     assert!(message.contains("could only be written to 0"), "{message}");
     assert_eq!(world.stat("/f").unwrap().length, 0);
@@ -208,11 +208,11 @@ fn only_the_lease_holder_writes() {
             let refused = world.call_as(&caller, client, request.clone());
             let fault = refused.unwrap_err();
             assert_eq!(fault.class, LeaseExpired, "{name}");
-            let says = match name {
+            let reports = match name {
                 "UpdateBlockForPipeline" | "UpdatePipeline" => "Lease mismatch",
                 _ => "is not the lease owner",
             };
-            assert!(fault.message.contains(says), "{name}: {fault}");
+            assert!(fault.message.contains(reports), "{name}: {fault}");
         }
     }
     let read = world.call_as(
@@ -240,7 +240,11 @@ fn writers_follow_their_file_through_a_rename() {
     world.ok(rename("/f", "/g", false));
     world.touch("/f");
     let block = of_length(found.block, 10);
-    nodes[found.locations[0].datanode.0 as usize - 1].says(&mut world, ChangeKind::Received, block);
+    nodes[found.locations[0].datanode.0 as usize - 1].reports(
+        &mut world,
+        ChangeKind::Received,
+        block,
+    );
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
     assert_eq!(world.stat("/g").unwrap().length, 10);
     assert_eq!(world.stat("/f").unwrap().length, 0);
@@ -323,7 +327,7 @@ fn no_replica_is_deleted_before_the_delete_is_committed() {
     let found = added(world.ok(add("/f", inode, None)));
     let by = found.locations[0].datanode.0 as usize - 1;
     let block = of_length(found.block, 9);
-    nodes[by].says(&mut world, ChangeKind::Received, block);
+    nodes[by].reports(&mut world, ChangeKind::Received, block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
     world.auto_commit = false;
     world.send(&root(), 1, 900, delete("/f", false));
@@ -341,7 +345,7 @@ fn no_replica_is_deleted_before_the_delete_is_committed() {
 
 /// Deleting or overwriting an open file releases its lease.
 #[test]
-fn deleting_an_open_file_ends_its_lease() {
+fn deleting_an_open_file_releases_its_lease() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/d/f");
     let block = added(world.ok(add("/d/f", inode, None))).block;
@@ -366,7 +370,7 @@ fn a_file_has_a_bounded_number_of_blocks() {
     let mut previous = None;
     for _ in 0..2 {
         let block = of_length(added(world.ok(add("/f", inode, previous))).block, 100);
-        node.says(&mut world, ChangeKind::Received, block);
+        node.reports(&mut world, ChangeKind::Received, block);
         previous = Some(block);
     }
     let (class, message) = world.fails(add("/f", inode, previous));

@@ -28,7 +28,7 @@ fn abandon(path: &str, status: &FileStatus, block: Block) -> Request {
 /// A create that requests a first block gets the one that AddBlock would have returned. Both edits
 /// are emitted together, so they need only one journal append. Other creates get no block.
 #[test]
-fn a_create_that_asks_for_it_is_answered_with_the_first_block() {
+fn create_returns_the_first_block_on_request() {
     let (mut world, mut nodes) = cluster();
     let before = world.ns.applied();
     let call = hadal_proto::client::ClientCall {
@@ -112,7 +112,7 @@ fn without_datanodes_the_file_is_created_without_a_block() {
 /// A writer with nothing to write abandons the block. The file ends up with no blocks, and the
 /// block manager forgets the block.
 #[test]
-fn an_empty_file_has_no_block_after_its_close() {
+fn empty_file_has_no_blocks_after_close() {
     let (mut world, _nodes) = cluster();
     let (status, block) = created(world.ok(create_with_block("/f")));
     let block = block.expect("asked for").block;
@@ -150,15 +150,15 @@ fn overwriting_a_file_with_an_unwritten_block_removes_it() {
 /// on one that loaded an image. The retry writes no edit, even if the original response had no
 /// block.
 #[test]
-fn a_retried_create_is_answered_with_the_same_block() {
+fn retried_create_returns_the_same_block() {
     let (mut world, _nodes) = cluster();
-    let ask = |world: &mut World, call| {
+    let send_create = |world: &mut World, call| {
         let ticket = world.send(&root(), 7, call, create_with_block("/f"));
         world.answer(ticket).expect("answered").expect("created")
     };
-    let first = ask(&mut world, 1);
+    let first = send_create(&mut world, 1);
     let applied = world.ns.applied();
-    let again = ask(&mut world, 1);
+    let again = send_create(&mut world, 1);
     assert_eq!(again, first, "targets included");
     assert_eq!(world.ns.applied(), applied);
     let (_, block) = created(first.response);
@@ -168,13 +168,13 @@ fn a_retried_create_is_answered_with_the_same_block() {
         next.activate(2);
         // No DataNode is available yet, but a client with nothing to write still needs to know the
         // block in order to abandon it.
-        let early = created(ask(&mut next, 1).response)
+        let early = created(send_create(&mut next, 1).response)
             .1
             .expect("the file's only block");
         assert_eq!((early.block, early.locations.len()), (block, 0));
         let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
         let applied = next.ns.applied();
-        let reply = ask(&mut next, 1);
+        let reply = send_create(&mut next, 1);
         assert_eq!((reply.txid, next.ns.applied()), (first.txid, applied));
         let (status, again) = created(reply.response);
         let again = again.expect("the file's only block");
@@ -189,27 +189,31 @@ fn a_retried_create_is_answered_with_the_same_block() {
     }
 
     let mut empty = World::new();
-    let without = ask(&mut empty, 1);
+    let without = send_create(&mut empty, 1);
     Node::register(1, &mut empty);
     let applied = empty.ns.applied();
-    assert_eq!(ask(&mut empty, 1), without, "once executed, once answered");
+    assert_eq!(
+        send_create(&mut empty, 1),
+        without,
+        "once executed, once answered"
+    );
     assert_eq!(empty.ns.applied(), applied);
 }
 
 /// A client whose file has been taken over does not get its block.
 #[test]
-fn a_retried_create_gives_no_block_of_a_file_that_was_taken_over() {
+fn retried_create_returns_no_block_after_a_takeover() {
     let (mut world, nodes) = cluster();
-    let ask = |world: &mut World| {
+    let send_create = |world: &mut World| {
         let ticket = world.send(&root(), 7, 1, create_with_block("/f"));
         let reply = world.answer(ticket).expect("answered").expect("created");
         created(reply.response).1
     };
-    let block = ask(&mut world).expect("asked for").block;
+    let block = send_create(&mut world).expect("asked for").block;
     world.pass(2_000);
     nodes.iter().for_each(|node| drop(node.beat(&mut world)));
     world.send(&root(), 8, 1, Request::RecoverLease { path: "/f".into() });
-    assert_eq!(ask(&mut world), None);
+    assert_eq!(send_create(&mut world), None);
     let stored = world.ns.blocks().stored(block.id).expect("still there");
     assert_ne!(stored.state, BlockState::Complete);
 }

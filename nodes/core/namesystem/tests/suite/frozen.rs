@@ -48,7 +48,7 @@ fn bytes_of(hex: &str) -> Bytes {
 }
 
 #[test]
-fn an_image_of_version_1_is_read_and_written() {
+fn version_1_image_round_trips() {
     let chunks: Chunks = IMAGE
         .iter()
         .map(|(section, hex)| (*section, bytes_of(hex)))

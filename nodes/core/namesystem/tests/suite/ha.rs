@@ -55,7 +55,7 @@ fn a_namenode_becomes_active_again_on_the_same_tree() {
 /// standby. A standby changes nothing, every acknowledged call is in the journal, and a tree that
 /// got ahead of the journal is discarded.
 #[test]
-fn no_write_takes_effect_between_roles() {
+fn no_write_takes_effect_while_standby() {
     for seed in 0..10 {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
@@ -144,7 +144,7 @@ fn no_write_takes_effect_between_roles() {
 }
 
 /// Formats a response without its DataNodes, which may differ after a failover.
-fn essence(response: &Response) -> String {
+fn without_locations(response: &Response) -> String {
     match response {
         Response::LocatedBlock { block: Some(block) } => format!("{:?}", block.block),
         Response::Created {
@@ -177,7 +177,7 @@ impl Caller {
     fn retry(world: &mut World, call: u64, request: &Request) -> Result<(TxId, String), Fault> {
         let ticket = world.send(&root(), 7, call, request.clone());
         let outcome = world.answer(ticket).expect("answered");
-        outcome.map(|reply| (reply.txid, essence(&reply.response)))
+        outcome.map(|reply| (reply.txid, without_locations(&reply.response)))
     }
 
     /// Makes a call, retries it, and retries it once more on a NameNode that replayed the edits and
@@ -192,7 +192,7 @@ impl Caller {
         let outcome = world.answer(ticket).expect("answered");
         let reply = outcome.unwrap_or_else(|fault| panic!("{kind}: {fault}"));
         assert!(world.ns.applied() > before, "{kind} makes an edit");
-        let first = (reply.txid, essence(&reply.response));
+        let first = (reply.txid, without_locations(&reply.response));
         let applied = world.ns.applied();
         assert_eq!(Self::retry(world, call, &request), Ok(first.clone()));
         assert_eq!(world.ns.applied(), applied, "{kind} ran twice");

@@ -1,6 +1,6 @@
 //! Tests for behavior that Hadoop clients depend on. The expected values come from HDFS 3.5.0.
 
-use crate::datanode::{BLOCK, NO, YES, add, added, cluster, locate, open_wide, written};
+use crate::datanode::{BLOCK, NO, YES, add, added, cluster, locate, open_replicated, written};
 use crate::support::{
     Rng, World, config, create, delete, info, list, locations, mkdirs, reload, rename, root,
 };
@@ -66,7 +66,7 @@ fn repeated_and_trailing_slashes_are_ignored() {
 
 /// Multi-byte names catch bugs in code that computes offsets into the path.
 #[test]
-fn slashes_change_no_answer_whatever_the_names() {
+fn extra_slashes_never_change_the_response() {
     const NAMES: [&str; 9] = [
         "a",
         "é",
@@ -116,7 +116,7 @@ fn an_inode_number_does_not_reveal_names_in_a_private_directory() {
 }
 
 #[test]
-fn a_name_that_cannot_be_created_is_merely_missing_for_other_calls() {
+fn invalid_name_fails_on_create_and_is_missing_otherwise() {
     let mut world = tree();
     let long = format!("/{}", "x".repeat(256));
     for (path, exception) in [
@@ -171,7 +171,7 @@ fn the_reserved_directory_can_be_listed_but_not_changed() {
 }
 
 #[test]
-fn the_root_has_an_empty_read_only_directory_of_snapshots() {
+fn root_has_an_empty_read_only_snapshot_directory() {
     let mut world = tree();
     assert!(world.stat("/.snapshot").unwrap().is_dir);
     assert!(world.names("/.snapshot").is_empty());
@@ -180,7 +180,7 @@ fn the_root_has_an_empty_read_only_directory_of_snapshots() {
 }
 
 #[test]
-fn the_original_rename_moves_into_directories_and_answers_false() {
+fn original_rename_moves_into_directories_and_returns_false_on_failure() {
     for (from, to, ends_at) in [
         ("/g", "/h", Some("/h")),
         ("/g", "/d", Some("/d/g")),
@@ -205,7 +205,7 @@ fn the_original_rename_moves_into_directories_and_answers_false() {
 }
 
 #[test]
-fn a_retried_move_does_not_move_what_has_taken_the_source_since() {
+fn retried_move_leaves_a_recreated_source_alone() {
     let mut world = tree();
     let first = world.send(&root(), 9, 1, move_to("/g", "/empty"));
     world.touch("/g");
@@ -215,7 +215,7 @@ fn a_retried_move_does_not_move_what_has_taken_the_source_since() {
 }
 
 #[test]
-fn a_move_to_the_trash_needs_the_rights_of_a_delete() {
+fn move_to_trash_requires_delete_permissions() {
     // With many directories, the check requires a walk.
     for directories in [0, 50] {
         let mut world = World::new();
@@ -235,7 +235,7 @@ fn a_move_to_the_trash_needs_the_rights_of_a_delete() {
 }
 
 #[test]
-fn a_move_to_the_trash_notices_what_changes_during_its_walk() {
+fn move_to_trash_detects_changes_during_its_walk() {
     let mut world = World::new();
     chmod(&mut world, "/", 0o777);
     for number in 0..50 {
@@ -271,7 +271,7 @@ fn enter_safe_mode(world: &mut World) {
 }
 
 #[test]
-fn safe_mode_names_the_operation_and_the_path() {
+fn safe_mode_error_names_the_operation_and_path() {
     let mut world = tree();
     enter_safe_mode(&mut world);
     let (_, message) = world.fails(delete("/g", false));
@@ -280,7 +280,7 @@ fn safe_mode_names_the_operation_and_the_path() {
 }
 
 #[test]
-fn a_located_listing_has_the_blocks_of_a_file_that_the_user_cannot_read() {
+fn located_listing_includes_blocks_of_unreadable_files() {
     let (mut world, mut nodes) = cluster();
     let (_, blocks) = written(&mut world, &mut nodes, "/d/private", &[BLOCK, 7]);
     chmod(&mut world, "/d/private", 0o600);
@@ -306,7 +306,7 @@ fn a_located_listing_has_the_blocks_of_a_file_that_the_user_cannot_read() {
 }
 
 #[test]
-fn a_range_of_an_open_file_has_only_the_blocks_that_overlap_it() {
+fn open_file_range_returns_only_overlapping_blocks() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK; 3]);
     world.ok(crate::datanode::append("/f", true));
@@ -330,7 +330,7 @@ fn a_range_of_an_open_file_has_only_the_blocks_that_overlap_it() {
 #[test]
 fn a_pipeline_without_a_replacement_keeps_its_remaining_nodes() {
     let (mut world, _nodes) = cluster();
-    let inode = open_wide(&mut world, "/f");
+    let inode = open_replicated(&mut world, "/f");
     let located = added(world.ok(add("/f", inode, None)));
     let (failed, remaining) = located.locations.split_first().unwrap();
     let answer = world.ok(Request::GetAdditionalDatanode {
@@ -398,7 +398,7 @@ fn a_listed_file_differs_from_a_directory_with_one_file_of_that_name() {
 }
 
 #[test]
-fn names_that_are_not_ascii_are_listed_first() {
+fn non_ascii_names_are_listed_first() {
     let mut world = World::new();
     for name in ["z", "é", "aé", "ab", "a", "😀"] {
         world.mkdirs(&format!("/{name}"));
@@ -470,7 +470,7 @@ fn an_acl_of_base_entries_sets_the_permission_bits() {
 }
 
 #[test]
-fn asking_for_the_state_that_holds_succeeds_after_the_usual_checks() {
+fn requesting_the_default_state_succeeds_after_the_usual_checks() {
     let requests: [fn(String) -> Request; 9] = [
         |path| Request::RemoveAcl { path },
         |path| Request::RemoveDefaultAcl { path },
@@ -507,7 +507,7 @@ fn asking_for_the_state_that_holds_succeeds_after_the_usual_checks() {
 }
 
 #[test]
-fn asking_for_any_other_state_is_unsupported() {
+fn requesting_a_non_default_state_is_unsupported() {
     let mut world = tree();
     let path = || "/d".to_owned();
     for request in [
@@ -530,7 +530,7 @@ fn asking_for_any_other_state_is_unsupported() {
 }
 
 #[test]
-fn protected_directories_stay_while_they_have_entries() {
+fn non_empty_protected_directories_cannot_be_removed() {
     for protect_subdirectories in [false, true] {
         let mut world = World::with(NamesystemConfig {
             protected_directories: ["/a/b".into(), "/empty".into()].into(),
@@ -557,7 +557,7 @@ fn protected_directories_stay_while_they_have_entries() {
 }
 
 #[test]
-fn a_service_acts_only_for_the_users_and_from_the_hosts_of_its_rule() {
+fn proxy_user_is_limited_to_the_configured_users_and_hosts() {
     let config = NamesystemConfig {
         proxy_users: vec![ProxyUser {
             name: "hive".into(),

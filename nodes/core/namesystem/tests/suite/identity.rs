@@ -21,7 +21,7 @@ fn discard(path: &str, inode: InodeId, last: Option<Block>) -> Request {
 }
 
 #[test]
-fn a_path_by_number_follows_its_inode_through_renames() {
+fn inode_path_follows_its_inode_through_renames() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100, 50]);
     written(&mut world, &mut nodes, "/other", &[100, 50]);
@@ -45,7 +45,7 @@ fn a_path_by_number_follows_its_inode_through_renames() {
 
 /// A user without access to a directory cannot reach its files by guessing inode IDs.
 #[test]
-fn a_path_by_number_gives_no_rights() {
+fn inode_path_does_not_bypass_permissions() {
     let mut world = World::new();
     world.ok(mkdirs("/private"));
     let inode = world.touch("/private/f");
@@ -54,12 +54,12 @@ fn a_path_by_number_gives_no_rights() {
         permission: 0o700,
     });
     let alice = Caller::user("alice", &[]);
-    let asked = world.call_as(&alice, 5, info(&inode_path(inode)));
-    assert_eq!(asked.unwrap_err().class, AccessDenied);
+    let outcome = world.call_as(&alice, 5, info(&inode_path(inode)));
+    assert_eq!(outcome.unwrap_err().class, AccessDenied);
 }
 
 #[test]
-fn a_writer_discards_what_is_still_its_own() {
+fn writer_can_discard_its_unchanged_file() {
     let (mut world, mut nodes) = cluster();
     let open = world.open("/open");
     assert_eq!(world.ok(discard("/open", open, None)), YES);
@@ -74,7 +74,7 @@ fn a_writer_discards_what_is_still_its_own() {
 }
 
 #[test]
-fn a_writer_discards_nothing_that_another_one_made_or_changed() {
+fn writer_cannot_discard_a_replaced_or_modified_file() {
     let (mut world, mut nodes) = cluster();
 
     // Another file has replaced it.
@@ -105,27 +105,27 @@ fn a_writer_discards_nothing_that_another_one_made_or_changed() {
 }
 
 #[test]
-fn discarding_needs_the_rights_of_deleting() {
+fn discard_requires_delete_permissions() {
     let mut world = World::new();
     world.mkdirs("/d");
-    let everything = |permission| Request::SetPermission {
+    let chmod = |permission| Request::SetPermission {
         path: "/d".into(),
         permission,
     };
-    world.ok(everything(0o777));
+    world.ok(chmod(0o777));
     let alice = Caller::user("alice", &[]);
     let made = world.call_as(&alice, 5, create("/d/f")).unwrap();
     let Response::Created { status, .. } = made else {
         panic!("{made:?}");
     };
-    world.ok(everything(0o755));
+    world.ok(chmod(0o755));
     let refused = world.call_as(&alice, 5, discard("/d/f", status.inode, None));
     assert_eq!(refused.unwrap_err().class, AccessDenied);
 }
 
 /// A program that keeps writing other files must not keep an abandoned file open.
 #[test]
-fn only_files_that_are_named_are_renewed() {
+fn only_listed_files_are_renewed() {
     let mut world = World::new();
     let kept = world.open("/kept");
     world.open("/dropped");
@@ -150,7 +150,7 @@ fn only_files_that_are_named_are_renewed() {
 /// The client uses this information to tell whether the conflicting writer is one of its own lost
 /// streams.
 #[test]
-fn a_refused_writer_is_told_who_holds_which_file() {
+fn lease_conflict_reports_the_holder_and_inode() {
     let mut world = World::new();
     let inode = world.open("/f");
     for client in [1, 2] {
@@ -164,7 +164,7 @@ fn a_refused_writer_is_told_who_holds_which_file() {
 
 /// A user who replays another user's call does not get that user's response.
 #[test]
-fn the_outcome_of_a_call_is_for_its_user() {
+fn cached_outcome_is_private_to_its_user() {
     let mut world = World::new();
     let call = 77_000;
     for (caller, is_answered) in [(root(), true), (Caller::user("alice", &[]), false)] {
@@ -177,7 +177,7 @@ fn the_outcome_of_a_call_is_for_its_user() {
 /// The NameNode holds the leases of the files it is recovering. Its holder ID is not secret, so
 /// clients must not be able to use it.
 #[test]
-fn nobody_speaks_for_the_namenode() {
+fn clients_cannot_use_the_namenode_holder_id() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
     assert_eq!(world.ok(truncate("/f", 50)), NO);
@@ -193,10 +193,10 @@ fn nobody_speaks_for_the_namenode() {
 /// reach other blocks by reusing a call ID with a different request, or to reach its own blocks
 /// once another client is writing them.
 #[test]
-fn a_repeated_call_opens_no_block_of_others() {
+fn retried_call_grants_no_access_to_other_blocks() {
     let (mut world, mut nodes) = cluster();
     let alice = Caller::user("alice", &[]);
-    let ask = |world: &mut World, call, request| {
+    let call_as_alice = |world: &mut World, call, request| {
         let ticket = world.send(&alice, 5, call, request);
         let outcome = world.answer(ticket).expect("answered");
         outcome.map(|reply| reply.response)
@@ -217,24 +217,25 @@ fn a_repeated_call_opens_no_block_of_others() {
         panic!("{made:?}");
     };
     let mine = status.inode;
-    let block = added(ask(&mut world, 90_001, add("/alice/f", mine, None)).unwrap()).block;
-    let first = ask(&mut world, 90_002, stamp("/alice/f", mine, block));
+    let block =
+        added(call_as_alice(&mut world, 90_001, add("/alice/f", mine, None)).unwrap()).block;
+    let first = call_as_alice(&mut world, 90_002, stamp("/alice/f", mine, block));
     assert!(matches!(first, Ok(Response::NewStamp { .. })));
-    let again = ask(&mut world, 90_002, stamp("/alice/f", mine, block));
+    let again = call_as_alice(&mut world, 90_002, stamp("/alice/f", mine, block));
     assert_eq!(again, first);
     for (path, inode) in [("/alice/f", mine), ("/secret", secret), ("", InodeId(0))] {
-        let taken = ask(&mut world, 90_002, stamp(path, inode, blocks[0]));
+        let taken = call_as_alice(&mut world, 90_002, stamp(path, inode, blocks[0]));
         assert!(taken.is_err(), "{path}: {taken:?}");
     }
 
     // Alice closes the file, and another user appends to it.
     let last = of_length(block, 100);
     received(&mut world, &mut nodes[..1], last);
-    let closed = ask(&mut world, 90_003, complete("/alice/f", mine, Some(last)));
+    let closed = call_as_alice(&mut world, 90_003, complete("/alice/f", mine, Some(last)));
     assert_eq!(closed, Ok(YES));
-    let appended = ask(&mut world, 90_004, append("/alice/f", false));
+    let appended = call_as_alice(&mut world, 90_004, append("/alice/f", false));
     assert!(appended.is_ok(), "{appended:?}");
-    let closed = ask(&mut world, 90_005, complete("/alice/f", mine, Some(last)));
+    let closed = call_as_alice(&mut world, 90_005, complete("/alice/f", mine, Some(last)));
     assert_eq!(closed, Ok(YES));
     let theirs = world.call_as(&root(), 2, append("/alice/f", false));
     assert!(theirs.is_ok(), "{theirs:?}");
@@ -243,7 +244,7 @@ fn a_repeated_call_opens_no_block_of_others() {
         (90_002, stamp("/alice/f", mine, last)),
         (90_004, append("/alice/f", false)),
     ] {
-        let taken = ask(&mut world, call, request);
+        let taken = call_as_alice(&mut world, call, request);
         assert!(taken.is_err(), "{call}: {taken:?}");
     }
 }

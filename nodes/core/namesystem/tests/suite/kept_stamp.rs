@@ -3,7 +3,7 @@
 
 use crate::datanode::{
     BLOCK, Node, YES, add, added, append, assert_replays, cluster, complete, locate, of_length,
-    open_wide, received, recoveries, synchronized, written,
+    open_replicated, received, recoveries, synchronized, written,
 };
 use crate::support::{World, reload, root};
 use hadal_proto::Fault;
@@ -43,7 +43,7 @@ fn confirm(world: &mut World, pipeline: &[Node], block: Block, new: Block) -> Re
 }
 
 #[test]
-fn the_writer_closes_the_file_under_the_stamp_that_it_kept() {
+fn writer_closes_the_file_with_its_kept_stamp() {
     let (mut world, mut nodes, inode, kept) = reopened();
     let new = begin(&mut world, &nodes[0], kept).unwrap();
     assert_replays(&world);
@@ -55,7 +55,7 @@ fn the_writer_closes_the_file_under_the_stamp_that_it_kept() {
     assert_eq!((open.block, open.locations.len()), (new, 2));
 
     let close = || complete("/f", inode, Some(of_length(kept, 300)));
-    nodes[2].says(&mut world, ChangeKind::Received, kept);
+    nodes[2].reports(&mut world, ChangeKind::Received, kept);
     assert_ne!(world.ok(close()), YES, "the stale replica does not count");
     received(&mut world, &mut nodes[..2], of_length(new, 300));
     assert_eq!(world.ok(close()), YES);
@@ -133,9 +133,9 @@ fn only_a_block_that_is_open_for_its_writer_gets_a_stamp() {
 /// These writers never add DataNodes to a short pipeline, so back-to-back appends would otherwise
 /// end up with a single replica.
 #[test]
-fn an_append_includes_datanodes_whose_reports_are_on_their_way() {
+fn append_includes_datanodes_with_reports_in_flight() {
     let (mut world, mut nodes) = cluster();
-    let inode = open_wide(&mut world, "/f");
+    let inode = open_replicated(&mut world, "/f");
     let block = of_length(added(world.ok(add("/f", inode, None))).block, 100);
     received(&mut world, &mut nodes[..1], block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);

@@ -1,7 +1,7 @@
 //! Tests for leases and lease recovery.
 
 use crate::datanode::{
-    NO, Node, YES, add, added, cluster, complete, locate, open_wide, recoveries,
+    NO, Node, YES, add, added, cluster, complete, locate, open_replicated, recoveries,
 };
 use crate::support::{World, create, overwrite, reload, renew, root};
 use hadal_blocks::HostLists;
@@ -16,11 +16,11 @@ use hadal_types::{Block, BlockState, GenerationStamp, InodeId};
 
 /// Starts writing `/f`. Returns its inode, its first block, and the index of the DataNode that
 /// stores the block.
-fn being_written(world: &mut World, nodes: &mut [Node]) -> (InodeId, LocatedBlock, usize) {
+fn start_writing(world: &mut World, nodes: &mut [Node]) -> (InodeId, LocatedBlock, usize) {
     let inode = world.open("/f");
     let found = added(world.ok(add("/f", inode, None)));
     let by = found.locations[0].datanode.0 as usize - 1;
-    nodes[by].says(world, ChangeKind::Receiving, found.block);
+    nodes[by].reports(world, ChangeKind::Receiving, found.block);
     (inode, found, by)
 }
 
@@ -82,7 +82,7 @@ fn files_are_closed_after_the_hard_limit() {
 /// When many leases expire at once, the lease monitor works in batches so that other calls can run.
 /// Every file is eventually closed.
 #[test]
-fn a_mass_expiry_lets_others_have_their_turn() {
+fn mass_expiry_yields_to_other_calls() {
     const FILES: usize = 2_000;
     let mut world = World::new();
     for file in 0..FILES {
@@ -153,12 +153,12 @@ fn an_unwritten_block_is_dropped_by_recovery() {
 /// Data flushed to DataNodes that are now dead is not dropped, even if other DataNodes have
 /// reported, because the dead ones may come back.
 #[test]
-fn a_block_whose_datanodes_are_away_waits_for_them() {
+fn recovery_waits_for_dead_datanodes() {
     let (mut world, mut nodes) = cluster();
     let inode = world.open("/f");
     let found = added(world.ok(add("/f", inode, None)));
     for node in &mut nodes {
-        node.says(&mut world, ChangeKind::Receiving, found.block);
+        node.reports(&mut world, ChangeKind::Receiving, found.block);
     }
     world.pass(4_000_000);
     Node::register(4, &mut world);
@@ -178,14 +178,14 @@ fn a_block_whose_datanodes_are_away_waits_for_them() {
 /// Data on dead DataNodes is also kept after a failover. The new active NameNode knows about those
 /// DataNodes only from the reports they sent before dying.
 #[test]
-fn what_a_dead_datanode_had_reported_is_remembered_over_a_failover() {
+fn replicas_on_dead_datanodes_are_remembered_across_a_failover() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
     let found = added(world.ok(add("/f", inode, None)));
     let mut next = World::standby(world.replayed());
     next.now = world.now;
     let mut had = Node::register(1, &mut next);
-    had.says(&mut next, ChangeKind::Receiving, found.block);
+    had.reports(&mut next, ChangeKind::Receiving, found.block);
     next.activate(2);
     next.pass(4_000_000);
     Node::register(4, &mut next);
@@ -202,7 +202,7 @@ fn what_a_dead_datanode_had_reported_is_remembered_over_a_failover() {
 /// image. No DataNode is registered after the restart.
 fn restarted_after_add_block(from_image: bool) -> (World, Block) {
     let (mut world, _nodes) = cluster();
-    let inode = open_wide(&mut world, "/f");
+    let inode = open_replicated(&mut world, "/f");
     let block = added(world.ok(add("/f", inode, None))).block;
     let mut next = World::standby(if from_image {
         reload(&world.ns)
@@ -250,7 +250,7 @@ fn an_unwritten_block_is_dropped_right_after_a_restart() {
 }
 
 #[test]
-fn a_call_that_waits_for_a_recovery_is_answered_even_if_the_recovery_never_ends() {
+fn held_call_gets_a_reply_even_if_recovery_never_finishes() {
     for loses_role in [false, true] {
         let (mut world, _) = restarted_after_add_block(false);
         let _nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
@@ -285,7 +285,7 @@ fn recovery_waits_for_a_member_that_has_not_registered_yet() {
 fn recovery_does_not_wait_for_other_members_if_one_has_kept_running() {
     let (mut world, block) = restarted_after_add_block(false);
     let mut node = Node::register(1, &mut world);
-    node.says(&mut world, ChangeKind::Receiving, block);
+    node.reports(&mut world, ChangeKind::Receiving, block);
     assert_eq!(recover_lease(&mut world), NO);
     let (_, work) = recoveries(&mut world, &[node]).remove(0);
     assert!(work.awaits_others, "it may have restarted since its report");
@@ -294,7 +294,7 @@ fn recovery_does_not_wait_for_other_members_if_one_has_kept_running() {
 /// The only DataNodes that could have synced data were down when the NameNode started. The file
 /// stays open until the operator excludes them.
 #[test]
-fn a_block_is_not_dropped_while_its_whole_pipeline_is_away() {
+fn block_is_not_dropped_while_its_whole_pipeline_is_down() {
     let (mut world, _) = restarted_after_add_block(true);
     let others = [Node::register(4, &mut world)];
     wait(&mut world, &others, 70);
@@ -341,7 +341,7 @@ fn in_safe_mode_a_file_with_an_unlocated_block_cannot_be_opened() {
 
 /// A reader may treat a block as empty only if it can query the entire pipeline.
 #[test]
-fn readers_learn_whether_part_of_a_pipeline_is_away() {
+fn readers_learn_whether_part_of_a_pipeline_is_down() {
     let (mut world, _) = restarted_after_add_block(false);
     for id in 1..=3 {
         assert!(!locate(&mut world, "/f", 0, 1).blocks[0].may_be_unwritten());
@@ -356,7 +356,7 @@ fn readers_learn_whether_part_of_a_pipeline_is_away() {
 #[test]
 fn lease_recovery_goes_through_block_recovery() {
     let (mut world, mut nodes) = cluster();
-    let (inode, found, by) = being_written(&mut world, &mut nodes);
+    let (inode, found, by) = start_writing(&mut world, &mut nodes);
 
     let recover = || Request::RecoverLease { path: "/f".into() };
     world.auto_commit = false;
@@ -428,10 +428,10 @@ fn lease_recovery_goes_through_block_recovery() {
 #[test]
 fn a_recovery_that_drops_the_block_is_journaled() {
     let (mut world, mut nodes) = cluster();
-    let (_, found, by) = being_written(&mut world, &mut nodes);
+    let (_, found, by) = start_writing(&mut world, &mut nodes);
     assert_eq!(world.ok(Request::RecoverLease { path: "/f".into() }), NO);
-    let (told, work) = recoveries(&mut world, &nodes).remove(0);
-    assert_eq!(told, by);
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
+    assert_eq!(primary, by);
     let done = nodes[by].ask(
         &mut world,
         FromNode::CommitBlockSynchronization {
@@ -450,15 +450,15 @@ fn a_recovery_that_drops_the_block_is_journaled() {
 
 /// The next active NameNode restarts an in-progress recovery with a new generation stamp.
 #[test]
-fn recovery_goes_on_after_a_failover() {
+fn recovery_resumes_after_a_failover() {
     let (mut world, mut nodes) = cluster();
-    let (_, found, _) = being_written(&mut world, &mut nodes);
+    let (_, found, _) = start_writing(&mut world, &mut nodes);
     assert_eq!(world.ok(Request::RecoverLease { path: "/f".into() }), NO);
 
     let mut next = World::standby(world.replayed());
     next.activate(2);
     let mut node = Node::register(1, &mut next);
-    node.says(&mut next, ChangeKind::Receiving, found.block);
+    node.reports(&mut next, ChangeKind::Receiving, found.block);
     next.pass(30_000);
     let (_, work) = recoveries(&mut next, std::slice::from_ref(&node)).remove(0);
     let done = node.ask(

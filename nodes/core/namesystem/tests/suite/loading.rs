@@ -23,10 +23,10 @@ const NOW: Tick = Tick::from_ms(1_000);
 
 /// Loads an image with a few work items in flight at a time, each on its own thread.
 fn load_on_threads(chunks: &Chunks) -> Result<Loaded, ImageError> {
-    type UnderWay = VecDeque<JoinHandle<ChunkDone>>;
+    type InFlight = VecDeque<JoinHandle<ChunkDone>>;
     fn take_results(
         loader: &mut ImageLoader,
-        all: &mut UnderWay,
+        all: &mut InFlight,
         most: usize,
     ) -> Result<(), ImageError> {
         while all.len() > most {
@@ -35,7 +35,7 @@ fn load_on_threads(chunks: &Chunks) -> Result<Loaded, ImageError> {
         }
         Ok(())
     }
-    let (mut loader, mut all) = (ImageLoader::new(&config()), UnderWay::new());
+    let (mut loader, mut all) = (ImageLoader::new(&config()), InFlight::new());
     let mut at = Section::Header;
     for (section, chunk) in chunks {
         if *section != at {
@@ -77,11 +77,11 @@ fn block(id: u64) -> Block {
 }
 
 /// The locations stored in an image, as a map from each file to its blocks and their storages.
-type Known = BTreeMap<u64, Vec<(Block, Vec<u64>)>>;
+type KnownLocations = BTreeMap<u64, Vec<(Block, Vec<u64>)>>;
 
 /// Builds a namespace of files with zero, one or two blocks, some of them open. Each block has
 /// zero, three or five known replicas.
-fn large_namespace() -> (Namesystem, Known) {
+fn large_namespace() -> (Namesystem, KnownLocations) {
     let mut ns = Namesystem::format(config(), BlockConfig::default(), 1);
     let mut apply = |op| {
         let edit = Edit {
@@ -94,7 +94,7 @@ fn large_namespace() -> (Namesystem, Known) {
         ns.replay(NOW, txid, &edit);
     };
     let (mut inode, mut parent, mut next) = (InodeId::ROOT.0, InodeId::ROOT, 0);
-    let mut known = Known::new();
+    let mut known = KnownLocations::new();
     for number in 0..FILES {
         if number == 0 || number >= LARGE && number % 50 == 0 {
             inode += 1;
@@ -155,7 +155,7 @@ fn large_namespace() -> (Namesystem, Known) {
 }
 
 /// Builds the image, with side sections for the given locations.
-fn image(ns: &Namesystem, known: &Known) -> Chunks {
+fn image(ns: &Namesystem, known: &KnownLocations) -> Chunks {
     let mut chunks: Chunks = ImageSource::new(ns.view()).collect();
     let storages: Vec<u8> = (1..=u128::from(STORAGES))
         .flat_map(|id| [id.to_le_bytes(), id.to_le_bytes()])
@@ -192,7 +192,7 @@ fn image(ns: &Namesystem, known: &Known) -> Chunks {
 /// The tree, the blocks, the saved locations and their digests match both a single-threaded load
 /// and the original namespace.
 #[test]
-fn several_threads_load_what_one_does() {
+fn parallel_load_matches_sequential_load() {
     let (old, known) = large_namespace();
     let chunks = image(&old, &known);
     for section in [Section::Inodes, Section::Directories, Section::Locations] {
@@ -259,7 +259,7 @@ fn several_threads_load_what_one_does() {
 /// Corruption in any section produces the same error on several threads as on one, and never causes
 /// a panic.
 #[test]
-fn damage_in_each_section_is_the_same_refusal() {
+fn parallel_load_reports_the_same_corruption_errors() {
     let (old, known) = large_namespace();
     let chunks = image(&old, &known);
     for section in Section::ALL {
@@ -317,7 +317,7 @@ fn damage_in_each_section_is_the_same_refusal() {
 
 /// A chunk may end after any record, not just at the end of an inode page or directory.
 #[test]
-fn chunks_may_be_cut_anywhere_between_records() {
+fn chunks_may_end_at_any_record_boundary() {
     let header = [
         &[1, 5][..],
         &id(5),

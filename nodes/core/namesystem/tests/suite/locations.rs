@@ -69,7 +69,7 @@ pub(crate) fn root_of(id: u128, world: &World, blocks: &[Block]) -> FromNode {
 
 /// A saved location is not returned to readers until the DataNode's digest report confirms it.
 #[test]
-fn an_image_remembers_and_digests_confirm() {
+fn saved_locations_are_used_once_digests_confirm_them() {
     let (old, blocks) = known_files();
     let chunks = image(&old.ns);
     let sides: Vec<Section> = chunks
@@ -110,7 +110,7 @@ fn an_image_remembers_and_digests_confirm() {
 
 /// The side sections are optional. An image with an unsupported version is rejected.
 #[test]
-fn an_image_without_locations_is_read() {
+fn image_without_locations_loads() {
     let (old, _) = known_files();
     let mut chunks = image(&old.ns);
     chunks.retain(|(section, _)| !section.is_side());
@@ -126,7 +126,7 @@ fn an_image_without_locations_is_read() {
 /// Corrupt bytes are either rejected or harmless. They never cause a panic, during or after
 /// loading.
 #[test]
-fn damaged_locations_are_refused_or_harmless() {
+fn corrupt_locations_are_rejected_or_harmless() {
     let (old, _) = known_files();
     let chunks = image(&old.ns);
     for (at, (section, chunk)) in chunks.iter().enumerate().skip(chunks.len() - 2) {
@@ -163,7 +163,7 @@ fn damaged_locations_are_refused_or_harmless() {
 /// A saved location is dropped if the DataNode reports deleting the replica before it sends its
 /// digest.
 #[test]
-fn what_a_datanode_says_first_counts() {
+fn incremental_report_overrides_a_saved_location() {
     let (old, blocks) = known_files();
     let loaded = load(&image(&old.ns)).unwrap();
     let mut ns = Namesystem::load(config(), BlockConfig::default(), 1, loaded);
@@ -171,7 +171,7 @@ fn what_a_datanode_says_first_counts() {
     let mut world = World::standby(ns);
     world.activate(9);
     let mut node = Node::register_silent(1, &mut world);
-    node.says(&mut world, ChangeKind::Deleted, blocks[0]);
+    node.reports(&mut world, ChangeKind::Deleted, blocks[0]);
     let FromNode::DigestReport { mut report } = root_of(1, &world, &blocks[1..]) else {
         unreachable!()
     };

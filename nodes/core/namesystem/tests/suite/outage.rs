@@ -125,7 +125,7 @@ fn reads_show_the_committed_edits_and_nothing_else() {
 }
 
 #[test]
-fn an_edit_is_seen_when_it_is_committed() {
+fn edit_becomes_visible_once_committed() {
     let mut world = World::with(alone());
     world.mkdirs("/old");
     world.auto_commit = false;
@@ -143,7 +143,7 @@ fn an_edit_is_seen_when_it_is_committed() {
 }
 
 #[test]
-fn permissions_are_the_committed_ones() {
+fn reads_use_committed_permissions() {
     let mut world = World::with(alone());
     world.mkdirs("/private");
     world.ok(Request::SetPermission {
@@ -168,13 +168,13 @@ fn permissions_are_the_committed_ones() {
 /// A file can still be read while its delete is uncommitted, because its replicas are deleted only
 /// after that commit.
 #[test]
-fn a_file_whose_delete_hangs_has_its_locations() {
+fn file_with_an_uncommitted_delete_keeps_its_locations() {
     let mut world = World::with(alone());
     let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
     let inode = world.open("/f");
     let block = added(world.ok(crate::datanode::add("/f", inode, None))).block;
     let written = of_length(block, 700);
-    nodes[0].says(&mut world, ChangeKind::Received, written);
+    nodes[0].reports(&mut world, ChangeKind::Received, written);
     assert_eq!(
         world.ok(complete("/f", inode, Some(written))),
         crate::datanode::YES
@@ -198,7 +198,7 @@ fn a_file_whose_delete_hangs_has_its_locations() {
 /// A writer keeps its lease during an outage, but calls that write edits need the journal. A
 /// NameNode with a peer serves nothing, since the peer may have become active.
 #[test]
-fn what_needs_the_journal_is_not_answered() {
+fn calls_that_need_the_journal_are_not_served() {
     let mut world = World::with(alone());
     let inode = world.open("/f");
     for request in [create("/g"), mkdirs("/d"), delete("/f", false)] {

@@ -340,7 +340,7 @@ fn removal_agrees_with_the_reference() {
 
 /// Scripts and users rely on these exact messages.
 #[test]
-fn refusals_read_as_hdfs_words_them() {
+fn permission_errors_match_hdfs_wording() {
     let mut world = World::new();
     world.mkdirs("/home/alice");
     world.ok(Request::SetOwner {
@@ -413,7 +413,7 @@ fn permissions_can_be_disabled() {
 /// Verifying a replica makes the DataNode read all of it, so only users who can read the file may
 /// trigger verification.
 #[test]
-fn only_readers_of_a_file_have_its_replicas_checked() {
+fn only_readers_can_trigger_replica_verification() {
     let (mut world, mut nodes) = cluster();
     let (_, blocks) = written(&mut world, &mut nodes, "/secret", &[100]);
     world.ok(Request::SetPermission {

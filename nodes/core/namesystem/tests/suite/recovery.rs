@@ -3,7 +3,7 @@
 
 use crate::datanode::{
     BLOCK, NO, Node, YES, add, added, assert_replays, cluster, complete, locate, new_stamp,
-    of_length, open_wide, received, recoveries, synchronized, update_pipeline, written,
+    of_length, open_replicated, received, recoveries, synchronized, update_pipeline, written,
 };
 use crate::support::{World, config, renew, root};
 use hadal_blocks::BlockConfig;
@@ -23,23 +23,23 @@ fn recover() -> Request {
 
 /// Creates an open file with a block that is being written to all three DataNodes.
 fn in_flight(world: &mut World, nodes: &mut [Node]) -> Block {
-    let inode = open_wide(world, "/f");
+    let inode = open_replicated(world, "/f");
     let found = added(world.ok(add("/f", inode, None)));
     assert_eq!(found.locations.len(), 3);
     for node in nodes {
-        node.says(world, ChangeKind::Receiving, found.block);
+        node.reports(world, ChangeKind::Receiving, found.block);
     }
     found.block
 }
 
 /// Advances the clock, with heartbeats, until the NameNode sends a recovery command. Returns an
 /// upper bound on the elapsed milliseconds, along with the commands.
-fn next_orders(world: &mut World, nodes: &[Node]) -> (u64, Vec<(usize, RecoveryWork)>) {
+fn next_commands(world: &mut World, nodes: &[Node]) -> (u64, Vec<(usize, RecoveryWork)>) {
     for step in 1..1_000 {
         world.pass(2_000);
-        let orders = recoveries(world, nodes);
-        if !orders.is_empty() {
-            return (step * 2_000, orders);
+        let commands = recoveries(world, nodes);
+        if !commands.is_empty() {
+            return (step * 2_000, commands);
         }
     }
     panic!("no recovery is ordered");
@@ -61,23 +61,23 @@ fn a_lost_recovery_is_retried_with_another_primary() {
         assert!(recoveries(&mut world, &nodes).is_empty());
     }
     assert_eq!(world.journal.len(), edits, "and costs no stamp");
-    let mut asked = BTreeSet::from([first[0].0]);
+    let mut primaries = BTreeSet::from([first[0].0]);
     let mut last = first[0].clone();
     for _ in 0..2 {
-        let (took, orders) = next_orders(&mut world, &nodes);
+        let (took, commands) = next_commands(&mut world, &nodes);
         assert!(
             took >= 20_000,
             "after the time-out of the one before: {took}"
         );
-        assert_eq!(orders.len(), 1);
+        assert_eq!(commands.len(), 1);
         assert!(
-            orders[0].1.recovery_id > last.1.recovery_id,
+            commands[0].1.recovery_id > last.1.recovery_id,
             "recovery ids rise"
         );
-        last = orders[0].clone();
-        asked.insert(last.0);
+        last = commands[0].clone();
+        primaries.insert(last.0);
     }
-    assert_eq!(asked.len(), 3, "each DataNode was primary once");
+    assert_eq!(primaries.len(), 3, "each DataNode was primary once");
     let late = nodes[first[0].0].ask(&mut world, synchronized(&first[0].1, 10));
     assert_eq!(late.unwrap_err().class, StaleReplica);
     assert!(world.stat("/f").unwrap().under_construction);
@@ -109,8 +109,8 @@ fn a_dead_primary_does_not_keep_the_file_open() {
     for _ in 0..600 {
         world.pass(2_000);
         for at in &alive {
-            let orders = recoveries(&mut world, &nodes[*at..=*at]);
-            others.extend(orders.into_iter().map(|(_, work)| work));
+            let commands = recoveries(&mut world, &nodes[*at..=*at]);
+            others.extend(commands.into_iter().map(|(_, work)| work));
         }
     }
     assert!((4..12).contains(&others.len()), "{}", others.len());
@@ -125,7 +125,7 @@ fn a_dead_primary_does_not_keep_the_file_open() {
 
 /// If every replica is empty, the block is removed and the file is closed with length zero.
 #[test]
-fn a_recovery_that_finds_no_bytes_closes_the_file_empty() {
+fn recovery_that_finds_no_data_leaves_an_empty_file() {
     let (mut world, mut nodes) = cluster();
     let block = in_flight(&mut world, &mut nodes);
     assert_eq!(world.ok(recover()), NO);
@@ -175,15 +175,15 @@ fn recorded_bytes_that_are_lost_show_as_missing() {
 
 /// A file can be recovered even if all replicas of an earlier, complete block are lost.
 #[test]
-fn lost_finished_blocks_do_not_hold_up_lease_recovery() {
+fn lost_complete_blocks_do_not_block_lease_recovery() {
     let (mut world, mut nodes) = cluster();
-    let inode = open_wide(&mut world, "/f");
+    let inode = open_replicated(&mut world, "/f");
     let first = of_length(added(world.ok(add("/f", inode, None))).block, BLOCK);
     received(&mut world, &mut nodes, first);
     let second = added(world.ok(add("/f", inode, Some(first)))).block;
     for node in &mut nodes {
-        node.says(&mut world, ChangeKind::Receiving, second);
-        node.says(&mut world, ChangeKind::Deleted, first);
+        node.reports(&mut world, ChangeKind::Receiving, second);
+        node.reports(&mut world, ChangeKind::Deleted, first);
     }
     assert_eq!(world.ok(recover()), NO);
     let (by, work) = recoveries(&mut world, &nodes).remove(0);
@@ -205,7 +205,7 @@ fn lost_finished_blocks_do_not_hold_up_lease_recovery() {
 /// While no DataNode has a replica, recovery attempts back off and write no edits, and callers are
 /// told why.
 #[test]
-fn recovery_without_any_replica_costs_no_edits() {
+fn recovery_without_replicas_writes_no_edits() {
     let (mut world, mut nodes) = cluster();
     in_flight(&mut world, &mut nodes);
     world.ok(Request::Fsync {
@@ -227,10 +227,10 @@ fn recovery_without_any_replica_costs_no_edits() {
     // One DataNode comes back, and the recovery completes.
     let mut node = Node::register(1, &mut world);
     let known = locate(&mut world, "/f", 0, 1).blocks[0].block;
-    node.says(&mut world, ChangeKind::Receiving, known);
+    node.reports(&mut world, ChangeKind::Receiving, known);
     let nodes = [node];
-    let (_, orders) = next_orders(&mut world, &nodes);
-    let done = nodes[0].ask(&mut world, synchronized(&orders[0].1, 200));
+    let (_, commands) = next_commands(&mut world, &nodes);
+    let done = nodes[0].ask(&mut world, synchronized(&commands[0].1, 200));
     assert!(done.is_ok());
     assert!(!world.stat("/f").unwrap().under_construction);
     assert_replays(&world);
@@ -262,7 +262,7 @@ fn a_file_is_recovered_with_fewer_datanodes_than_minimal_replication() {
                 length: 9,
                 ..work.block
             };
-            nodes[0].says(&mut world, ChangeKind::Received, recovered);
+            nodes[0].reports(&mut world, ChangeKind::Received, recovered);
         }
     }
     let status = world.stat("/f").unwrap();
@@ -291,7 +291,7 @@ fn recover_lease_leaves_other_files_alone() {
     for client in [1, 2] {
         let (mut world, mut nodes) = cluster();
         in_flight(&mut world, &mut nodes);
-        let other = open_wide(&mut world, "/other");
+        let other = open_replicated(&mut world, "/other");
         assert_eq!(world.call_as(&root(), client, recover()), Ok(NO));
         let (by, work) = recoveries(&mut world, &nodes).remove(0);
         assert!(nodes[by].ask(&mut world, synchronized(&work, 4)).is_ok());
@@ -306,7 +306,7 @@ fn recover_lease_leaves_other_files_alone() {
 
 /// Once recovery starts, all calls from the old writer are rejected, even after recovery completes.
 #[test]
-fn the_old_writer_is_refused_once_recovery_has_begun() {
+fn old_writer_is_rejected_once_recovery_starts() {
     let (mut world, mut nodes) = cluster();
     let block = in_flight(&mut world, &mut nodes);
     let inode = world.stat("/f").unwrap().inode;
@@ -314,8 +314,8 @@ fn the_old_writer_is_refused_once_recovery_has_begun() {
         world.pass(10_000);
         assert!(recoveries(&mut world, &nodes).is_empty(), "too early");
     }
-    let (_, orders) = next_orders(&mut world, &nodes);
-    let (by, work) = &orders[0];
+    let (_, commands) = next_commands(&mut world, &nodes);
+    let (by, work) = &commands[0];
     let written = of_length(block, 50);
     let calls = |world: &mut World| {
         for request in [
@@ -345,21 +345,21 @@ fn the_old_writer_is_refused_once_recovery_has_begun() {
 /// The writer committed the last block, but the DataNodes went down before finalizing it. They come
 /// back with unfinalized replicas, and block recovery closes the file instead of waiting forever.
 #[test]
-fn a_committed_block_without_finished_replicas_is_recovered() {
+fn committed_block_without_finalized_replicas_is_recovered() {
     let (mut world, mut nodes) = cluster();
     let block = in_flight(&mut world, &mut nodes);
     let inode = world.stat("/f").unwrap().inode;
-    let said = of_length(block, 80);
-    assert_eq!(world.ok(complete("/f", inode, Some(said))), NO);
+    let committed = of_length(block, 80);
+    assert_eq!(world.ok(complete("/f", inode, Some(committed))), NO);
     let state = |world: &World| world.ns.blocks().stored(block.id).unwrap().state;
     assert_eq!(state(&world), BlockState::Committed);
     let fault = world.ok(recover());
     assert_eq!(fault, NO, "its replicas may be on their way");
     assert!(recoveries(&mut world, &nodes).is_empty());
-    let (took, orders) = next_orders(&mut world, &nodes);
+    let (took, commands) = next_commands(&mut world, &nodes);
     assert!(took >= 10_000, "{took}");
-    let (by, work) = &orders[0];
-    assert_eq!(work.block, said);
+    let (by, work) = &commands[0];
+    assert_eq!(work.block, committed);
     assert!(nodes[*by].ask(&mut world, synchronized(work, 70)).is_ok());
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (70, false));
@@ -403,7 +403,7 @@ fn the_result_of_a_recovery_is_one_edit() {
 /// A result is rejected if its generation stamp was never issued or its length exceeds the block
 /// size.
 #[test]
-fn impossible_recovery_results_are_refused() {
+fn invalid_recovery_results_are_rejected() {
     let (mut world, mut nodes) = cluster();
     in_flight(&mut world, &mut nodes);
     assert_eq!(world.ok(recover()), NO);

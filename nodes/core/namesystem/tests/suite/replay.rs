@@ -24,7 +24,7 @@ fn play(world: &mut World, rng: &mut Rng, calls: u64) -> u64 {
 
 /// Replaying the edits reproduces the namespace and the retry cache.
 #[test]
-fn replay_gives_an_equal_namespace() {
+fn replay_reproduces_the_namespace() {
     for seed in 0..40 {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
@@ -40,7 +40,7 @@ fn replay_gives_an_equal_namespace() {
 
 /// An image taken at any txid captures the full state, and replay can continue from it.
 #[test]
-fn an_image_and_the_edits_behind_it_give_an_equal_namespace() {
+fn image_plus_later_edits_reproduces_the_namespace() {
     for seed in 100..120 {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
@@ -65,7 +65,7 @@ fn an_image_and_the_edits_behind_it_give_an_equal_namespace() {
 }
 
 #[test]
-fn the_digest_sees_small_differences() {
+fn digest_detects_small_differences() {
     let mut digests = std::collections::BTreeSet::new();
     for op in [
         None,
@@ -123,7 +123,7 @@ fn a_view_is_isolated_from_later_writes() {
 
 /// A large tree crosses chunk boundaries in every section.
 #[test]
-fn large_directories_survive_the_image() {
+fn large_directories_round_trip_through_an_image() {
     let mut world = World::new();
     for at in 0..110_000u32 {
         let name = at.wrapping_mul(2_654_435_761);
@@ -165,7 +165,7 @@ fn large_directories_survive_the_image() {
 
 /// Corruption that gets past the container's checksums causes an error, never a panic.
 #[test]
-fn a_wrong_image_is_refused() {
+fn corrupt_image_is_rejected() {
     let mut world = World::new();
     world.mkdirs("/a/b");
     world.touch("/a/f");
@@ -211,7 +211,7 @@ fn a_wrong_image_is_refused() {
 /// A cycle of directories that is unreachable from the root is consistent with every count, but
 /// following its parent links would loop forever.
 #[test]
-fn an_image_with_a_ring_of_directories_is_refused() {
+fn image_with_a_directory_cycle_is_rejected() {
     let rest = [0, 0, 3, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
     let header = [&[1, 5][..], &id(3), &rest].concat();
     let owners = vec![1, b'o', 1, b'g'];
@@ -287,7 +287,7 @@ fn a_retried_call_runs_once() {
 /// A multi-level mkdirs writes several edits. If the journal ends partway through them, a retry
 /// must run the call again.
 #[test]
-fn half_a_mkdirs_is_not_an_outcome() {
+fn partially_journaled_mkdirs_runs_again_on_retry() {
     let mut world = World::new();
     let ticket = world.send(&root(), 7, 1, mkdirs("/x/y/z"));
     assert!(world.answer(ticket).unwrap().is_ok());
@@ -368,7 +368,7 @@ fn outcomes_survive_a_jumping_wall_clock() {
 
 #[test]
 #[should_panic(expected = "without gaps")]
-fn replay_refuses_a_gap() {
+fn replay_panics_on_a_gap() {
     let mut world = World::new();
     world.mkdirs("/a");
     world.mkdirs("/b");

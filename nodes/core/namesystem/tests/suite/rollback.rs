@@ -53,7 +53,7 @@ fn blocks_from_before_the_upgrade_are_not_appended_to() {
 }
 
 #[test]
-fn a_truncate_during_an_upgrade_has_a_copy_kept() {
+fn truncate_during_an_upgrade_keeps_a_copy() {
     let (mut world, mut nodes) = cluster();
     written(&mut world, &mut nodes, "/f", &[100]);
     let (upgrade, _) = prepare(&mut world);
@@ -63,7 +63,7 @@ fn a_truncate_during_an_upgrade_has_a_copy_kept() {
 }
 
 #[test]
-fn a_rollback_returns_to_the_namespace_and_goes_on_with_new_ids() {
+fn rollback_restores_the_namespace_without_reusing_ids() {
     let (mut world, mut nodes) = cluster();
     let (_, old) = written(&mut world, &mut nodes, "/old", &[BLOCK, 100]);
     let (upgrade, view) = prepare(&mut world);

@@ -21,7 +21,7 @@ fn tree() -> World {
 }
 
 #[test]
-fn mkdirs_makes_parents_unless_told_not_to() {
+fn mkdirs_creates_parents_only_on_request() {
     let mut world = tree();
     world.mkdirs("/x/y/z");
     let status = world.stat("/x/y").unwrap();
@@ -63,7 +63,7 @@ fn mkdirs_makes_parents_unless_told_not_to() {
 /// HDFS reserves `/.reserved`, and `.snapshot` in every directory. These names cannot be created,
 /// but reading such a path is not an error.
 #[test]
-fn reserved_names_are_refused_where_they_would_be_new() {
+fn reserved_names_cannot_be_created() {
     let mut world = tree();
     for request in [
         mkdirs("/d/.snapshot"),
@@ -85,7 +85,7 @@ fn reserved_names_are_refused_where_they_would_be_new() {
 
 /// A file needs at least one replica, even if the configured minimum is zero.
 #[test]
-fn files_without_copies_are_refused() {
+fn zero_replication_is_rejected() {
     let mut world = World::with(NamesystemConfig {
         min_replication: 0,
         ..config()
@@ -102,7 +102,7 @@ fn files_without_copies_are_refused() {
 /// Implicitly created directories get u+wx, so that their owner can create entries in them
 /// (addImplicitUwx in HDFS).
 #[test]
-fn mkdirs_gives_parents_write_and_search_for_their_owner() {
+fn mkdirs_adds_owner_write_and_execute_to_parents() {
     let mut world = World::new();
     world.ok(Request::Mkdirs {
         path: "/p/q".into(),
@@ -114,7 +114,7 @@ fn mkdirs_gives_parents_write_and_search_for_their_owner() {
 }
 
 #[test]
-fn create_answers_the_new_files_status() {
+fn create_returns_the_new_file_status() {
     let mut world = tree();
     let Response::Created { status, .. } = world.ok(create("/new/dir/file")) else {
         panic!("a status");
@@ -174,7 +174,7 @@ fn create_checks_block_size_and_replication() {
 }
 
 #[test]
-fn delete_wants_recursive_for_full_directories() {
+fn deleting_a_non_empty_directory_requires_recursive() {
     let mut world = tree();
     let (class, message) = world.fails(delete("/d", false));
     assert_eq!(class, NotEmpty);
@@ -325,7 +325,7 @@ fn file_info_of_a_missing_path_is_none() {
 }
 
 #[test]
-fn content_summary_counts_everything_below() {
+fn content_summary_counts_the_whole_subtree() {
     let mut world = tree();
     let Response::ContentSummary { summary } =
         world.ok(Request::GetContentSummary { path: "/".into() })
@@ -343,7 +343,7 @@ fn content_summary_counts_everything_below() {
 }
 
 #[test]
-fn attributes_change_and_times_move() {
+fn setters_update_attributes_and_times() {
     let mut world = tree();
     let before = world.stat("/d").unwrap().modified_ms;
     world.touch("/d/new");
@@ -395,7 +395,7 @@ fn attributes_change_and_times_move() {
 
 /// Changing a directory's entries updates its modification time, as in POSIX and HDFS.
 #[test]
-fn directories_change_with_their_entries() {
+fn changing_entries_updates_the_directory_mtime() {
     let mut world = tree();
     let times =
         |world: &mut World| ["/", "/d", "/empty"].map(|path| world.stat(path).unwrap().modified_ms);

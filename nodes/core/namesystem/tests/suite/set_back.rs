@@ -23,7 +23,7 @@ fn write(world: &mut World, node: &mut Node, path: &str) -> Block {
         length: 10,
         ..added(world.ok(add(path, inode, None))).block
     };
-    node.says(world, ChangeKind::Received, block);
+    node.reports(world, ChangeKind::Received, block);
     assert_eq!(
         world.ok(complete(path, inode, Some(block))),
         Response::Flag { value: true }
@@ -76,8 +76,8 @@ fn set_back(epoch: u64) -> (World, Node, [Block; 2]) {
     let mut node = Node::register_silent(1, &mut world);
     node.newest.set(known);
     node.beat(&mut world);
-    node.says(&mut world, ChangeKind::Received, old);
-    node.says(&mut world, ChangeKind::Received, new);
+    node.reports(&mut world, ChangeKind::Received, old);
+    node.reports(&mut world, ChangeKind::Received, new);
     (world, node, [old, new])
 }
 
@@ -115,7 +115,7 @@ fn nothing_is_changed_or_deleted_until_an_operator_decides() {
 /// Without block tokens, any client can write a replica with a made-up ID. That must not block all
 /// other clients.
 #[test]
-fn invented_ids_of_replicas_stop_nobody_where_clients_can_invent_them() {
+fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
     let mut world = World::with(NamesystemConfig {
         block_tokens: false,
         ..config()
@@ -127,7 +127,7 @@ fn invented_ids_of_replicas_stop_nobody_where_clients_can_invent_them() {
         generation_stamp: GenerationStamp(known.generation_stamp.0 + 5_000),
         length: 10,
     };
-    node.says(&mut world, ChangeKind::Received, invented);
+    node.reports(&mut world, ChangeKind::Received, invented);
     node.newest.set(newest(&world, invented));
     node.beat(&mut world);
     assert!(!world.ns.is_set_back() && !world.ns.needs_higher_epoch());
@@ -156,7 +156,7 @@ fn invented_ids_of_replicas_stop_nobody_where_clients_can_invent_them() {
 /// DataNodes forget txids when they restart, so their replicas are the only evidence that the
 /// metadata is stale.
 #[test]
-fn a_restore_deletes_nothing_without_block_tokens_although_datanodes_restarted() {
+fn restore_without_block_tokens_deletes_nothing_after_datanodes_restart() {
     let mut world = World::with(NamesystemConfig {
         block_tokens: false,
         ..config()
@@ -176,7 +176,7 @@ fn a_restore_deletes_nothing_without_block_tokens_although_datanodes_restarted()
         world.pass(wait_ms);
         let mut node = Node::register_knowing(1, &mut world, known);
         node.beat(&mut world);
-        node.says(&mut world, ChangeKind::Received, new);
+        node.reports(&mut world, ChangeKind::Received, new);
         node.beat(&mut world);
         assert!(node.deleted.borrow().is_empty());
     }
@@ -186,7 +186,7 @@ fn a_restore_deletes_nothing_without_block_tokens_although_datanodes_restarted()
 }
 
 #[test]
-fn an_operator_goes_on_with_the_older_metadata_and_newer_replicas_are_kept_for_a_while() {
+fn force_exit_accepts_stale_metadata_and_keeps_newer_replicas_for_a_while() {
     let (mut world, node, [_, new]) = set_back(2);
     let (on, _) = safe_mode(&mut world, SafeModeAction::ForceExit);
     assert!(!on);
@@ -201,12 +201,12 @@ fn an_operator_goes_on_with_the_older_metadata_and_newer_replicas_are_kept_for_a
     let mut node = Node::register_silent(1, &mut next);
     node.newest.set(newest(&world, new));
     node.beat(&mut next);
-    node.says(&mut next, ChangeKind::Received, new);
+    node.reports(&mut next, ChangeKind::Received, new);
     next.mkdirs("/a");
     let fresh = write(&mut next, &mut node, "/fresh");
     assert!(fresh.id > new.id && fresh.generation_stamp > new.generation_stamp);
     node.report_empty_as(2, &mut next);
-    node.says(&mut next, ChangeKind::Received, new);
+    node.reports(&mut next, ChangeKind::Received, new);
     next.pass(60_000);
     node.beat(&mut next);
     assert!(node.deleted.borrow().is_empty(), "kept");
@@ -214,13 +214,13 @@ fn an_operator_goes_on_with_the_older_metadata_and_newer_replicas_are_kept_for_a
     next.pass(10_000);
     let mut node = Node::register_silent(1, &mut next);
     node.beat(&mut next);
-    node.says(&mut next, ChangeKind::Received, new);
+    node.reports(&mut next, ChangeKind::Received, new);
     node.beat(&mut next);
     assert!(node.deleted.borrow().contains(&new.id), "but not for ever");
 }
 
 #[test]
-fn a_deposed_namenode_that_hears_of_newer_things_refuses_nobody_for_good() {
+fn deposed_namenode_that_sees_newer_state_returns_retriable_errors() {
     let mut world = World::new();
     let node = Node::register(1, &mut world);
     world.auto_commit = false;
@@ -245,7 +245,7 @@ fn a_deposed_namenode_that_hears_of_newer_things_refuses_nobody_for_good() {
 /// Older metadata was in use for a while, including failovers, and then the newer metadata was
 /// restored. Nothing was lost, so no operator decision is needed.
 #[test]
-fn metadata_brought_back_only_need_a_higher_epoch() {
+fn restoring_the_newest_metadata_only_needs_a_higher_epoch() {
     let mut world = World::new();
     let mut node = Node::register(1, &mut world);
     let block = write(&mut world, &mut node, "/a");
@@ -289,7 +289,7 @@ fn an_ordinary_failover_finds_nothing_newer() {
 }
 
 #[test]
-fn safe_mode_counts_from_the_newest_committed_edit_on() {
+fn safe_mode_counts_blocks_only_after_catching_up() {
     let mut world = World::new();
     let mut node = Node::register(1, &mut world);
     for at in 0..10 {

@@ -43,7 +43,7 @@ impl Pair {
         self.tail(self.active.ns.applied());
     }
 
-    fn ask(&mut self, caller: &Caller, seen: TxId, from_standby: bool, request: Request) -> u64 {
+    fn send(&mut self, caller: &Caller, seen: TxId, from_standby: bool, request: Request) -> u64 {
         self.ticket += 1;
         let call = ClientCall {
             client: ClientId(9),
@@ -63,7 +63,7 @@ impl Pair {
     }
 
     fn read(&mut self, seen: TxId, request: Request) -> Option<Result<Reply, Fault>> {
-        let ticket = self.ask(&root(), seen, true, request);
+        let ticket = self.send(&root(), seen, true, request);
         self.follower.answer(ticket)
     }
 }
@@ -87,7 +87,7 @@ fn redirected(outcome: Result<Reply, Fault>) -> Fault {
 
 /// Reads from a follower that lags behind the client. Returns the txid of the reply if it came too
 /// early.
-fn a_read_waits() -> Option<TxId> {
+fn read_from_lagging_follower() -> Option<TxId> {
     let mut world = World::new();
     world.mkdirs("/old");
     let old = world.ns.applied();
@@ -96,7 +96,7 @@ fn a_read_waits() -> Option<TxId> {
     let seen = world.ns.applied();
     let mut pair = Pair::new(world, config());
     pair.tail(old);
-    let ticket = pair.ask(&root(), seen, true, info("/old"));
+    let ticket = pair.send(&root(), seen, true, info("/old"));
     pair.tail(TxId(seen.0 - 1));
     if let Some(early) = pair.follower.answer(ticket) {
         return Some(early.expect("an answer").txid);
@@ -112,19 +112,19 @@ fn a_read_waits() -> Option<TxId> {
 
 #[test]
 fn no_read_is_older_than_what_its_client_has_seen() {
-    assert_eq!(a_read_waits(), None);
+    assert_eq!(read_from_lagging_follower(), None);
 }
 
 /// The check above fails if the standby does not wait.
 #[cfg(planted_faults)]
 #[test]
-fn planted_a_standby_that_does_not_wait_is_noticed() {
+fn planted_stale_standby_read_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::StaleStandbyReads]);
-    assert!(a_read_waits().is_some_and(|txid| txid > TxId(0)));
+    assert!(read_from_lagging_follower().is_some_and(|txid| txid > TxId(0)));
 }
 
 #[test]
-fn a_client_that_has_seen_nothing_reads_what_is_there() {
+fn client_with_no_seen_txid_reads_immediately() {
     let mut world = World::new();
     world.mkdirs("/a");
     let mut pair = Pair::new(world, config());
@@ -140,7 +140,7 @@ fn a_client_that_has_seen_nothing_reads_what_is_there() {
 /// After an msync on the active NameNode, a read sees every change that was acknowledged to any
 /// client before the msync.
 #[test]
-fn an_msync_tells_the_txid_of_everything_acknowledged_before_it() {
+fn msync_returns_a_txid_covering_all_acknowledged_edits() {
     let mut world = World::new();
     world.auto_commit = false;
     let made = world.send(&root(), 1, 1, mkdirs("/by-another"));
@@ -159,12 +159,12 @@ fn an_msync_tells_the_txid_of_everything_acknowledged_before_it() {
 /// Clients that did not opt in to standby reads are redirected to the active NameNode immediately,
 /// as are all calls other than reads.
 #[test]
-fn other_clients_and_other_calls_are_sent_to_the_active_at_once() {
+fn other_clients_and_calls_are_redirected_immediately() {
     let mut world = World::new();
     world.mkdirs("/a");
     let mut pair = Pair::new(world, config());
     pair.tail_all();
-    let ticket = pair.ask(&root(), TxId(0), false, info("/a"));
+    let ticket = pair.send(&root(), TxId(0), false, info("/a"));
     redirected(pair.follower.answer(ticket).expect("at once"));
     for request in [
         Request::Msync,
@@ -180,7 +180,7 @@ fn other_clients_and_other_calls_are_sent_to_the_active_at_once() {
 
 /// A lagging follower does not keep clients waiting forever.
 #[test]
-fn a_read_whose_edits_do_not_come_goes_to_the_active() {
+fn read_that_times_out_is_redirected_to_the_active() {
     let mut world = World::new();
     world.mkdirs("/a");
     let seen = world.ns.applied();
@@ -189,7 +189,7 @@ fn a_read_whose_edits_do_not_come_goes_to_the_active() {
         ..config()
     };
     let mut pair = Pair::new(world, few);
-    let ticket = pair.ask(&root(), seen, true, info("/a"));
+    let ticket = pair.send(&root(), seen, true, info("/a"));
     let full = pair.read(seen, info("/a")).expect("one too many");
     redirected(full);
     let until = pair
@@ -219,11 +219,11 @@ fn waiting_reads_are_bounded_by_bytes_too() {
     let large = format!("/{}", "x".repeat(7 << 20));
     for _ in 0..2 {
         for _ in 0..9 {
-            pair.ask(&root(), seen, true, info(&large));
+            pair.send(&root(), seen, true, info(&large));
         }
         assert_eq!(pair.follower.ns.waiting_reads(), 9);
         redirected(pair.read(seen, info(&large)).expect("one too many"));
-        pair.ask(&root(), seen, true, info("/a"));
+        pair.send(&root(), seen, true, info("/a"));
         assert_eq!(pair.follower.ns.waiting_reads(), 10);
         let until = pair.follower.ns.poll_timeout().expect("they wait");
         let wall_ms = pair.follower.wall_ms;
@@ -235,12 +235,12 @@ fn waiting_reads_are_bounded_by_bytes_too() {
 
 /// Waiting reads fail with a retriable error when this NameNode becomes active.
 #[test]
-fn a_promotion_ends_the_waiting() {
+fn becoming_active_fails_waiting_reads() {
     let world = World::new();
     let mut pair = Pair::new(world, config());
     pair.tail_all();
     let far = TxId(pair.follower.ns.applied().0 + 7);
-    let ticket = pair.ask(&root(), far, true, info("/"));
+    let ticket = pair.send(&root(), far, true, info("/"));
     pair.follower.activate(2);
     let fault = pair.follower.answer(ticket).expect("ended");
     assert_eq!(fault.expect_err("ended").class, FaultClass::Retry);
@@ -260,13 +260,13 @@ fn blocks_without_a_known_replica_are_located_by_the_active() {
     // The DataNode that stores the open block has not registered with the follower.
     redirected(pair.read(TxId(0), locations("/f")).expect("at once"));
     let block = of_length(block, 10);
-    node.says(&mut pair.active, ChangeKind::Received, block);
+    node.reports(&mut pair.active, ChangeKind::Received, block);
     pair.active.ok(complete("/f", inode, Some(block)));
     pair.tail_all();
     redirected(pair.read(TxId(0), locations("/f")).expect("at once"));
     assert!(exists(&pair.read(TxId(0), info("/f")).expect("at once")));
     let mut here = Node::register(1, &mut pair.follower);
-    here.says(&mut pair.follower, ChangeKind::Received, block);
+    here.reports(&mut pair.follower, ChangeKind::Received, block);
     let answer = pair.read(TxId(0), locations("/f")).expect("at once");
     let Response::Locations { locations } = answer.expect("located").response else {
         panic!("not locations");
@@ -285,7 +285,7 @@ fn an_observer_reads_and_becomes_standby_again() {
     assert_eq!(pair.follower.ns.state(), HaState::Observer);
     pair.tail_all();
     assert!(exists(&pair.read(TxId(0), info("/a")).expect("at once")));
-    let ticket = pair.ask(&root(), TxId(0), false, Request::GetServiceState);
+    let ticket = pair.send(&root(), TxId(0), false, Request::GetServiceState);
     let state = pair
         .follower
         .answer(ticket)

@@ -2,8 +2,8 @@
 //! block recovery.
 
 use crate::datanode::{
-    BLOCK, NO, Node, YES, append, assert_replays, cluster, complete, locate, open_wide, received,
-    recoveries, synchronized, truncate, update_pipeline, written,
+    BLOCK, NO, Node, YES, append, assert_replays, cluster, complete, locate, open_replicated,
+    received, recoveries, synchronized, truncate, update_pipeline, written,
 };
 use crate::support::{Rng, World, delete, reload, rename, root};
 use hadal_namesystem::{Caller, TRUNCATE_HOLDER};
@@ -24,10 +24,10 @@ fn closed(world: &mut World, path: &str) -> bool {
 fn recover(world: &mut World, nodes: &mut [Node]) -> Block {
     let work = recoveries(world, nodes);
     assert_eq!(work.len(), 1, "one recovery is ordered");
-    end(world, nodes, work[0].0, &work[0].1)
+    finish_recovery(world, nodes, work[0].0, &work[0].1)
 }
 
-fn end(world: &mut World, nodes: &mut [Node], by: usize, work: &RecoveryWork) -> Block {
+fn finish_recovery(world: &mut World, nodes: &mut [Node], by: usize, work: &RecoveryWork) -> Block {
     let length = work.truncate_to.expect("a truncate says the length");
     let done = nodes[by].ask(world, synchronized(work, length));
     assert!(done.is_ok(), "{done:?}");
@@ -43,7 +43,7 @@ fn end(world: &mut World, nodes: &mut [Node], by: usize, work: &RecoveryWork) ->
 /// Truncates a multi-block file to many different lengths. The call returns `true` if and only if
 /// the length is unchanged or falls on a block boundary.
 #[test]
-fn truncate_leaves_exactly_the_length_asked_for() {
+fn truncate_leaves_exactly_the_requested_length() {
     let lengths = [BLOCK, BLOCK, 5];
     let total = 2 * BLOCK + 5;
     let cuts = [0, 1, BLOCK - 1, BLOCK, BLOCK + 1, 2 * BLOCK]
@@ -120,10 +120,10 @@ fn a_repeated_truncate_runs_once() {
 
 /// Each case fails with a distinct error and changes nothing.
 #[test]
-fn what_cannot_be_truncated_is_refused() {
+fn invalid_truncates_are_rejected() {
     let (mut world, mut nodes) = cluster();
     world.mkdirs("/d");
-    open_wide(&mut world, "/open");
+    open_replicated(&mut world, "/open");
     written(&mut world, &mut nodes, "/f", &[100]);
     written(&mut world, &mut nodes, "/appending", &[100]);
     world.ok(append("/appending", false));
@@ -157,7 +157,7 @@ fn what_cannot_be_truncated_is_refused() {
 
 /// While the last block is being truncated, appends and truncates to other lengths are rejected.
 #[test]
-fn a_file_being_truncated_refuses_other_changes() {
+fn file_being_truncated_rejects_other_changes() {
     let (mut world, mut nodes) = cluster();
     written(&mut world, &mut nodes, "/f", &[100]);
     assert_eq!(world.ok(truncate("/f", 40)), NO);
@@ -223,9 +223,9 @@ fn a_replica_that_missed_the_truncate_is_stale() {
     assert_eq!(world.ok(truncate("/f", 40)), NO);
     let (by, work) = recoveries(&mut world, &nodes).remove(0);
     let mut result = synchronized(&work, 40);
-    let away = (by + 1) % 3;
+    let down = (by + 1) % 3;
     if let FromNode::CommitBlockSynchronization { nodes, .. } = &mut result {
-        nodes.retain(|node| node.datanode.0 != away as u128 + 1);
+        nodes.retain(|node| node.datanode.0 != down as u128 + 1);
     }
     nodes[by].ask(&mut world, result).unwrap();
     let cut = Block {
@@ -234,15 +234,15 @@ fn a_replica_that_missed_the_truncate_is_stale() {
         ..blocks[0]
     };
     for (at, node) in nodes.iter_mut().enumerate() {
-        let has = if at == away { blocks[0] } else { cut };
-        node.says(&mut world, ChangeKind::Received, has);
+        let has = if at == down { blocks[0] } else { cut };
+        node.reports(&mut world, ChangeKind::Received, has);
     }
     let located = locate(&mut world, "/f", 0, 1);
     assert_eq!(located.blocks[0].block, cut);
     assert_eq!(located.blocks[0].locations.len(), 2);
     assert_eq!(located.blocks[0].corrupt_replicas, 1);
     world.pass(10_000);
-    let told = nodes[away].beat(&mut world);
+    let told = nodes[down].beat(&mut world);
     assert!(
         told.iter().any(|command| matches!(
             &command.action,
@@ -271,7 +271,7 @@ fn a_truncate_waits_for_its_datanodes() {
         work = recoveries(&mut world, &nodes);
     }
     assert_eq!(work.len(), 1);
-    end(&mut world, &mut nodes, work[0].0, &work[0].1);
+    finish_recovery(&mut world, &mut nodes, work[0].0, &work[0].1);
     assert!(closed(&mut world, "/f"));
     assert_eq!(world.stat("/f").unwrap().length, 40);
     assert_replays(&world);
@@ -279,7 +279,7 @@ fn a_truncate_waits_for_its_datanodes() {
 
 /// A result with the wrong length or the wrong recovery ID is rejected.
 #[test]
-fn a_truncate_ends_only_at_its_length() {
+fn truncate_completes_only_with_the_requested_length() {
     let (mut world, mut nodes) = cluster();
     written(&mut world, &mut nodes, "/f", &[100]);
     assert_eq!(world.ok(truncate("/f", 40)), NO);

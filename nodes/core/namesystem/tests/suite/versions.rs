@@ -8,7 +8,7 @@ use hadal_proto::upgrade::{UpgradeAction, UpgradeStatus};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{FormatRange, FormatVersion};
 
-fn order(world: &mut World, request: Request) -> Result<Response, Fault> {
+fn admin_call(world: &mut World, request: Request) -> Result<Response, Fault> {
     world.ns.handle_admin(world.now, world.wall_ms, 77, request);
     world.pump();
     match world.answers.remove(&77) {
@@ -18,7 +18,7 @@ fn order(world: &mut World, request: Request) -> Result<Response, Fault> {
 }
 
 fn upgrade(world: &mut World, action: UpgradeAction) -> UpgradeStatus {
-    match order(world, Request::RollingUpgrade { action }) {
+    match admin_call(world, Request::RollingUpgrade { action }) {
         Ok(Response::RollingUpgrade { status }) => status,
         other => panic!("{action:?}: {other:?}"),
     }
@@ -29,7 +29,7 @@ fn note(text: &str) -> Request {
 }
 
 #[test]
-fn the_next_versions_edits_wait_for_the_end_of_the_upgrade() {
+fn next_version_edits_require_a_finalized_upgrade() {
     let mut world = World::with(NamesystemConfig {
         formats: FormatRange::KNOWN,
         ..config()
@@ -47,14 +47,14 @@ fn the_next_versions_edits_wait_for_the_end_of_the_upgrade() {
     assert_eq!(upgrade(&mut world, UpgradeAction::Prepare).upgrade, open);
     assert!(world.ns.take_rollback_view().is_none());
 
-    let refused = order(&mut world, note("a")).expect_err("it needs a newer edit");
+    let refused = admin_call(&mut world, note("a")).expect_err("it needs a newer edit");
     assert_eq!(refused.class, FaultClass::Unsupported);
     assert!(refused.message.contains("finalize"), "{refused:?}");
     assert_eq!(reload(&world.ns).upgrade_status().upgrade, open);
 
     let ended = upgrade(&mut world, UpgradeAction::Finalize);
     assert_eq!((ended.upgrade, ended.format), (open, FormatVersion::NEXT));
-    assert_eq!(order(&mut world, note("a")), Ok(Response::Done));
+    assert_eq!(admin_call(&mut world, note("a")), Ok(Response::Done));
     for other in [reload(&world.ns), world.replayed()] {
         let stats = other.namenode_stats();
         assert_eq!((&*stats.note, stats.upgrade), ("a", None));
@@ -64,7 +64,7 @@ fn the_next_versions_edits_wait_for_the_end_of_the_upgrade() {
 
 /// The namespace keeps the old version as long as any NameNode or JournalNode runs old software.
 #[test]
-fn an_upgrade_ends_in_the_newest_version_that_all_speak() {
+fn upgrade_finalizes_to_the_newest_version_all_nodes_support() {
     let mut world = World::with(NamesystemConfig {
         formats: FormatRange::KNOWN,
         ..config()
@@ -73,7 +73,7 @@ fn an_upgrade_ends_in_the_newest_version_that_all_speak() {
     world.ns.limit_format(FormatVersion::OLDEST);
     let ended = upgrade(&mut world, UpgradeAction::Finalize);
     assert_eq!(ended.format, FormatVersion::OLDEST);
-    let refused = order(&mut world, note("a")).expect_err("the old version remains");
+    let refused = admin_call(&mut world, note("a")).expect_err("the old version remains");
     assert_eq!(refused.class, FaultClass::Unsupported);
     // Once the old node is replaced, another upgrade raises the version.
     assert!(refused.message.contains("begin a rolling upgrade"));

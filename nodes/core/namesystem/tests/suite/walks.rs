@@ -62,7 +62,7 @@ fn inodes(world: &World) -> u64 {
 }
 
 #[test]
-fn others_are_answered_while_a_large_directory_is_counted_as_it_was() {
+fn large_content_summary_uses_a_snapshot_and_does_not_block_others() {
     let mut world = world();
     world.walks = Some(Vec::new());
     let counted = world.send(&bob(), 3, 1, count("/big"));
@@ -99,7 +99,7 @@ fn an_owner_deletes_a_large_directory_while_others_write() {
 /// A delete fails if the owner lacks permission when the edit is written, even if the owner had
 /// permission when the walk started.
 #[test]
-fn a_delete_respects_rights_that_change_while_they_are_looked_at() {
+fn delete_respects_permissions_changed_during_its_walk() {
     let taken_away: [fn(&mut World); 4] = [
         |world| own(world, "/big/7", "eve"),
         |world| {
@@ -139,7 +139,7 @@ fn a_delete_respects_rights_that_change_while_they_are_looked_at() {
 /// batches. Every NameNode and image agrees on the progress, and the next active NameNode continues
 /// the work.
 #[test]
-fn what_was_in_a_deleted_directory_goes_in_pieces_everywhere_alike() {
+fn deleted_directory_is_reclaimed_in_identical_batches_everywhere() {
     let mut world = world();
     world.ok(create("/big/3/below/open"));
     let Some(open) = world.stat("/big/3/below/open") else {
@@ -183,7 +183,7 @@ fn what_was_in_a_deleted_directory_goes_in_pieces_everywhere_alike() {
 }
 
 #[test]
-fn a_user_has_one_long_look_at_a_time_and_others_have_theirs() {
+fn each_user_runs_one_walk_at_a_time() {
     let mut world = world();
     world.walks = Some(Vec::new());
     let bobs: Vec<u64> = (0..6)
@@ -206,7 +206,7 @@ fn a_user_has_one_long_look_at_a_time_and_others_have_theirs() {
 }
 
 #[test]
-fn calls_that_wait_for_a_long_look_are_told_when_the_role_is_lost() {
+fn stepping_down_fails_calls_waiting_for_a_walk() {
     let mut world = world();
     world.walks = Some(Vec::new());
     let tickets = [
@@ -233,7 +233,7 @@ fn calls_that_wait_for_a_long_look_are_told_when_the_role_is_lost() {
 
 /// A standby also serves these calls, and keeps following the journal during the walk.
 #[test]
-fn a_standby_counts_while_it_follows() {
+fn standby_serves_a_content_summary_while_replaying() {
     let world = world();
     let mut other = World::standby(fresh(world.ns.config().clone()));
     let (last, first) = world.journal.split_last().unwrap();

@@ -172,8 +172,8 @@ impl Acceptor {
     /// Checks that the local log is a single digest chain, consisting of all the finalized segments
     /// that the voters retain, followed by the writer's segment up to `upto`.
     fn check_learned(&self, segment: TxId, upto: TxId) -> Result<(), Fault> {
-        let told = self.learning.promises.keys();
-        let missing = told.clone().find(|p| !self.sync.complete.contains(*p));
+        let voters = self.learning.promises.keys();
+        let missing = voters.clone().find(|p| !self.sync.complete.contains(*p));
         if let Some(peer) = missing {
             let what = format!("it has not copied yet what {peer} has");
             return Err(self.still_learning(&what));

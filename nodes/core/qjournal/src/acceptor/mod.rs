@@ -516,7 +516,7 @@ impl Acceptor {
                 HeldBack::OfEpoch(epoch, output)
                     if epoch < self.record.promised && !Planted::SkipEpochCheck.is_on() =>
                 {
-                    self.refuse_deposed(epoch, output)
+                    self.reject_deposed(epoch, output)
                 }
                 HeldBack::Output(output) | HeldBack::OfEpoch(_, output) => output,
             };
@@ -527,7 +527,7 @@ impl Acceptor {
     /// Turns a reply to a deposed writer into a rejection, even if its write became durable. The
     /// newer writer has already been told what this node holds, and may have made its decision
     /// without those edits.
-    fn refuse_deposed(&self, epoch: Epoch, output: Output) -> Output {
+    fn reject_deposed(&self, epoch: Epoch, output: Output) -> Output {
         let fault = fenced(epoch, self.record.promised);
         match output {
             Output::Reply { ticket, .. } => Output::Reply {

@@ -136,7 +136,7 @@ mod tests {
 
     /// The version 1 encoding must never change, because it exists on disk.
     #[test]
-    fn the_bytes_of_a_record_are_fixed() {
+    fn record_encoding_is_stable() {
         let record = AcceptorRecord {
             info: Some(NamespaceInfo {
                 namespace_id: 7,
@@ -188,7 +188,7 @@ mod tests {
     /// Each input must either be rejected or decode to a different record that re-encodes to the
     /// same bytes.
     #[test]
-    fn damaged_records_are_refused() {
+    fn corrupt_records_are_rejected() {
         let record = AcceptorRecord {
             info: Some(NamespaceInfo {
                 namespace_id: 7,

@@ -20,7 +20,7 @@ use hadal_types::{Tick, TxId};
 pub(super) struct SegmentSync {
     /// When to query the next peer.
     pub(super) at: Option<Tick>,
-    asked: Option<(AskId, usize)>,
+    pending_request: Option<(AskId, usize)>,
     turn: usize,
     /// Peers whose finalized segments were all present locally as of the last query.
     pub(super) complete: BTreeSet<String>,
@@ -49,7 +49,7 @@ impl SegmentSync {
 impl Hash for SegmentSync {
     /// Hashes the state, ignoring the time of the next round and which peer is next.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (&self.complete, self.asked.is_some()).hash(hasher);
+        (&self.complete, self.pending_request.is_some()).hash(hasher);
     }
 }
 
@@ -66,7 +66,7 @@ impl Acceptor {
             return;
         }
         self.start_sync(now);
-        if self.sync.asked.is_some() || self.fetch.is_some() {
+        if self.sync.pending_request.is_some() || self.fetch.is_some() {
             return;
         }
         let turn = self.sync.turn % self.config.peers.len();
@@ -87,7 +87,7 @@ impl Acceptor {
         };
         let ask = AskId(self.next_ask);
         self.next_ask += 1;
-        self.sync.asked = Some((ask, turn));
+        self.sync.pending_request = Some((ask, turn));
         self.outputs.push_back(Output::Ask {
             ask,
             peer: self.config.peers[turn].clone(),
@@ -97,7 +97,11 @@ impl Acceptor {
 
     /// Handles a peer's response to an [`Output::Ask`], or a failure to reach the peer.
     pub fn handle_answer(&mut self, now: Tick, ask: AskId, outcome: Result<Response, Fault>) {
-        let Some((_, turn)) = self.sync.asked.take_if(|(asked, _)| *asked == ask) else {
+        let Some((_, turn)) = self
+            .sync
+            .pending_request
+            .take_if(|(pending_request, _)| *pending_request == ask)
+        else {
             return;
         };
         if self.stopped {
@@ -122,7 +126,7 @@ impl Acceptor {
         for target in &manifest.segments {
             match self.need(target) {
                 Need::Nothing => {}
-                Need::Finalize => self.finalize_here(target),
+                Need::Finalize => self.finalize_locally(target),
                 Need::Copy if self.fetch.is_none() => {
                     incomplete = true;
                     let id = self.next_fetch_id();
@@ -197,7 +201,7 @@ impl Acceptor {
 
     /// Finalizes a local in-progress segment that already has the final content, so that no copy is
     /// needed.
-    fn finalize_here(&mut self, target: &SegmentState) {
+    fn finalize_locally(&mut self, target: &SegmentState) {
         let (first, last) = (target.first, target.last);
         self.store(StoreOp::Finalize { first, last });
         let own = self.segments.get(first).expect("just compared").state;

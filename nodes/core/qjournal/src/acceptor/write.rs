@@ -384,9 +384,9 @@ impl Acceptor {
         // Always keep the newest segment, because recovery starts from it.
         let newest = self.segments.newest().map(|segment| segment.state.first);
         let below = newest.map_or(below, |newest| newest.min(below));
-        let is_news = below > self.record.purged_below.max(TxId(1));
+        let is_higher = below > self.record.purged_below.max(TxId(1));
         let any = self.segments.purge(below);
-        if is_news || any {
+        if is_higher || any {
             self.record.purged_below = self.record.purged_below.max(below);
             self.record.accepted.retain(|entry| entry.first >= below);
             self.persist();

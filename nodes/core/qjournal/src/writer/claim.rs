@@ -1,6 +1,6 @@
 //! Claims an epoch and recovers the in-progress segment.
 
-use super::link::Asked;
+use super::link::CallKind;
 use super::{ClaimError, Event, Jn, NoMajority, Output, Phase, Writer};
 use crate::recovery::{Decision, decide};
 use alloc::collections::BTreeMap;
@@ -295,7 +295,7 @@ impl Writer {
             epoch: self.epoch,
             claim: self.claim_id,
         };
-        self.ask(jn, Asked::NewEpoch, call);
+        self.ask(jn, CallKind::NewEpoch, call);
     }
 
     /// Sends a JournalNode the next request that it has not answered yet.
@@ -309,7 +309,7 @@ impl Writer {
         };
         if claim.step == Step::States {
             if claim.states[jn].is_none() {
-                self.ask(jn, Asked::GetState, Call::GetState);
+                self.ask(jn, CallKind::GetState, Call::GetState);
             }
             return;
         }
@@ -320,7 +320,11 @@ impl Writer {
         let first = claim.first;
         match (claim.step, &claim.target) {
             (Step::Prepare, _) if claim.prepared[jn].is_none() => {
-                self.ask(jn, Asked::Prepare, Call::PrepareRecovery { epoch, first });
+                self.ask(
+                    jn,
+                    CallKind::Prepare,
+                    Call::PrepareRecovery { epoch, first },
+                );
             }
             (Step::Accept | Step::Finalize, Some((segment, sources))) if !claim.accepted[jn] => {
                 // A node that already holds the content is listed as its own source, so it has
@@ -335,7 +339,7 @@ impl Writer {
                     segment: *segment,
                     source: self.config.journalnodes[source].clone(),
                 };
-                self.ask(jn, Asked::Accept, call);
+                self.ask(jn, CallKind::Accept, call);
             }
             (Step::Finalize, Some((segment, _))) if !claim.finalized[jn] => {
                 let call = Call::FinalizeSegment {
@@ -344,20 +348,20 @@ impl Writer {
                     last: segment.last,
                     digest: segment.digest_end,
                 };
-                self.ask(jn, Asked::Finalize, call);
+                self.ask(jn, CallKind::Finalize, call);
             }
             _ => {}
         }
     }
 
-    pub(super) fn claim_answered(&mut self, jn: Jn, asked: Asked, response: Response) {
+    pub(super) fn claim_answered(&mut self, jn: Jn, asked: CallKind, response: Response) {
         let Phase::Claiming(claim) = &mut self.phase else {
             return;
         };
         let name = &self.config.journalnodes[jn];
         match (asked, response) {
-            (Asked::GetState, Response::State { state }) => {
-                if let Some(message) = refuse_state(&state, self.info.namespace_id) {
+            (CallKind::GetState, Response::State { state }) => {
+                if let Some(message) = ineligible_reason(&state, self.info.namespace_id) {
                     let is_learner = state.info.is_none() || state.standing == Standing::Learner;
                     self.links[jn].trouble = Some(super::Trouble {
                         foreign: !is_learner,
@@ -368,12 +372,12 @@ impl Writer {
                 }
                 claim.states[jn] = Some(state);
             }
-            (Asked::NewEpoch, Response::Promised { promise }) if promise.epoch == self.epoch => {
+            (CallKind::NewEpoch, Response::Promised { promise }) if promise.epoch == self.epoch => {
                 claim.note_incarnations(name, promise.incarnation, &promise.known);
                 claim.promises[jn] = Some(promise);
                 self.links[jn].promised = true;
             }
-            (Asked::Prepare, Response::Prepared { prepared }) => {
+            (CallKind::Prepare, Response::Prepared { prepared }) => {
                 claim.note_incarnations(name, prepared.incarnation, &prepared.known);
                 // Ignore a response about an older segment. It was requested before a late promise
                 // revealed a newer one.
@@ -381,8 +385,8 @@ impl Writer {
                     claim.prepared[jn] = Some(prepared);
                 }
             }
-            (Asked::Accept, Response::Done) => claim.accepted[jn] = true,
-            (Asked::Finalize, Response::Done) => claim.finalized[jn] = true,
+            (CallKind::Accept, Response::Done) => claim.accepted[jn] = true,
+            (CallKind::Finalize, Response::Done) => claim.finalized[jn] = true,
             (asked, response) => {
                 let message = format!("answered {asked:?} with {}", response.name());
                 self.links[jn].trouble = Some(super::Trouble::new(message));
@@ -392,7 +396,7 @@ impl Writer {
 }
 
 /// Returns the reason a node in this state cannot take part in the claim, if any.
-fn refuse_state(state: &JournalState, namespace_id: u64) -> Option<String> {
+fn ineligible_reason(state: &JournalState, namespace_id: u64) -> Option<String> {
     let Some(info) = &state.info else {
         return Some("not formatted".to_string());
     };

@@ -8,7 +8,7 @@
 //! every half second until the learner has copied the older segments from its peers and starts
 //! voting.
 
-use super::link::{Asked, Stage};
+use super::link::{CallKind, Stage};
 use super::{Jn, Phase, Writer};
 use hadal_proto::qjournal::Call;
 use hadal_proto::{Fault, FaultClass};
@@ -20,11 +20,11 @@ const LEARNER_RETRY_MS: u64 = 500;
 impl Writer {
     /// Handles a rejection from a learner during the writing phase. Returns `false` if the
     /// rejection is unrelated to learning.
-    pub(super) fn refused_by_learner(
+    pub(super) fn handle_learner_rejection(
         &mut self,
         now: Tick,
         jn: Jn,
-        asked: Asked,
+        asked: CallKind,
         fault: &Fault,
     ) -> bool {
         if !matches!(self.phase, Phase::Writing(_)) {
@@ -32,13 +32,13 @@ impl Writer {
         }
         let link = &mut self.links[jn];
         match (asked, fault.class) {
-            (Asked::EndLearning, FaultClass::Learner) => {
+            (CallKind::EndLearning, FaultClass::Learner) => {
                 link.announced = true;
                 link.ask_to_vote_at = Some(now.after_ms(LEARNER_RETRY_MS));
             }
             // An old disk image already holds part of the segment. The node's rejection on the
             // stream will say which txid to resume from.
-            (Asked::StartSegment(number), FaultClass::AlreadyExists | FaultClass::OutOfSync)
+            (CallKind::StartSegment(number), FaultClass::AlreadyExists | FaultClass::OutOfSync)
                 if link.learner && link.segment == number && self.config.catch_up =>
             {
                 link.stage = Stage::Open;
@@ -88,7 +88,7 @@ impl Writer {
             segment: segment.first(),
             upto,
         };
-        self.ask(jn, Asked::EndLearning, call);
+        self.ask(jn, CallKind::EndLearning, call);
         true
     }
 

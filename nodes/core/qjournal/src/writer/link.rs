@@ -42,7 +42,7 @@ impl Trouble {
 
 /// The kind of call that is awaiting a response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Asked {
+pub(super) enum CallKind {
     GetState,
     NewEpoch,
     Prepare,
@@ -55,9 +55,9 @@ pub(super) enum Asked {
     EndLearning,
 }
 
-impl Asked {
+impl CallKind {
     /// Returns whether the call is part of a claim rather than of writing the log.
-    pub(super) fn is_of_claim(self) -> bool {
+    pub(super) fn is_part_of_claim(self) -> bool {
         !matches!(
             self,
             Self::StartSegment(_) | Self::FinalizeSegment(_) | Self::EndLearning
@@ -83,7 +83,7 @@ pub(super) struct Link {
     pub(super) connected: bool,
     /// The call in flight. There is at most one claim or log call at a time, so the node sees them
     /// in order.
-    pub(super) asked: Option<(RequestId, Asked)>,
+    pub(super) asked: Option<(RequestId, CallKind)>,
     /// The earliest time at which anything may be sent to the node.
     pub(super) retry_at: Option<Tick>,
     pub(super) trouble: Option<Trouble>,

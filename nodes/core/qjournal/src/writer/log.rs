@@ -1,6 +1,6 @@
 //! The writing phase, which manages segments, in-flight batches, commits and rolls.
 
-use super::link::{Asked, Link, Stage, Trouble};
+use super::link::{CallKind, Link, Stage, Trouble};
 use super::window::{Window, last_of};
 use super::{
     AppendError, EditBatch, Event, Jn, NoMajority, Output, Phase, StreamId, Writer, WriterConfig,
@@ -186,10 +186,10 @@ impl Log {
 
     /// Drops batches and segments that no JournalNode needs anymore.
     fn forget(&mut self, links: &[Link], window_bytes: usize) {
-        let everyone = links.iter().map(|link| link.acked).min();
-        let everyone = everyone.unwrap_or_default();
+        let acked_by_all = links.iter().map(|link| link.acked).min();
+        let acked_by_all = acked_by_all.unwrap_or_default();
         self.window
-            .trim(everyone, self.committed.txid, window_bytes);
+            .trim(acked_by_all, self.committed.txid, window_bytes);
         // Keep only the last two segments. A node that is further behind copies older ones from its
         // peers.
         while self.segments.len() > 2 && self.oldest + 1 < self.finalized.min(self.reported) {
@@ -359,7 +359,7 @@ impl Writer {
                     first: segment.first(),
                     digest_before: segment.before.digest,
                 };
-                self.ask(jn, Asked::StartSegment(number), call);
+                self.ask(jn, CallKind::StartSegment(number), call);
                 return;
             }
             let position = link.sent.max(segment.before.txid);
@@ -375,7 +375,7 @@ impl Writer {
                         last: end.txid,
                         digest: end.digest,
                     };
-                    self.ask(jn, Asked::FinalizeSegment(number), call);
+                    self.ask(jn, CallKind::FinalizeSegment(number), call);
                 }
                 return;
             }
@@ -533,26 +533,26 @@ impl Writer {
             .push_back(Output::Event(Event::QuorumSlow { silent }));
     }
 
-    pub(super) fn log_answered(&mut self, now: Tick, jn: Jn, asked: Asked, response: Response) {
+    pub(super) fn log_answered(&mut self, now: Tick, jn: Jn, asked: CallKind, response: Response) {
         let link = &mut self.links[jn];
         match (asked, response) {
-            (Asked::NewEpoch, Response::Promised { .. }) => link.promised = true,
-            (Asked::StartSegment(number), Response::Done) => {
+            (CallKind::NewEpoch, Response::Promised { .. }) => link.promised = true,
+            (CallKind::StartSegment(number), Response::Done) => {
                 if link.segment == number {
                     link.stage = Stage::Open;
                 }
             }
-            (Asked::FinalizeSegment(number), Response::Done) => {
+            (CallKind::FinalizeSegment(number), Response::Done) => {
                 link.finalized = link.finalized.max(number + 1);
                 if link.segment == number {
                     link.segment += 1;
                     link.stage = Stage::Unstarted;
                 }
             }
-            (Asked::EndLearning, Response::Done) => {
+            (CallKind::EndLearning, Response::Done) => {
                 (link.learner, link.goal, link.announced) = (false, None, false);
             }
-            (asked, _) if asked.is_of_claim() => {}
+            (asked, _) if asked.is_part_of_claim() => {}
             (asked, response) => {
                 link.trouble = Some(Trouble::new(format!(
                     "answered {asked:?} with {}",
@@ -564,7 +564,7 @@ impl Writer {
     }
 
     /// Handles a rejection on an append stream.
-    pub(super) fn stream_refused(&mut self, now: Tick, jn: Jn, fault: &Fault) {
+    pub(super) fn handle_stream_rejection(&mut self, now: Tick, jn: Jn, fault: &Fault) {
         match fault.class {
             FaultClass::Learner => self.learner_found(now, jn),
             FaultClass::OutOfSync if self.config.catch_up && fault.value > 0 => {

@@ -30,7 +30,7 @@ use hadal_proto::frame::Ack;
 use hadal_proto::qjournal::{Call, CommitMark, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, NamespaceInfo, Random, Tick, TxId};
-use link::{Asked, Link, Trouble};
+use link::{CallKind, Link, Trouble};
 use log::Log;
 
 /// Delay before retrying a JournalNode after a transient rejection, in milliseconds.
@@ -326,7 +326,7 @@ impl Writer {
             if let Some(stream) = self.links[jn].close_stream() {
                 self.outputs.push_back(Output::CloseStream { jn, stream });
             }
-            self.stream_refused(now, jn, fault);
+            self.handle_stream_rejection(now, jn, fault);
             self.resend_mark(now);
         }
         self.drive(now);
@@ -466,7 +466,7 @@ impl Writer {
         id
     }
 
-    fn ask(&mut self, jn: Jn, asked: Asked, call: Call) {
+    fn ask(&mut self, jn: Jn, asked: CallKind, call: Call) {
         let id = self.call(jn, call);
         self.links[jn].asked = Some((id, asked));
     }
@@ -492,14 +492,14 @@ impl Writer {
         }
     }
 
-    fn answered(&mut self, now: Tick, jn: Jn, asked: Asked, response: Response) {
+    fn answered(&mut self, now: Tick, jn: Jn, asked: CallKind, response: Response) {
         match self.phase {
             Phase::Claiming(_) => self.claim_answered(jn, asked, response),
             Phase::Writing(_) => self.log_answered(now, jn, asked, response),
             Phase::Recovered(_) => {
                 if matches!(
                     (asked, response),
-                    (Asked::NewEpoch, Response::Promised { .. })
+                    (CallKind::NewEpoch, Response::Promised { .. })
                 ) {
                     self.links[jn].promised = true;
                 }
@@ -508,15 +508,15 @@ impl Writer {
         }
     }
 
-    fn refused(&mut self, now: Tick, jn: Jn, asked: Asked, fault: &Fault) {
+    fn refused(&mut self, now: Tick, jn: Jn, asked: CallKind, fault: &Fault) {
         if fault.class == FaultClass::Fenced {
             self.highest = self.highest.max(Epoch(fault.value));
         }
-        let left_over = asked.is_of_claim() && !matches!(self.phase, Phase::Claiming(_));
-        if left_over && asked != Asked::NewEpoch {
+        let left_over = asked.is_part_of_claim() && !matches!(self.phase, Phase::Claiming(_));
+        if left_over && asked != CallKind::NewEpoch {
             return;
         }
-        if self.refused_by_learner(now, jn, asked, fault) {
+        if self.handle_learner_rejection(now, jn, asked, fault) {
             return;
         }
         if fault.is_retriable() {

@@ -146,13 +146,13 @@ pub enum ClaimError {
         message: String,
     },
     /// Too few JournalNodes can vote to form a majority. The reasons identify any learners.
-    #[error("no majority of JournalNodes votes: {}", Listed(.reasons))]
+    #[error("no majority of JournalNodes votes: {}", ReasonList(.reasons))]
     NoMajority {
         /// Each JournalNode's name and status.
         reasons: Vec<(String, String)>,
     },
     /// The claim timed out.
-    #[error("no majority of JournalNodes answered in time: {}", Listed(.reasons))]
+    #[error("no majority of JournalNodes answered in time: {}", ReasonList(.reasons))]
     TimedOut {
         /// Each JournalNode's name and status.
         reasons: Vec<(String, String)>,
@@ -169,9 +169,9 @@ pub enum ClaimError {
 }
 
 /// Formats a list as `name: reason; name: reason` for error messages.
-struct Listed<'a>(&'a [(String, String)]);
+struct ReasonList<'a>(&'a [(String, String)]);
 
-impl core::fmt::Display for Listed<'_> {
+impl core::fmt::Display for ReasonList<'_> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         for (i, (name, reason)) in self.0.iter().enumerate() {
             if i > 0 {

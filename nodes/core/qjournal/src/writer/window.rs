@@ -7,14 +7,14 @@ use hadal_types::TxId;
 /// A contiguous run of the log's most recent batches, oldest first.
 #[derive(Clone, Hash, Debug, Default)]
 pub(super) struct Window {
-    batches: VecDeque<Kept>,
+    batches: VecDeque<RetainedBatch>,
     /// Total bytes ever pushed, and total bytes ever removed.
     pushed: u64,
     forgotten: u64,
 }
 
 #[derive(Clone, Hash, Debug)]
-struct Kept {
+struct RetainedBatch {
     batch: EditBatch,
     /// Total bytes pushed, up to and including this batch.
     end: u64,
@@ -28,7 +28,7 @@ pub(super) fn last_of(batch: &EditBatch) -> TxId {
 impl Window {
     pub(super) fn push(&mut self, batch: EditBatch) {
         self.pushed += batch.records.len() as u64;
-        self.batches.push_back(Kept {
+        self.batches.push_back(RetainedBatch {
             batch,
             end: self.pushed,
         });
@@ -60,11 +60,11 @@ impl Window {
     /// Removes batches that every node has acknowledged. While more than `cap` bytes remain, also
     /// removes committed batches, oldest first. Uncommitted batches are always kept, because
     /// committing needs their digests.
-    pub(super) fn trim(&mut self, everyone: TxId, committed: TxId, cap: usize) {
+    pub(super) fn trim(&mut self, acked_by_all: TxId, committed: TxId, cap: usize) {
         while let Some(oldest) = self.batches.front() {
             let last = last_of(&oldest.batch);
             let held = self.pushed - self.forgotten;
-            if last > everyone && (last > committed || held <= cap as u64) {
+            if last > acked_by_all && (last > committed || held <= cap as u64) {
                 return;
             }
             self.forgotten = oldest.end;
@@ -85,7 +85,7 @@ mod tests {
     use hadal_proto::qjournal::LogDigest;
 
     #[test]
-    fn finds_and_forgets() {
+    fn window_finds_and_evicts_batches() {
         let mut window = Window::default();
         for (first, count) in [(1, 3), (4, 1), (5, 5)] {
             window.push(EditBatch {

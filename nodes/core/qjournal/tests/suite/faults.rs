@@ -1,6 +1,6 @@
 //! Injects faults at every message and every disk operation.
 
-use crate::world::{Cut, Fate, Message, World};
+use crate::world::{Cut, Delivery, Message, World};
 use std::collections::BTreeMap;
 
 /// Becomes the writer, writes edits 1-3, rolls, writes edits 4-6, and rolls again. Stops at the
@@ -18,7 +18,7 @@ fn workload(world: &mut World) -> bool {
 /// Checks that a run lost no acknowledged edits and that the next writer can continue, regardless
 /// of which faults occurred.
 fn aftermath(world: &mut World) {
-    world.fate = None;
+    world.delivery = None;
     for node in &mut world.nodes {
         node.cut = None;
     }
@@ -32,9 +32,9 @@ fn aftermath(world: &mut World) {
     // A node may have promised a higher epoch to a claim that died, so retry with a higher one.
     let recovered = (0..3).any(|_| world.recover(w).is_ok());
     assert!(recovered, "a new writer recovers: {:?}", world.claim(w));
-    let goes_on = world.begin(w) && world.write(w, 3) && world.roll(w);
+    let can_write = world.begin(w) && world.write(w, 3) && world.roll(w);
     assert!(
-        goes_on,
+        can_write,
         "and goes on: {:?} {:?}",
         world.log.last(),
         world.writers[w].lags()
@@ -52,28 +52,28 @@ fn message_counts() -> BTreeMap<(usize, bool), usize> {
 /// For every pair (a, b), rejects message a of JN0 and message b of JN1, or loses them along with
 /// their connections. Covers both requests and replies, with and without catch-up.
 #[test]
-fn nothing_is_lost_with_any_pair_of_messages() {
+fn nothing_is_lost_with_any_pair_of_message_faults() {
     let counts = message_counts();
     let mut runs = 0;
-    for (requests, catch_up, fate) in [
-        (true, true, Fate::Break),
-        (false, true, Fate::Break),
-        (true, false, Fate::Break),
-        (false, false, Fate::Break),
-        (true, true, Fate::Refuse),
-        (false, false, Fate::Refuse),
+    for (requests, catch_up, delivery) in [
+        (true, true, Delivery::Break),
+        (false, true, Delivery::Break),
+        (true, false, Delivery::Break),
+        (false, false, Delivery::Break),
+        (true, true, Delivery::Refuse),
+        (false, false, Delivery::Refuse),
     ] {
         for a in 0..counts[&(0, requests)] {
             for b in 0..counts[&(1, requests)] {
                 let mut world = World::new(3);
                 world.catch_up = catch_up;
-                world.fate = Some(Box::new(move |message: &Message, index| {
+                world.delivery = Some(Box::new(move |message: &Message, index| {
                     let hit = message.wire.is_request() == requests
                         && ((message.jn, index) == (0, a) || (message.jn, index) == (1, b));
-                    if hit { fate } else { Fate::Deliver }
+                    if hit { delivery } else { Delivery::Deliver }
                 }));
                 let through = workload(&mut world);
-                if catch_up && fate == Fate::Break {
+                if catch_up && delivery == Delivery::Break {
                     assert!(through, "lost messages heal: {requests} {a} {b}");
                 }
                 aftermath(&mut world);
@@ -133,12 +133,12 @@ fn nothing_is_lost_with_any_pair_of_crashes() {
                 let mut world = World::new(3);
                 world.nodes[0].cut = Some((at, cut));
                 let mut seen = 0;
-                world.fate = Some(Box::new(move |_: &Message, _| {
+                world.delivery = Some(Box::new(move |_: &Message, _| {
                     seen += 1;
                     if seen > died {
-                        Fate::Swallow
+                        Delivery::Swallow
                     } else {
-                        Fate::Deliver
+                        Delivery::Deliver
                     }
                 }));
                 workload(&mut world);
@@ -170,14 +170,14 @@ impl Random {
 
 /// Runs a series of writers with broken connections, purges, and nodes that stop, start and lose
 /// power. Returns a hash of the run's history, for comparing runs.
-pub fn randomised(seed: u64, writers: u64, mut world: World) -> u64 {
+pub fn randomized(seed: u64, writers: u64, mut world: World) -> u64 {
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     world.catch_up = random.below(2) == 0;
-    let mut of_fate = Random(seed.wrapping_mul(0xbf58_476d_1ce4_e5b9) | 1);
-    world.fate = Some(Box::new(move |_: &Message, _| match of_fate.below(60) {
-        0..=2 => Fate::Break,
-        3 => Fate::Refuse,
-        _ => Fate::Deliver,
+    let mut fault_rng = Random(seed.wrapping_mul(0xbf58_476d_1ce4_e5b9) | 1);
+    world.delivery = Some(Box::new(move |_: &Message, _| match fault_rng.below(60) {
+        0..=2 => Delivery::Break,
+        3 => Delivery::Refuse,
+        _ => Delivery::Deliver,
     }));
     let (mut trace, mut through) = (0u64, 0);
     for turn in 0..writers {
@@ -226,11 +226,11 @@ pub fn randomised(seed: u64, writers: u64, mut world: World) -> u64 {
 fn nothing_is_lost_with_random_faults() {
     let seeds: u64 = std::env::var("HADAL_QJM_SEEDS").map_or(20, |n| n.parse().expect("a number"));
     for seed in 1..=seeds {
-        let trace = randomised(seed, 50, World::new(3));
+        let trace = randomized(seed, 50, World::new(3));
         if seed <= 2 {
-            assert_eq!(trace, randomised(seed, 50, World::new(3)), "deterministic");
+            assert_eq!(trace, randomized(seed, 50, World::new(3)), "deterministic");
         }
     }
-    randomised(99, 500, World::new(3));
-    randomised(7, 50, World::new(5));
+    randomized(99, 500, World::new(3));
+    randomized(7, 50, World::new(5));
 }

@@ -91,7 +91,7 @@ fn none() -> CommitMark {
 /// Each epoch is promised only once. Another claim cannot get a promise for the same epoch or a
 /// lower one.
 #[test]
-fn promised_epochs_only_rise() {
+fn promised_epochs_only_increase() {
     let mut world = World::new(1);
     assert_eq!(new_epoch(&mut world, 1).unwrap().epoch, Epoch(1));
     assert_eq!(new_epoch(&mut world, 3).unwrap().epoch, Epoch(3));
@@ -144,7 +144,7 @@ fn a_lower_epoch_writes_nothing() {
 
 /// A node adopts the commit mark from a batch, unless the mark's digest belongs to a different log.
 #[test]
-fn a_commit_mark_counts_only_with_the_same_digest() {
+fn commit_mark_is_adopted_only_if_its_digest_matches() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
@@ -215,7 +215,7 @@ fn a_format_removes_promises_and_segments() {
 }
 
 #[test]
-fn an_empty_segment_is_not_the_last_one() {
+fn promise_skips_an_empty_last_segment() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
@@ -378,7 +378,7 @@ fn only_a_namenode_changes_the_journal() {
 }
 
 #[test]
-fn other_namespaces_are_refused() {
+fn other_namespaces_are_rejected() {
     let mut world = World::new(1);
     let mut other = info();
     other.namespace_id = 8;
@@ -427,7 +427,7 @@ fn unknown_operations_are_stored_and_finalised() {
 
 /// A batch with corrupt bytes or the wrong digest is rejected, and none of it is written.
 #[test]
-fn damaged_batches_are_refused() {
+fn corrupt_batches_are_rejected() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
@@ -469,7 +469,7 @@ fn damaged_batches_are_refused() {
 /// Once an epoch is promised, no ack is sent for a lower epoch, even for a write that was already
 /// in flight. No reply is sent until the state it describes is durable.
 #[test]
-fn acks_wait_for_the_disk_and_for_no_newer_promise() {
+fn acks_wait_for_the_disk_and_are_fenced_by_a_newer_promise() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();

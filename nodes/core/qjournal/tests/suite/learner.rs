@@ -35,7 +35,7 @@ fn written() -> (World, usize) {
     (world, w)
 }
 
-fn whole() -> Vec<(u64, u64)> {
+fn all_segments() -> Vec<(u64, u64)> {
     (0..5).map(|n| (n * 3 + 1, n * 3 + 3)).collect()
 }
 
@@ -58,10 +58,10 @@ fn deleted_segments_come_back_from_peers() {
             assert!(found.is_some());
             world.start(*jn);
         }
-        let hurt = |world: &World| (0..3).any(|jn| finalized(world, jn) != whole());
-        assert!(hurt(&world));
+        let is_incomplete = |world: &World| (0..3).any(|jn| finalized(world, jn) != all_segments());
+        assert!(is_incomplete(&world));
         pass(&mut world, 30_000);
-        assert!(!hurt(&world), "{gone:?}");
+        assert!(!is_incomplete(&world), "{gone:?}");
         assert!(world.write(w, 1), "the writer was not disturbed");
     }
 }
@@ -120,9 +120,9 @@ fn rot_is_repaired_from_a_peer() {
         let segments = &mut world.nodes[1].disk.segments;
         segments.get_mut(&TxId(first)).expect("there").bad = Some(TxId(bad));
         world.start(1);
-        assert_ne!(finalized(&world, 1), whole());
+        assert_ne!(finalized(&world, 1), all_segments());
         pass(&mut world, 20_000);
-        assert_eq!(finalized(&world, 1), whole(), "{first} {bad}");
+        assert_eq!(finalized(&world, 1), all_segments(), "{first} {bad}");
     }
 }
 
@@ -139,7 +139,7 @@ fn readable_finalised_segments_are_never_replaced() {
     world.start(1);
     pass(&mut world, 20_000);
     assert_eq!(world.nodes[0].disk.segments[&TxId(4)], before);
-    assert_eq!(finalized(&world, 1), whole());
+    assert_eq!(finalized(&world, 1), all_segments());
 }
 
 /// A wiped node formats itself from its peers, catches up from them and from the writer, and votes
@@ -158,7 +158,7 @@ fn a_wiped_node_votes_again_once_it_has_everything() {
                 "it votes again: {:?}",
                 world.writers[w].lags()
             );
-            assert_eq!(finalized(&world, jn)[..5], whole());
+            assert_eq!(finalized(&world, jn)[..5], all_segments());
             assert!(world.promised(jn) >= world.writers[w].epoch());
             world.set_up(other, false);
             assert!(world.write(w, 2), "it counts");
@@ -243,7 +243,7 @@ fn claims_without_enough_voters_name_the_learners() {
 /// edits, no peer copies them, and a NameNode that was also down cannot continue from them. The
 /// next writer makes the node start over, after which it votes again.
 #[test]
-fn what_a_rollback_gave_up_does_not_return() {
+fn edits_discarded_by_a_rollback_do_not_return() {
     let (mut world, w) = written();
     world.kill_writer(w);
     world.crash(2);
@@ -263,7 +263,7 @@ fn what_a_rollback_gave_up_does_not_return() {
     world.decided.clear();
     world.start(2);
     pass(&mut world, 30_000);
-    assert_eq!(finalized(&world, 2), whole());
+    assert_eq!(finalized(&world, 2), all_segments());
     assert!(finalized(&world, 0).is_empty() && finalized(&world, 1).is_empty());
     let request = Request {
         namespace_id: later.history(),
@@ -299,7 +299,7 @@ fn what_a_rollback_gave_up_does_not_return() {
 /// Wipes each node at each message of a workload. No acknowledged edit is lost, and the node votes
 /// again.
 #[test]
-fn a_wipe_at_every_message() {
+fn nothing_is_lost_with_a_wipe_at_any_message() {
     let run = |jn: usize, at: usize| -> bool {
         let mut world = World::with(3, true);
         let w = world.active();

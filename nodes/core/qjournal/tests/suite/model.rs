@@ -2,7 +2,7 @@
 //! [`planted`] demonstrates.
 
 use crate::world::disk::DiskSegment;
-use crate::world::{Fate, Message, Wire, World, info};
+use crate::world::{Delivery, Message, Wire, World, info};
 use hadal_proto::qjournal::{Call, Standing};
 use hadal_qjournal::reader::Until;
 use hadal_qjournal::writer::Event;
@@ -172,7 +172,7 @@ fn torn(lengths: [u64; 3], bad: u64) -> World {
 /// the third node's log reaches the end of the torn node's data. Afterward, all three nodes have
 /// the full log.
 #[test]
-fn a_torn_node_beside_a_learner_is_bounded_by_its_bytes() {
+fn doubt_bound_allows_recovery_with_a_torn_node_and_a_learner() {
     for bad in 1..=3 {
         let mut world = torn([3, 3, 3], bad);
         join_as_learner(&mut world, 1);
@@ -190,7 +190,7 @@ fn a_torn_node_beside_a_learner_is_bounded_by_its_bytes() {
 /// left data after it. Recovery must therefore never discard edit 3, whether JN1 is a learner or
 /// merely down. A bound that was one edit too low would lose it.
 #[test]
-fn a_bound_that_is_one_edit_short_loses_it() {
+fn doubt_bound_never_drops_an_acknowledged_edit() {
     let mut world = torn([2, 3, 3], 2);
     join_as_learner(&mut world, 1);
     let w = world.writer();
@@ -270,23 +270,23 @@ fn recovery_compares_content_and_not_length() {
                     Call::AcceptRecovery { .. } | Call::FinalizeSegment { .. }
                 ) =>
         {
-            Fate::Swallow
+            Delivery::Swallow
         }
         Wire::Call(_, request)
             if message.jn == 0 && matches!(request.call, Call::FinalizeSegment { .. }) =>
         {
-            Fate::Swallow
+            Delivery::Swallow
         }
-        _ => Fate::Deliver,
+        _ => Delivery::Deliver,
     };
-    world.fate = Some(Box::new(swallow));
+    world.delivery = Some(Box::new(swallow));
     world.writers[w].start_claim(world.now);
     world.drain_writer(w);
     world.quiesce();
     world.set_up(0, true);
     world.quiesce();
     world.kill_writer(w);
-    world.fate = None;
+    world.delivery = None;
     assert!(
         world.nodes[2].disk.segments[&TxId(1)].finalized,
         "W2's decision"
@@ -431,7 +431,7 @@ fn rot_is_reported_and_another_node_serves() {
 /// later. The first node is queried again, and the claim succeeds on the first attempt with two of
 /// three nodes.
 #[test]
-fn a_node_that_raised_its_count_during_a_claim_is_asked_again() {
+fn node_whose_count_increases_during_a_claim_is_queried_again() {
     for stage in ["NewEpoch", "PrepareRecovery"] {
         let mut world = World::with(3, true);
         let w = world.active();
@@ -488,7 +488,7 @@ mod planted {
             ),
             (
                 Planted::BoundDoubtEarly,
-                super::a_bound_that_is_one_edit_short_loses_it,
+                super::doubt_bound_never_drops_an_acknowledged_edit,
             ),
             (
                 Planted::DropDoubtful,

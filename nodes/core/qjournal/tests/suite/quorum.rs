@@ -1,7 +1,7 @@
 //! Tests for writers, readers and recovery across several JournalNodes. Many scenarios come from
 //! the HDFS quorum journal tests.
 
-use crate::world::{Cut, Fate, Message, Wire, World};
+use crate::world::{Cut, Delivery, Message, Wire, World};
 use hadal_proto::qjournal::Call;
 use hadal_qjournal::reader::{ReadError, Until};
 use hadal_qjournal::writer::{ClaimError, Event, WriterConfig};
@@ -78,7 +78,7 @@ fn a_reader_sees_only_committed_edits() {
 /// Without catch-up, no single node has the whole log, but together they do. With catch-up, every
 /// node has all of it.
 #[test]
-fn a_reader_joins_the_log_from_several_nodes() {
+fn reader_assembles_the_log_from_several_nodes() {
     for catch_up in [false, true] {
         let mut world = World::new(3);
         world.catch_up = catch_up;
@@ -127,7 +127,7 @@ fn readers_need_a_majority() {
 }
 
 #[test]
-fn an_empty_segment_is_started_again() {
+fn empty_segment_is_restarted() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 3) && world.roll(w));
@@ -166,7 +166,7 @@ fn an_uncommitted_edit_survives_if_its_holder_answers() {
 }
 
 #[test]
-fn recovery_keeps_the_longest_log_that_answers() {
+fn recovery_keeps_the_longest_reachable_log() {
     for (up, expected) in [([1, 2], 5), ([0, 2], 5), ([0, 1], 4)] {
         assert_eq!(recover_with(&mut state([3, 4, 5]), &up), expected);
     }
@@ -182,21 +182,21 @@ fn a_node_that_missed_edits_catches_up_or_stays_out() {
         let w = world.active();
         assert!(world.write(w, 3));
         let mut left = BTreeSet::from(["FinalizeSegment", "StartSegment", "Frame"]);
-        world.fate = Some(Box::new(move |message: &Message, _| {
+        world.delivery = Some(Box::new(move |message: &Message, _| {
             let (jn, kind) = match &message.wire {
                 Wire::Call(_, request) => (0, request.call.name()),
                 Wire::Frame(_, _, head, _) if head.count > 0 => (1, "Frame"),
-                _ => return Fate::Deliver,
+                _ => return Delivery::Deliver,
             };
             if message.jn == jn && left.remove(kind) {
-                Fate::Break
+                Delivery::Break
             } else {
-                Fate::Deliver
+                Delivery::Deliver
             }
         }));
         assert!(world.roll(w), "one JournalNode may miss it");
         let written = world.write(w, 1);
-        world.fate = None;
+        world.delivery = None;
         if catch_up {
             assert!(written);
             world.quiesce();
@@ -233,14 +233,14 @@ fn accepted_on_one() -> World {
     world.kill_writer(w);
     world.only(&[0, 1]);
     let w = world.writer();
-    world.fate = Some(Box::new(|message: &Message, _| match &message.wire {
+    world.delivery = Some(Box::new(|message: &Message, _| match &message.wire {
         Wire::Call(_, request) if message.jn == 1 && request.call.name() == "AcceptRecovery" => {
-            Fate::Swallow
+            Delivery::Swallow
         }
-        _ => Fate::Deliver,
+        _ => Delivery::Deliver,
     }));
     world.claim(w).unwrap_err();
-    world.fate = None;
+    world.delivery = None;
     world.kill_writer(w);
     assert_eq!(world.acceptor(0).record().accepted.len(), 1);
     assert!(world.acceptor(1).record().accepted.is_empty());
@@ -409,13 +409,13 @@ fn a_segment_starts_with_one_failing_node_but_not_with_two() {
         let mut world = World::new(3);
         let w = world.active();
         assert!(world.write(w, 1));
-        world.fate = Some(Box::new(move |message: &Message, _| match &message.wire {
+        world.delivery = Some(Box::new(move |message: &Message, _| match &message.wire {
             Wire::Call(_, request)
                 if message.jn < failing && request.call.name() == "StartSegment" =>
             {
-                Fate::Refuse
+                Delivery::Refuse
             }
-            _ => Fate::Deliver,
+            _ => Delivery::Deliver,
         }));
         assert_eq!(world.roll(w), failing < 2);
         if failing == 2 {
@@ -429,11 +429,11 @@ fn a_segment_starts_with_one_failing_node_but_not_with_two() {
 fn one_silent_node_delays_nothing() {
     let mut world = World::new(3);
     let w = world.active();
-    world.fate = Some(Box::new(|message: &Message, _| {
+    world.delivery = Some(Box::new(|message: &Message, _| {
         if message.jn == 1 && matches!(message.wire, Wire::Frame(..)) {
-            Fate::Swallow
+            Delivery::Swallow
         } else {
-            Fate::Deliver
+            Delivery::Deliver
         }
     }));
     for txid in 1..=20 {
@@ -501,18 +501,18 @@ fn each_claim_gets_a_higher_epoch() {
         assert_eq!(world.writers[w].epoch(), Epoch(expected));
     }
     let mut random = 42u64;
-    world.fate = Some(Box::new(move |message: &Message, _| {
+    world.delivery = Some(Box::new(move |message: &Message, _| {
         random = random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
         let roll = (random >> 33) % 100;
         match &message.wire {
             Wire::Call(_, request) => match request.call {
-                Call::GetState if roll < 10 => Fate::Refuse,
-                Call::NewEpoch { .. } if roll < 40 => Fate::Refuse,
-                _ => Fate::Deliver,
+                Call::GetState if roll < 10 => Delivery::Refuse,
+                Call::NewEpoch { .. } if roll < 40 => Delivery::Refuse,
+                _ => Delivery::Deliver,
             },
-            _ => Fate::Deliver,
+            _ => Delivery::Deliver,
         }
     }));
     let (mut last, mut through) = (Epoch(5), 0);
@@ -640,7 +640,7 @@ fn window_is_bounded() {
 
 /// A claim that cannot reach a majority lists the nodes responsible.
 #[test]
-fn claims_fail_by_name() {
+fn failed_claim_names_the_unavailable_nodes() {
     let mut world = World::new(3);
     world.only(&[0]);
     let w = world.writer();

@@ -53,7 +53,7 @@ fn a_standby_never_sees_uncommitted_edits() {
 
 /// If the node being tailed dies, lags, or is cut off from the writer, another node takes over.
 #[test]
-fn a_standby_switches_to_a_journalnode_that_serves() {
+fn standby_switches_to_a_healthy_journalnode() {
     let mut world = World::new(3);
     world.auto_restart = false;
     world.follow();
@@ -87,7 +87,7 @@ fn a_standby_switches_to_a_journalnode_that_serves() {
 /// When all JournalNodes restart while the writer is idle, they verify the mark again, so a new
 /// standby sees every edit.
 #[test]
-fn restarted_nodes_are_told_the_commit_mark_again() {
+fn commit_mark_is_resent_to_restarted_nodes() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 4) && world.write(w, 1));
@@ -146,7 +146,7 @@ fn a_standby_is_told_that_edits_were_purged() {
 /// A node with a different log, or with records that fail verification, is skipped regardless of
 /// what it claims.
 #[test]
-fn other_logs_and_damaged_answers_are_skipped() {
+fn divergent_logs_and_corrupt_responses_are_skipped() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 2));

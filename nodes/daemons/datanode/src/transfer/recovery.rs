@@ -5,7 +5,7 @@
 use crate::error::fault_of;
 use crate::shard::Shard;
 use futures_util::future::join_all;
-use hadal_blockpool::recovery::{Answer, Participant, RecoveryError, conclude, plan};
+use hadal_blockpool::recovery::{LocationResponse, Participant, RecoveryError, conclude, plan};
 use hadal_env::{Env, Expect};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{self, ChangeKind, RecoveryWork};
@@ -150,7 +150,7 @@ async fn ask_location<E: Env>(
     target: &ReplicaTarget,
     block: Block,
     recovery_id: GenerationStamp,
-) -> Answer {
+) -> LocationResponse {
     let said = if is_here(shard, target) {
         // Stopping the local writer can hang on a bad disk, which must not delay the other
         // locations.
@@ -173,13 +173,13 @@ async fn ask_location<E: Env>(
         }
     };
     match said {
-        Ok(Some(info)) => Answer::Replica(info),
-        Ok(None) => Answer::Absent,
-        Err(fault) if fault.class == FaultClass::RecoveryInProgress => Answer::Preempted,
+        Ok(Some(info)) => LocationResponse::Replica(info),
+        Ok(None) => LocationResponse::Absent,
+        Err(fault) if fault.class == FaultClass::RecoveryInProgress => LocationResponse::Preempted,
         Err(fault) if matches!(fault.class, FaultClass::Retry | FaultClass::WrongShard) => {
-            Answer::Silent(fault.message)
+            LocationResponse::Silent(fault.message)
         }
-        Err(fault) => Answer::Failed(fault.message),
+        Err(fault) => LocationResponse::Failed(fault.message),
     }
 }
 

@@ -126,7 +126,7 @@ impl World {
                     // A majority has promised, so no older writer can commit and the log ends here.
                     self.namenodes[nn].driver.applied = self.committed;
                     self.with(nn, |it, now| it.handle_claimed(now, Epoch(epoch)));
-                    let longest = self.weather.long_delay_ms + 1;
+                    let longest = self.network.long_delay_ms + 1;
                     let after = self.rng.below(longest) * MS;
                     self.at(
                         after,

@@ -126,7 +126,7 @@ struct Journalnode {
 
 /// The simulated network conditions.
 #[derive(Clone, Copy)]
-pub struct Weather {
+pub struct NetworkConditions {
     /// The percentage of messages that are dropped. `repeat` is the percentage that are duplicated.
     pub loss: u64,
     pub repeat: u64,
@@ -136,7 +136,7 @@ pub struct Weather {
     pub long_delay_ms: u64,
 }
 
-impl Weather {
+impl NetworkConditions {
     pub const FINE: Self = Self {
         loss: 0,
         repeat: 0,
@@ -154,7 +154,7 @@ impl Weather {
 pub struct World {
     pub now: u64,
     pub rng: Rng,
-    pub weather: Weather,
+    pub network: NetworkConditions,
     automatic: bool,
     namenodes: Vec<Namenode>,
     journalnodes: Vec<Journalnode>,
@@ -168,7 +168,7 @@ pub struct World {
     pub last_active: Option<usize>,
     pub lapses: u64,
     pub last_lapse: Option<StepDownReason>,
-    pub hand_overs: u64,
+    pub handovers: u64,
     pub outcomes: Vec<(CommandId, Result<(), String>)>,
     pub ready: [Result<(), &'static str>; 2],
     pub healthy: [bool; 2],
@@ -178,9 +178,9 @@ pub struct World {
     /// Whether each NameNode's claims never finish.
     pub claims_hang: [bool; 2],
     /// Whether each NameNode's handovers never finish because the final edits are not committed.
-    pub hand_overs_hang: [bool; 2],
+    pub handovers_hang: [bool; 2],
     /// The extra delay on lease responses to each NameNode, in milliseconds.
-    pub slow_answers: [u64; 2],
+    pub extra_reply_delay_ms: [u64; 2],
     next_command: u64,
 }
 
@@ -218,7 +218,7 @@ impl World {
         let mut world = Self {
             now: 0,
             rng,
-            weather: Weather::FINE,
+            network: NetworkConditions::FINE,
             automatic,
             namenodes,
             journalnodes,
@@ -230,15 +230,15 @@ impl World {
             last_active: None,
             lapses: 0,
             last_lapse: None,
-            hand_overs: 0,
+            handovers: 0,
             outcomes: Vec::new(),
             ready: [Ok(()); 2],
             healthy: [true; 2],
             stuck: [false; 2],
             claims_fail: [false; 2],
             claims_hang: [false; 2],
-            hand_overs_hang: [false; 2],
-            slow_answers: [0; 2],
+            handovers_hang: [false; 2],
+            extra_reply_delay_ms: [0; 2],
             next_command: 0,
         };
         for nn in 0..2 {
@@ -393,18 +393,18 @@ impl World {
     /// Sends a message under the current network conditions.
     fn send(&mut self, event: Event) {
         let slow = match &event {
-            Event::Reply { nn, .. } => self.slow_answers[*nn] * MS,
+            Event::Reply { nn, .. } => self.extra_reply_delay_ms[*nn] * MS,
             _ => 0,
         };
-        let weather = self.weather;
-        let copies = 1 + u64::from(self.rng.percent(weather.repeat));
+        let network = self.network;
+        let copies = 1 + u64::from(self.rng.percent(network.repeat));
         for _ in 0..copies {
-            if self.rng.percent(weather.loss) {
+            if self.rng.percent(network.loss) {
                 continue;
             }
             let longest = match self.rng.below(8) {
-                0 => weather.long_delay_ms,
-                _ => weather.delay_ms,
+                0 => network.long_delay_ms,
+                _ => network.delay_ms,
             };
             let delay = self.rng.below(longest * 1000 + 1) * 1000;
             self.at(slow + delay, event.clone());
@@ -493,9 +493,9 @@ impl World {
                     self.at(after, Event::Resigned { nn, process });
                 }
                 Output::HandOver { .. } => {
-                    self.hand_overs += 1;
+                    self.handovers += 1;
                     it.driver.resigning = true;
-                    if self.hand_overs_hang[nn] {
+                    if self.handovers_hang[nn] {
                         continue;
                     }
                     let after = self.rng.below(200) * MS;

@@ -93,7 +93,7 @@ impl Explorer {
             Action::Wipe(jn) => {
                 state.budget.wipes -= 1;
                 Rc::make_mut(&mut state.nodes[usize::from(jn)]).disk = Disk::default();
-                self.start_again(state, jn)?;
+                self.restart(state, jn)?;
             }
             Action::Image(jn) => {
                 state.budget.images -= 1;
@@ -104,7 +104,7 @@ impl Explorer {
             Action::Restore => {
                 let (jn, image) = state.image.take().expect("there is one");
                 Rc::make_mut(&mut state.nodes[usize::from(jn)]).disk = (*image).clone();
-                self.start_again(state, jn)?;
+                self.restart(state, jn)?;
             }
             Action::RunTimers(jn) => {
                 let votes = state.nodes[usize::from(jn)].acceptor.standing() == Standing::Voter;
@@ -181,7 +181,7 @@ impl Explorer {
     /// Wipes the last node while the writer is active. The node hears from its peers and rejects
     /// the next edit. In the resulting state, the writer is about to tell it that its acks are not
     /// counted.
-    fn wipe_the_last(&self, state: &mut State) {
+    fn wipe_last_node(&self, state: &mut State) {
         state.budget = Budget {
             wipes: 1,
             edits: 1,
@@ -221,7 +221,7 @@ impl Explorer {
         assert!(state.decided_ends.contains_key(&TxId(3)));
         let segments = &mut Rc::make_mut(&mut state.nodes[2]).disk.segments;
         segments.get_mut(&TxId(1)).expect("started").bad = Some(TxId(2));
-        self.start_again(&mut state, 2).expect("starts");
+        self.restart(&mut state, 2).expect("starts");
         state.budget.wipes = 1;
         self.step(&mut state, super::Action::Forget(Action::Wipe(1)));
         self.step(&mut state, super::Action::Forget(Action::RunTimers(1)));
@@ -231,7 +231,7 @@ impl Explorer {
 
     /// Builds a state in which one edit was written to every node and the second node is now a
     /// learner. Power failures can then tear subsequent edits on one of the other two nodes.
-    fn writing_beside_a_learner(&self) -> State {
+    fn writing_with_a_learner(&self) -> State {
         let mut state = self.writing(1);
         state.budget.wipes = 1;
         self.step(&mut state, super::Action::Forget(Action::Wipe(1)));
@@ -241,9 +241,9 @@ impl Explorer {
 
     /// Builds a state in which a writer is catching up a learner and the other nodes already have
     /// an edit.
-    fn filling_a_learner(&self) -> State {
+    fn catching_up_a_learner(&self) -> State {
         let mut state = self.writing(1);
-        self.wipe_the_last(&mut state);
+        self.wipe_last_node(&mut state);
         state
     }
 
@@ -256,7 +256,7 @@ impl Explorer {
         for jn in [0, 1, 2, 2] {
             self.deliver_some(&mut state, 1, jn, 1);
         }
-        self.wipe_the_last(&mut state);
+        self.wipe_last_node(&mut state);
         state
     }
 
@@ -378,12 +378,12 @@ fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
         ),
         (
             "learner, with power cuts",
-            explorer.filling_a_learner(),
+            explorer.catching_up_a_learner(),
             Budget { crashes: 1, ..base },
         ),
         (
             "learner, and a break",
-            explorer.filling_a_learner(),
+            explorer.catching_up_a_learner(),
             Budget { breaks: 1, ..base },
         ),
         (
@@ -425,7 +425,7 @@ fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
         ),
         (
             "writing beside a learner, with power cuts",
-            explorer.writing_beside_a_learner(),
+            explorer.writing_with_a_learner(),
             Budget {
                 crashes: 1,
                 edits: 2,

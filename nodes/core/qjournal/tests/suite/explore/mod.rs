@@ -45,7 +45,7 @@ struct Node {
     disk: Disk,
     callers: BTreeMap<Ticket, Caller>,
     /// Responses to calls from peers.
-    told: BTreeMap<Ticket, Result<Response, Fault>>,
+    peer_replies: BTreeMap<Ticket, Result<Response, Fault>>,
     streams: BTreeSet<(u8, StreamId)>,
     /// The node's own clock, which matters only for deciding which timers have expired.
     now: Tick,
@@ -143,7 +143,7 @@ impl Explorer {
                 acceptor: self.acceptor(jn, 0, &disk, NOW),
                 disk,
                 callers: BTreeMap::new(),
-                told: BTreeMap::new(),
+                peer_replies: BTreeMap::new(),
                 streams: BTreeSet::new(),
                 now: NOW,
                 starts: 0,
@@ -281,17 +281,17 @@ impl Explorer {
         let blown = node.fuse == Fuse::Blown;
         node.fuse = Fuse::None;
         if blown {
-            self.start_again(state, jn)?;
+            self.restart(state, jn)?;
         }
         Ok(blown)
     }
 
     /// Restarts a node's process from its disk.
-    fn start_again(&self, state: &mut State, jn: u8) -> Result<(), String> {
+    fn restart(&self, state: &mut State, jn: u8) -> Result<(), String> {
         let node = Rc::make_mut(&mut state.nodes[usize::from(jn)]);
         node.disk.fetched.clear();
         node.callers.clear();
-        node.told.clear();
+        node.peer_replies.clear();
         node.streams.clear();
         node.starts += 1;
         node.acceptor = self.acceptor(jn, node.starts, &node.disk, node.now);

@@ -55,7 +55,7 @@ impl State {
                         self.push(w, jn, false, Wire::Reply(id, outcome));
                     }
                     Some(Caller::Peer) => {
-                        node.told.insert(ticket, outcome);
+                        node.peer_replies.insert(ticket, outcome);
                     }
                     None => {}
                 },
@@ -107,7 +107,7 @@ impl State {
         }
     }
 
-    fn apart(&self, a: u8, b: u8) -> bool {
+    fn partitioned(&self, a: u8, b: u8) -> bool {
         self.partition == Some((a.min(b), a.max(b)))
     }
 
@@ -123,16 +123,16 @@ impl State {
             role: Role::Journalnode,
             name: name(usize::from(from)),
         };
-        let apart = self.apart(from, to);
+        let partitioned = self.partitioned(from, to);
         let node = Rc::make_mut(&mut self.nodes[usize::from(to)]);
-        if apart || node.fuse == Fuse::Blown {
+        if partitioned || node.fuse == Fuse::Blown {
             return Ok(Err(unreachable()));
         }
         let ticket = node.acceptor.handle_call(node.now, &caller, request);
         node.callers.insert(ticket, Caller::Peer);
         self.run_acceptor(to)?;
         let node = Rc::make_mut(&mut self.nodes[usize::from(to)]);
-        let outcome = node.told.remove(&ticket);
+        let outcome = node.peer_replies.remove(&ticket);
         Ok(outcome.unwrap_or_else(|| Err(unreachable())))
     }
 
@@ -144,7 +144,7 @@ impl State {
             same && found.digest_at(segment.last) == segment.digest_end
         });
         match found {
-            Some(found) if !self.apart(to, from) => Ok(DiskSegment {
+            Some(found) if !self.partitioned(to, from) => Ok(DiskSegment {
                 finalized: false,
                 epoch: segment.epoch,
                 ..found.clone()
@@ -240,7 +240,7 @@ impl State {
                 }
                 writer::Output::Event(Event::Committed { mark }) => {
                     let epoch = self.writers[usize::from(w)].epoch();
-                    self.not_given_up(mark, epoch)?;
+                    self.check_not_discarded(mark, epoch)?;
                     self.note_decided_end(mark, epoch)?;
                 }
                 writer::Output::Event(_) => {}
@@ -250,7 +250,7 @@ impl State {
 
     /// Checks that an edit is not committed after a newer epoch's recovery has discarded it. This
     /// relies on acks arriving immediately.
-    fn not_given_up(&self, mark: CommitMark, epoch: Epoch) -> Result<(), String> {
+    fn check_not_discarded(&self, mark: CommitMark, epoch: Epoch) -> Result<(), String> {
         for (by, end) in self.recoveries.range(epoch.next()..) {
             if mark.txid > end.txid || (mark.txid == end.txid && mark.digest != end.digest) {
                 return Err(format!(

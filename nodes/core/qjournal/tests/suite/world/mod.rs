@@ -70,7 +70,7 @@ pub struct Message {
 
 /// What the simulated network does with a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum Delivery {
     Deliver,
     /// Drops the message and breaks the connection. Both sides notice and reconnect.
     Break,
@@ -81,7 +81,7 @@ pub enum Fate {
 }
 
 /// Decides what happens to a message, given the number of earlier messages in the same direction.
-pub type Judge = Box<dyn FnMut(&Message, usize) -> Fate>;
+pub type DeliveryPolicy = Box<dyn FnMut(&Message, usize) -> Delivery>;
 
 /// The point at which a JournalNode loses power.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,7 +125,7 @@ pub struct World {
     pub catch_up: bool,
     /// Decides what happens to each message. Messages are counted from 0, per JournalNode and
     /// direction (request or reply).
-    pub fate: Option<Judge>,
+    pub delivery: Option<DeliveryPolicy>,
     pub counts: BTreeMap<(usize, bool), usize>,
     /// Whether to restart JournalNodes that lost power once there is nothing else to do.
     pub auto_restart: bool,
@@ -173,7 +173,7 @@ impl World {
             wire: VecDeque::new(),
             now: Tick::from_ms(1),
             catch_up: true,
-            fate: None,
+            delivery: None,
             counts: BTreeMap::new(),
             auto_restart: true,
             acked: BTreeMap::new(),
@@ -535,20 +535,22 @@ impl World {
             .or_default();
         let index = *counted;
         *counted += 1;
-        let fate = match &mut self.fate {
-            Some(fate) => fate(&message, index),
-            None => Fate::Deliver,
+        let delivery = match &mut self.delivery {
+            Some(delivery) => delivery(&message, index),
+            None => Delivery::Deliver,
         };
-        match (fate, &message.wire) {
-            (Fate::Deliver, _) => self.deliver(message),
-            (Fate::Swallow, _) => {}
-            (Fate::Refuse, Wire::Call(id, _)) | (Fate::Refuse, Wire::Reply(id, _)) => {
+        match (delivery, &message.wire) {
+            (Delivery::Deliver, _) => self.deliver(message),
+            (Delivery::Swallow, _) => {}
+            (Delivery::Refuse, Wire::Call(id, _)) | (Delivery::Refuse, Wire::Reply(id, _)) => {
                 let fault = Fault::new(FaultClass::Internal, "injected");
                 let id = *id;
                 self.writers[message.writer].handle_reply(self.now, message.jn, id, Err(fault));
                 self.drain_writer(message.writer);
             }
-            (Fate::Break | Fate::Refuse, _) => self.break_connection(message.writer, message.jn),
+            (Delivery::Break | Delivery::Refuse, _) => {
+                self.break_connection(message.writer, message.jn)
+            }
         }
         true
     }

@@ -8,7 +8,7 @@ use hadal_types::Tick;
 /// are forwarded one-to-one, so a sequence number identifies the same frame throughout the
 /// pipeline.
 #[derive(Clone, Debug)]
-pub(crate) struct AckBook {
+pub(crate) struct AckTracker {
     /// Each frame's sequence number and end offset in the block, in order.
     open: VecDeque<(u64, u64)>,
     /// The last sequence number processed on this node.
@@ -18,7 +18,7 @@ pub(crate) struct AckBook {
     has_downstream: bool,
 }
 
-impl AckBook {
+impl AckTracker {
     /// Creates an empty tracker. `has_downstream` is false for the last node in the pipeline.
     pub(crate) fn new(has_downstream: bool) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl AckBook {
 
     /// Returns whether every downstream node has acknowledged all the frames that this node has
     /// processed.
-    pub(crate) fn downstream_has_what_is_here(&self) -> bool {
+    pub(crate) fn downstream_has_caught_up(&self) -> bool {
         !self.has_downstream || self.downstream >= self.local
     }
 
@@ -131,39 +131,39 @@ mod tests {
 
     #[test]
     fn nothing_is_acknowledged_before_this_node_and_the_next_have_it() {
-        let mut book = AckBook::new(true);
+        let mut tracker = AckTracker::new(true);
         for sequence in 0..4 {
-            book.handle_received(sequence, (sequence + 1) * 100);
+            tracker.handle_received(sequence, (sequence + 1) * 100);
         }
-        assert_eq!(book.poll_ack(), None);
-        book.handle_local(2);
-        assert_eq!(book.poll_ack(), None, "the next node has nothing");
-        book.handle_downstream(0);
-        assert_eq!(book.poll_ack(), Some((0, 100)));
-        book.handle_downstream(3);
-        assert_eq!(book.poll_ack(), Some((2, 300)));
-        assert_eq!(book.poll_ack(), None);
+        assert_eq!(tracker.poll_ack(), None);
+        tracker.handle_local(2);
+        assert_eq!(tracker.poll_ack(), None, "the next node has nothing");
+        tracker.handle_downstream(0);
+        assert_eq!(tracker.poll_ack(), Some((0, 100)));
+        tracker.handle_downstream(3);
+        assert_eq!(tracker.poll_ack(), Some((2, 300)));
+        assert_eq!(tracker.poll_ack(), None);
         assert!(
-            book.downstream_is_complete(),
+            tracker.downstream_is_complete(),
             "the next node may be done before this one"
         );
-        book.handle_local(3);
-        assert_eq!(book.poll_ack(), Some((3, 400)));
-        assert_eq!(book.open_frames(), 0);
+        tracker.handle_local(3);
+        assert_eq!(tracker.poll_ack(), Some((3, 400)));
+        assert_eq!(tracker.open_frames(), 0);
     }
 
     #[test]
     fn the_last_node_acknowledges_what_it_has() {
-        let mut book = AckBook::new(false);
-        book.handle_received(0, 10);
-        book.handle_received(1, 20);
-        assert!(book.downstream_has(7));
-        book.handle_local(1);
-        assert_eq!(book.poll_ack(), Some((1, 20)));
+        let mut tracker = AckTracker::new(false);
+        tracker.handle_received(0, 10);
+        tracker.handle_received(1, 20);
+        assert!(tracker.downstream_has(7));
+        tracker.handle_local(1);
+        assert_eq!(tracker.poll_ack(), Some((1, 20)));
     }
 
     #[test]
-    fn a_pause_of_the_writer_does_not_count_against_the_next_node() {
+    fn writer_pause_does_not_time_out_the_next_node() {
         let at = Tick::from_ms;
         let timer = AckTimer::default().sent(at(0));
         assert_eq!(timer.deadline(at(5), 60), at(60));
