@@ -47,7 +47,7 @@ pub struct AuditLines {
     log: AuditLog,
     files: Files,
     text: AuditText,
-    stamps: Stamps,
+    stamps: TimestampFormatter,
     /// Number of lines lost since the last successful write.
     missing: u64,
     is_failing: bool,
@@ -65,7 +65,7 @@ impl AuditLines {
                 old_max: settings.old_files.max(1),
             },
             text: AuditText::default(),
-            stamps: Stamps::default(),
+            stamps: TimestampFormatter::default(),
             missing: 0,
             is_failing: false,
         }
@@ -124,12 +124,12 @@ impl AuditLines {
 
 /// Formats timestamps the way log4j does. Caches the last one, because consecutive lines usually
 /// fall within the same second.
-struct Stamps {
+struct TimestampFormatter {
     second: i64,
     text: [u8; 23],
 }
 
-impl Default for Stamps {
+impl Default for TimestampFormatter {
     fn default() -> Self {
         Self {
             second: i64::MIN,
@@ -138,7 +138,7 @@ impl Default for Stamps {
     }
 }
 
-impl Stamps {
+impl TimestampFormatter {
     /// Formats milliseconds since the Unix epoch, for example as `2020-08-15 04:08:44,462`.
     fn text(&mut self, at_ms: u64) -> &[u8; 23] {
         let second = i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_taken_away_is_made_again() {
+    fn removed_file_is_recreated() {
         let dir = tempfile::tempdir().unwrap();
         let files = files(&dir);
         files.append(&[b"one\n"]).unwrap();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_could_not_be_written_are_counted_in_the_next_one() {
+    fn next_write_reports_the_number_of_lost_lines() {
         let dir = tempfile::tempdir().unwrap();
         let settings = Audit {
             dir: dir.path().join("logs"),
@@ -318,8 +318,8 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_log4j() {
-        let mut stamps = Stamps::default();
+    fn timestamps_match_the_log4j_format() {
+        let mut stamps = TimestampFormatter::default();
         let at = Local.with_ymd_and_hms(2020, 8, 15, 4, 8, 44).unwrap();
         let at_ms = u64::try_from(at.timestamp_millis()).unwrap();
         assert_eq!(stamps.text(at_ms + 462), b"2020-08-15 04:08:44,462");

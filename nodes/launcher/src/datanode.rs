@@ -1,7 +1,8 @@
 //! Implements `hadal datanode`.
 
 use crate::process::{
-    Endpoints, SideShard, identity, load, run_beside, run_daemon, transport, warn_of_strangers,
+    Endpoints, SideShard, identity, load, run_daemon, spawn_side_shard, transport,
+    warn_about_unknown_nameservices,
 };
 use crate::{NodeArgs, domain_socket, hadoop, http};
 use anyhow::{Context, Result, bail};
@@ -29,7 +30,7 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
         let dir = std::path::absolute(dir)?;
         let mut empty = Vec::new();
         for known in known {
-            for name in names.iter().map(|seen| &seen.nameservice) {
+            for name in names.iter().map(|view| &view.nameservice) {
                 let of_one = config.cluster.dir_of(name, known);
                 let is_it = |known: &Path| std::path::absolute(known).is_ok_and(|it| it == dir);
                 if is_it(known) || is_it(&of_one) {
@@ -62,10 +63,10 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
 
 /// Upper bound on the default shard count. This is enough to saturate the disks and network of any
 /// host.
-const SHARDS_USUAL: usize = 16;
+const DEFAULT_SHARDS_MAX: usize = 16;
 
 /// Minimum size of a shard's buffer pool in bytes, provided that the total pool is large enough.
-const BUFFERS_LEAST: usize = 16 << 20;
+const BUFFER_POOL_MIN: usize = 16 << 20;
 
 /// Returns the number of shards for a DataNode with this configuration. Shard k listens on the port
 /// of `datanode.address` plus k.
@@ -74,7 +75,7 @@ const BUFFERS_LEAST: usize = 16 << 20;
 /// Fails if the shard count exceeds the number of block partitions or available ports.
 pub fn datanode_shards(section: &Datanode) -> Result<u16> {
     let shards = match section.shards {
-        0 => Cores.parallelism().clamp(1, SHARDS_USUAL) as u16,
+        0 => Cores.parallelism().clamp(1, DEFAULT_SHARDS_MAX) as u16,
         shards => shards,
     };
     if usize::from(shards) > PARTITION_COUNT {
@@ -155,7 +156,7 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
         if let ([only], [_]) = (&all[..], &served[..]) {
             return Ok(peers(only));
         }
-        let mut names = all.iter().map(|seen| &seen.cluster.nameservice);
+        let mut names = all.iter().map(|view| &view.cluster.nameservice);
         if let Some(new) = names.find(|name| !served.contains(name)) {
             return Err(format!(
                 "the nameservice {new} is new: restart this DataNode, so that it serves it, too"
@@ -163,7 +164,7 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
         }
         let own = all
             .iter()
-            .find(|seen| seen.cluster.nameservice == nameservice);
+            .find(|view| view.cluster.nameservice == nameservice);
         own.map(peers).ok_or_else(|| {
             format!(
                 "the configuration does not name the nameservice {nameservice} any more: restart this DataNode, so that it serves the others only"
@@ -172,11 +173,11 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
     })
 }
 
-/// Builds the DataNode's settings for one nameservice. `seen` is that nameservice's view of
+/// Builds the DataNode's settings for one nameservice. `view` is that nameservice's view of
 /// `config`.
-fn settings(config: &Config, seen: &Config, id: &str, shards: u16) -> Result<DatanodeConfig> {
+fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<DatanodeConfig> {
     let section = &config.datanode;
-    let nameservice = &seen.cluster.nameservice;
+    let nameservice = &view.cluster.nameservice;
     let place = |dir: &PathBuf| config.cluster.dir_of(nameservice, dir);
     let state_dir = Some(&section.state_dir).filter(|dir| !dir.as_os_str().is_empty());
     let scanner = scanner_config(section);
@@ -191,7 +192,7 @@ fn settings(config: &Config, seen: &Config, id: &str, shards: u16) -> Result<Dat
         shards,
         http_address: Some(section.http),
         rack: section.rack.clone(),
-        namenodes: peers(seen),
+        namenodes: peers(view),
         actor: actor_config(section),
         store: StoreOptions {
             reserved_bytes: section.reserved.0,
@@ -231,12 +232,12 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let pins = pins(section, shards)?;
     let identity = identity(&config, Role::Datanode, &id)?;
     for dir in &section.dirs {
-        warn_of_strangers(&config.cluster, dir);
+        warn_about_unknown_nameservices(&config.cluster, dir);
     }
     let settings: Result<Vec<DatanodeConfig>> = config
         .of_each_nameservice()
         .iter()
-        .map(|seen| settings(&config, seen, &id, shards))
+        .map(|view| settings(&config, view, &id, shards))
         .collect();
     let settings = settings?;
     let served = settings.iter().map(|it| it.nameservice.clone()).collect();
@@ -250,7 +251,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         ),
         bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
     };
-    let buffers = (buffers / usize::from(shards)).max(buffers.min(BUFFERS_LEAST));
+    let buffers = (buffers / usize::from(shards)).max(buffers.min(BUFFER_POOL_MIN));
     let options = |shard: u16, name: String| ShardOptions {
         pin: pins.get(usize::from(shard)).copied(),
         ..ShardOptions::new(name).buffer_pool_bytes(buffers)
@@ -267,11 +268,11 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let mut front_ends = hadoop::of_datanode(&config, shards)?.into_iter();
     let mut next_front_end = || front_ends.next().unwrap_or_else(|| Box::new(drop));
     let first_front_end = next_front_end();
-    let mut beside: Vec<SideShard> = Vec::new();
+    let mut side_shards: Vec<SideShard> = Vec::new();
     for other in others {
         let (shard, endpoints) = (other.index(), endpoints.clone());
         let front_end = next_front_end();
-        beside.push(run_beside(
+        side_shards.push(spawn_side_shard(
             options(shard, format!("{id}/{shard}")),
             move || endpoints.listening(shard),
             move |env| other.run_with(env, front_end),
@@ -283,7 +284,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         || endpoints.listening(0),
         first.is_shutting_down(),
         |env| async {
-            http::beside_datanode(&config, &id, &endpoints.identity)?;
+            http::start_for_datanode(&config, &id, &endpoints.identity)?;
             let local = if local_reads {
                 domain_socket::open(&env)
             } else {
@@ -303,7 +304,7 @@ mod tests {
     /// Simulated clusters use each crate's defaults while real clusters use the configuration's, so
     /// the two must match.
     #[test]
-    fn both_lists_of_defaults_agree() {
+    fn config_defaults_match_crate_defaults() {
         let section = Datanode::default();
         assert_eq!(actor_config(&section), ActorConfig::default());
         assert_eq!(scanner_config(&section), ScannerConfig::default());

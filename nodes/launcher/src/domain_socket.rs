@@ -139,7 +139,7 @@ mod tests {
     /// Any local process can connect, so a ticket that was never issued, was already used or has
     /// expired must not grant access.
     #[tokio::test]
-    async fn only_a_good_ticket_opens_a_file_and_only_once() {
+    async fn only_a_valid_ticket_opens_a_file_and_only_once() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("blk_1");
         for path in [&file, &meta_path(&file)] {

@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_groups_file_names_members() {
+    fn groups_file_is_parsed() {
         let users = parse("# admins\nsupergroup: ada, hdfs\nstaff: ada\n\n").unwrap();
         assert_eq!(users["ada"], ["supergroup", "staff"]);
         assert_eq!(users["hdfs"], ["supergroup"]);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_file_counts_when_it_is_right() {
+    fn changed_file_is_applied_only_if_valid() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("groups");
         std::fs::write(&file, "staff: ada\n").unwrap();
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operating_system_knows_root() {
+    fn os_lookup_finds_the_root_group() {
         assert!(os_groups("root").contains(&"root".to_owned()));
         assert!(os_groups("no such user").is_empty());
     }

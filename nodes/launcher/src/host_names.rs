@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_knows_its_full_name() {
+    fn names_include_aliases_and_search_domains() {
         let hosts = "127.0.0.1 localhost\n10.0.0.1 nn1.example.org nn1 # this one\n10.0.0.2 nn2";
         let found = names(
             "nn1",

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_read_anew_each_time() {
+    fn lists_are_reread_on_every_call() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("exclude");
         let nothing = Path::new("");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn maintenance_may_end_by_itself() {
+    fn maintenance_entries_may_have_an_end_time() {
         let list = parse_maintenance("dn1\n\n10.0.0.2:9866 5000 # disks\ndn3 100", 2_000);
         let list: Vec<_> = list.unwrap().into_iter().collect();
         let expected = [

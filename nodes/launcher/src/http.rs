@@ -16,7 +16,11 @@ use std::sync::mpsc;
 use tokio::net::TcpListener;
 
 /// Serves WebHDFS and the web UI for a NameNode.
-pub(crate) fn beside_namenode(config: &Config, member: &Member, identity: &Identity) -> Result<()> {
+pub(crate) fn start_for_namenode(
+    config: &Config,
+    member: &Member,
+    identity: &Identity,
+) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
     let Some(http) = member.http.filter(|_| hadoop || console) else {
         return Ok(());
@@ -54,7 +58,7 @@ pub(crate) fn beside_namenode(config: &Config, member: &Member, identity: &Ident
 }
 
 /// Serves WebHDFS and the web UI for a DataNode.
-pub(crate) fn beside_datanode(config: &Config, id: &str, identity: &Identity) -> Result<()> {
+pub(crate) fn start_for_datanode(config: &Config, id: &str, identity: &Identity) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
     if !hadoop && !console {
         return Ok(());
@@ -71,7 +75,7 @@ pub(crate) fn beside_datanode(config: &Config, id: &str, identity: &Identity) ->
     let nameservices = config.of_each_nameservice();
     let web: Result<Vec<_>> = nameservices
         .iter()
-        .map(|seen| web(seen, identity, access.clone()))
+        .map(|view| web(view, identity, access.clone()))
         .collect();
     let web = web?;
     start(
@@ -88,7 +92,7 @@ pub(crate) fn beside_datanode(config: &Config, id: &str, identity: &Identity) ->
 }
 
 /// Serves the web UI and metrics for a JournalNode.
-pub(crate) fn beside_journalnode(
+pub(crate) fn start_for_journalnode(
     config: &Config,
     member: &Member,
     identity: &Identity,

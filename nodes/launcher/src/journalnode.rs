@@ -1,8 +1,8 @@
 //! Implements `hadal journalnode`.
 
 use crate::process::{
-    Endpoints, SideShard, identity, load, member, run_beside, run_daemon, transport_of_calls,
-    warn_of_strangers,
+    Endpoints, SideShard, identity, load, member, rpc_transport, run_daemon, spawn_side_shard,
+    warn_about_unknown_nameservices,
 };
 use crate::{NodeArgs, http};
 use anyhow::{Context, Result};
@@ -24,42 +24,42 @@ struct Journal {
 }
 
 impl Journal {
-    /// `seen` is the nameservice's view of `config`.
-    fn new(config: &Config, seen: &Config, member: &Member, identity: &Identity) -> Result<Self> {
-        let peers = seen.cluster.journalnodes.iter();
+    /// `view` is the nameservice's view of `config`.
+    fn new(config: &Config, view: &Config, member: &Member, identity: &Identity) -> Result<Self> {
+        let peers = view.cluster.journalnodes.iter();
         let peers = peers
             .filter(|peer| peer.id != member.id)
             .map(|peer| (peer.id.clone(), peer.address))
             .collect();
-        let nameservice = &seen.cluster.nameservice;
+        let nameservice = &view.cluster.nameservice;
         let dir = config.cluster.dir_of(nameservice, &config.journalnode.dir);
         let mut settings = JournalnodeConfig::new(member.id.clone(), dir, peers);
         let ttl = config.ha.lease_ttl;
         settings.lease_ttl_ms =
             u32::try_from(ttl.0).with_context(|| format!("ha.lease_ttl is {ttl}, far too long"))?;
         Ok(Self {
-            config: seen.clone(),
+            config: view.clone(),
             member: member.clone(),
             settings,
             endpoints: Endpoints {
                 address: member.address,
                 identity: identity.clone(),
-                transport: transport_of_calls(&config.cluster),
+                transport: rpc_transport(&config.cluster),
             },
         })
     }
 
     /// Serves the web UI and metrics, if they are enabled.
-    fn show(&self) -> Result<()> {
-        http::beside_journalnode(&self.config, &self.member, &self.endpoints.identity)
+    fn start_http(&self) -> Result<()> {
+        http::start_for_journalnode(&self.config, &self.member, &self.endpoints.identity)
     }
 
     /// Serves this journal on a dedicated thread.
-    fn run_beside(self) -> Result<SideShard> {
-        self.show()?;
+    fn spawn_side_shard(self) -> Result<SideShard> {
+        self.start_http()?;
         let name = format!("{}/{}", self.member.id, self.config.cluster.nameservice);
         let (endpoints, settings) = (self.endpoints, self.settings);
-        run_beside(
+        spawn_side_shard(
             ShardOptions::new(name),
             move || endpoints.listening(0),
             move |env| async move {
@@ -76,8 +76,8 @@ impl Journal {
 pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
     let all = config.of_each_nameservice();
-    let is_named = |seen: &&Config| {
-        let mut members = seen.cluster.journalnodes.iter();
+    let is_named = |view: &&Config| {
+        let mut members = view.cluster.journalnodes.iter();
         members.any(|member| Some(&member.id) == args.id.as_ref())
     };
     // Without an ID, use the first nameservice's only JournalNode. The same fallback produces the
@@ -86,28 +86,28 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let members = &first.cluster.journalnodes;
     let id = &member(members, args.id.as_deref(), "journalnode")?.id;
     let identity = identity(&config, Role::Journalnode, id)?;
-    warn_of_strangers(&config.cluster, &config.journalnode.dir);
+    warn_about_unknown_nameservices(&config.cluster, &config.journalnode.dir);
     let mut journals = Vec::new();
-    for seen in &all {
-        let own = seen.cluster.journalnodes.iter().find(|it| it.id == *id);
+    for view in &all {
+        let own = view.cluster.journalnodes.iter().find(|it| it.id == *id);
         if let Some(member) = own {
-            journals.push(Journal::new(&config, seen, member, &identity)?);
+            journals.push(Journal::new(&config, view, member, &identity)?);
         }
     }
     let mut journals = journals.into_iter();
     let journal = journals.next().context("it serves no journal")?;
-    let beside: Result<Vec<SideShard>> = journals.map(Journal::run_beside).collect();
-    let beside = beside?;
+    let side_shards: Result<Vec<SideShard>> = journals.map(Journal::spawn_side_shard).collect();
+    let side_shards = side_shards?;
     let ended = run_daemon(
         ShardOptions::new(id),
         &identity,
         || journal.endpoints.listening(0),
         || false,
         |env| async {
-            journal.show()?;
+            journal.start_http()?;
             Ok(hadal_journalnode::run(env, journal.settings.clone()).await?)
         },
     );
-    drop(beside);
+    drop(side_shards);
     ended
 }

@@ -2,8 +2,8 @@
 
 use crate::hadoop::NamenodeFrontEnd;
 use crate::process::{
-    Endpoints, SideShard, identity, load_of_namenode, member, run_beside, run_daemon,
-    transport_of_calls,
+    Endpoints, SideShard, identity, load_for_namenode, member, rpc_transport, run_daemon,
+    spawn_side_shard,
 };
 use crate::{NodeArgs, audit, groups, hadoop, helpers, hosts, http, proxy_users};
 use anyhow::{Result, bail};
@@ -202,7 +202,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
 const NETWORK_SHARDS_MAX: u8 = 15;
 /// Upper bound on the default shard count. The namespace runs on a single thread, which this many
 /// shards already saturate.
-const SHARDS_USUAL: usize = 8;
+const DEFAULT_SHARDS_MAX: usize = 8;
 /// Maximum number of streams queued for the namespace shard.
 const ARRIVALS_MAX: usize = 1024;
 /// Buffer pool size for shards that do no disk I/O, in bytes.
@@ -232,7 +232,7 @@ fn start_network_shards(
             let front_end = front_end.map(|front_end| on_shard(front_end, &env));
             hadal_namenode::receive(env, shard, to, front_end)
         };
-        running.push(run_beside(options, endpoint, receive)?);
+        running.push(spawn_side_shard(options, endpoint, receive)?);
     }
     Ok((running, arrivals))
 }
@@ -253,7 +253,7 @@ impl Thread {
         Box::new(move |keeper| {
             let options = ShardOptions::new(self.name).buffer_pool_bytes(NO_DISK);
             let endpoint = move || self.endpoints.dialling();
-            let started = run_beside(options, endpoint, move |env| run(keeper, env));
+            let started = spawn_side_shard(options, endpoint, move |env| run(keeper, env));
             let started = started.map_err(|error| format!("{error:#}"))?;
             self.running.borrow_mut().push(started);
             Ok(())
@@ -263,7 +263,7 @@ impl Thread {
 
 /// Runs `hadal namenode`.
 pub fn namenode(args: &NodeArgs) -> Result<i32> {
-    let config = load_of_namenode(args)?;
+    let config = load_for_namenode(args)?;
     let member = member(&config.cluster.namenodes, args.id.as_deref(), "namenode")?;
     let mut settings = namenode_config(&config, &member.id)?;
     let identity = identity(&config, Role::Namenode, &member.id)?;
@@ -274,10 +274,10 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let endpoints = Endpoints {
         address: member.address,
         identity,
-        transport: transport_of_calls(&config.cluster),
+        transport: rpc_transport(&config.cluster),
     };
     let shards = match config.namenode.shards {
-        0 => Cores.parallelism().clamp(1, SHARDS_USUAL) as u16,
+        0 => Cores.parallelism().clamp(1, DEFAULT_SHARDS_MAX) as u16,
         shards => shards,
     };
     let further = u8::try_from(shards.saturating_sub(1))
@@ -320,7 +320,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         own,
         || false,
         |env| async {
-            http::beside_namenode(&config, member, &endpoints.identity)?;
+            http::start_for_namenode(&config, member, &endpoints.identity)?;
             // If there are no network shards, one front end is left over and runs on this shard.
             threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
             Ok(hadal_namenode::run_with(env, settings, threads).await?)
@@ -337,7 +337,7 @@ mod tests {
     /// Simulated clusters use each crate's defaults while real clusters use the configuration's, so
     /// the two must match.
     #[test]
-    fn both_lists_of_defaults_agree() {
+    fn config_defaults_match_crate_defaults() {
         let config = Config::default();
         assert_eq!(block_config(&config), BlockConfig::default());
         assert_eq!(

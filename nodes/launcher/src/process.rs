@@ -23,13 +23,13 @@ use tokio::sync::watch;
 
 /// Loads the configuration and applies overrides from the environment and the command line.
 pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
-    hide_files();
+    restrict_umask();
     Ok(hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)?.config)
 }
 
 /// Like [`load`], but returns the view of this NameNode's nameservice. Nodes with other roles may
 /// have the same ID.
-pub(crate) fn load_of_namenode(args: &NodeArgs) -> Result<Config> {
+pub(crate) fn load_for_namenode(args: &NodeArgs) -> Result<Config> {
     let config = load(args)?;
     Ok(match &args.id {
         Some(id) => config.seen_by_namenode(id),
@@ -38,7 +38,7 @@ pub(crate) fn load_of_namenode(args: &NodeArgs) -> Result<Config> {
 }
 
 /// Warns about data in a node's directory that belongs to no configured nameservice.
-pub(crate) fn warn_of_strangers(cluster: &Cluster, dir: &Path) {
+pub(crate) fn warn_about_unknown_nameservices(cluster: &Cluster, dir: &Path) {
     for stranger in cluster.strangers_in(dir) {
         tracing::warn!(
             "{} belongs to a nameservice that cluster.nameservices does not name: if that was renamed, stop this node and rename the directory, too",
@@ -49,7 +49,7 @@ pub(crate) fn warn_of_strangers(cluster: &Cluster, dir: &Path) {
 
 /// Sets the umask so that other users on this host cannot read the files this process creates,
 /// since those files hold every user's data (HDFS: `dfs.datanode.data.dir.perm`).
-fn hide_files() {
+fn restrict_umask() {
     let before = umask(Mode::S_IRWXO);
     umask(before | Mode::S_IRWXO);
 }
@@ -121,7 +121,7 @@ const USER_STREAMS_MAX: u32 = 64;
 const USER_WINDOW: u32 = 8 << 20;
 
 /// Returns the transport settings for an RPC-only node, that is, a NameNode or a JournalNode.
-pub(crate) fn transport_of_calls(cluster: &Cluster) -> TransportOptions {
+pub(crate) fn rpc_transport(cluster: &Cluster) -> TransportOptions {
     TransportOptions {
         concurrent_streams: USER_STREAMS_MAX,
         user_window: USER_WINDOW,
@@ -154,7 +154,7 @@ impl Endpoints {
     pub(crate) fn lanes(&self, count: NonZeroU8) -> Result<Vec<LaneSocket>> {
         let bound = udp::bind_lanes(self.address, udp::BUFFER_BYTES, count);
         let bound = bound.with_context(|| cannot_listen(self.address))?;
-        warn_of_small_buffers(&bound[0]);
+        warn_about_small_buffers(&bound[0]);
         let address = bound[0].socket.local_addr()?;
         let sockets = bound.into_iter().map(|bound| bound.socket).collect();
         let lanes = QuicNet::lanes(sockets, udp::runtime(), &self.identity, &self.transport)?;
@@ -181,7 +181,7 @@ pub fn endpoint(
     listen: bool,
 ) -> Result<QuicNet> {
     let bound = udp::bind(address, udp::BUFFER_BYTES).with_context(|| cannot_listen(address))?;
-    warn_of_small_buffers(&bound);
+    warn_about_small_buffers(&bound);
     Ok(QuicNet::new(
         bound.socket,
         udp::runtime(),
@@ -197,7 +197,7 @@ fn cannot_listen(address: SocketAddr) -> String {
     )
 }
 
-fn warn_of_small_buffers(bound: &udp::Bound) {
+fn warn_about_small_buffers(bound: &udp::Bound) {
     if !bound.has_buffers_of(udp::BUFFER_BYTES) {
         tracing::warn!(
             "UDP socket buffers are {} and {} bytes, {} were asked for: bulk traffic will lose packets; run `hadal doctor`",
@@ -236,7 +236,7 @@ impl Drop for SideShard {
 
 /// Runs a daemon component on a shard with a dedicated thread, and creates the component's endpoint
 /// on that thread. Returns once the endpoint exists.
-pub(crate) fn run_beside<F>(
+pub(crate) fn spawn_side_shard<F>(
     shard: ShardOptions,
     endpoint: impl FnOnce() -> Result<QuicNet> + Send + 'static,
     part: impl FnOnce(ShardEnv<QuicNet>) -> F + Send + 'static,
@@ -245,19 +245,19 @@ where
     F: Future<Output = ()> + 'static,
 {
     allow_open_files();
-    let (told, outcome) = mpsc::sync_channel(1);
+    let (tx, outcome) = mpsc::sync_channel(1);
     let (stop, mut stopped) = watch::channel(());
     let shard = Shard::spawn(shard, move |shard| async move {
         let net = match endpoint() {
             Ok(net) => net,
-            Err(error) => return drop(told.send(Err(error))),
+            Err(error) => return drop(tx.send(Err(error))),
         };
-        drop(told.send(Ok(())));
+        drop(tx.send(Ok(())));
         tokio::select! {
             () = part(shard.env(net.clone())) => {}
             _ = stopped.changed() => {}
         }
-        tell_peers(&net).await;
+        close_connections(&net).await;
     })?;
     outcome.recv().context("a shard ended at its start")??;
     Ok(SideShard {
@@ -277,7 +277,7 @@ pub(crate) fn is_stopping() -> bool {
 }
 
 /// Closes all connections, so that peers do not have to wait for a timeout.
-async fn tell_peers(net: &QuicNet) {
+async fn close_connections(net: &QuicNet) {
     IS_STOPPING.store(true, Ordering::Relaxed);
     net.close(0, "stopping");
     // Each connection's task sends its final datagram the next time it is polled. The endpoint only
@@ -336,7 +336,7 @@ where
         {
             return ended;
         }
-        tell_peers(&net).await;
+        close_connections(&net).await;
         Ok(())
     })?;
     outcome.map(|()| 0)

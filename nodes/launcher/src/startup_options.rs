@@ -3,7 +3,7 @@
 
 use crate::NodeArgs;
 use crate::namenode::namenode_config;
-use crate::process::{endpoint, identity, load_of_namenode, member, transport};
+use crate::process::{endpoint, identity, load_for_namenode, member, transport};
 use anyhow::Result;
 use hadal_config::config::Member;
 use hadal_namenode::{BootstrapError, Damage, FormatOptions, NamenodeConfig, Recovered, RunError};
@@ -25,15 +25,15 @@ pub struct FormatArgs {
 }
 
 /// A NameNode that runs a one-time task instead of serving requests.
-struct Node {
+struct OfflineNamenode {
     member: Member,
     identity: Identity,
     transport: TransportOptions,
 }
 
-impl Node {
+impl OfflineNamenode {
     fn load(args: &NodeArgs) -> Result<(Self, NamenodeConfig)> {
-        let config = load_of_namenode(args)?;
+        let config = load_for_namenode(args)?;
         let member = member(&config.cluster.namenodes, args.id.as_deref(), "namenode")?;
         let settings = namenode_config(&config, &member.id)?;
         let node = Self {
@@ -57,8 +57,8 @@ impl Node {
 
 /// Runs `hadal namenode -format`.
 pub fn format(args: &NodeArgs, format: &FormatArgs) -> Result<i32> {
-    let (node, settings) = Node::load(args)?;
-    let force = format.force || (!format.non_interactive && asked_to_reformat(&settings.dir)?);
+    let (node, settings) = OfflineNamenode::load(args)?;
+    let force = format.force || (!format.non_interactive && confirm_reformat(&settings.dir)?);
     let options = FormatOptions {
         cluster_id: format.cluster_id.clone().unwrap_or_default(),
         force,
@@ -81,8 +81,8 @@ const EDITS_UNAVAILABLE: i32 = 6;
 
 /// Runs `hadal namenode -bootstrapStandby`.
 pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i32> {
-    let (node, settings) = Node::load(args)?;
-    let force = force || (!non_interactive && asked_to_reformat(&settings.dir)?);
+    let (node, settings) = OfflineNamenode::load(args)?;
+    let force = force || (!non_interactive && confirm_reformat(&settings.dir)?);
     let outcome = node.run("bootstrap", async move |env| {
         hadal_namenode::bootstrap_standby(env, &settings, force).await
     })?;
@@ -112,7 +112,7 @@ pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) ->
 
 /// Runs `hadal namenode -initializeSharedEdits`.
 pub fn initialize_shared_edits(args: &NodeArgs, force: bool) -> Result<i32> {
-    let (node, settings) = Node::load(args)?;
+    let (node, settings) = OfflineNamenode::load(args)?;
     let done = node.run("initialize", async move |env| {
         hadal_namenode::initialize_shared_edits(env, settings, force).await
     })??;
@@ -126,7 +126,7 @@ pub fn initialize_shared_edits(args: &NodeArgs, force: bool) -> Result<i32> {
 /// Runs `hadal namenode -recover`.
 pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i32> {
     use std::io::IsTerminal;
-    let (node, settings) = Node::load(args)?;
+    let (node, settings) = OfflineNamenode::load(args)?;
     let can_ask = !non_interactive && std::io::stdin().is_terminal();
     let confirm = move |damage: &Damage| {
         let (first, last) = damage.dropped;
@@ -135,7 +135,7 @@ pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i3
             "namenode -recover: the namespace can be read up to txid {}; edits {first} to {last} would be dropped, and the journal begun anew (copy the JournalNodes' directories first if what is left of them may be wanted)",
             damage.applied
         );
-        force || (can_ask && asked("Drop them?").unwrap_or(false))
+        force || (can_ask && prompt("Drop them?").unwrap_or(false))
     };
     let done = node.run("recover", async move |env| {
         hadal_namenode::recover(env, settings, confirm).await
@@ -162,7 +162,7 @@ pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i3
 
 /// Runs `hadal namenode -rollingUpgrade rollback`.
 pub fn roll_back(args: &NodeArgs) -> Result<i32> {
-    let (node, settings) = Node::load(args)?;
+    let (node, settings) = OfflineNamenode::load(args)?;
     let done = node.run("rollback", async move |env| {
         hadal_namenode::roll_back(env, settings).await
     })??;
@@ -174,7 +174,7 @@ pub fn roll_back(args: &NodeArgs) -> Result<i32> {
 }
 
 /// Prompts for a yes or no answer on the terminal.
-fn asked(question: &str) -> Result<bool> {
+fn prompt(question: &str) -> Result<bool> {
     use std::io::Write;
     print!("{question} (Y or N) ");
     std::io::stdout().flush()?;
@@ -185,10 +185,10 @@ fn asked(question: &str) -> Result<bool> {
 
 /// Asks for confirmation before overwriting an existing namespace, as HDFS does. Only prompts if
 /// stdin is a terminal.
-fn asked_to_reformat(dir: &Path) -> Result<bool> {
+fn confirm_reformat(dir: &Path) -> Result<bool> {
     use std::io::IsTerminal;
     if !dir.join("VERSION").exists() || !std::io::stdin().is_terminal() {
         return Ok(false);
     }
-    asked(&format!("Re-format filesystem in {}?", dir.display()))
+    prompt(&format!("Re-format filesystem in {}?", dir.display()))
 }

@@ -41,7 +41,7 @@ impl Watch {
     /// avoids reading half-written files. Runs until `changed` returns `false`, on a dedicated
     /// thread so that a slow disk cannot delay calls.
     pub(crate) fn start(mut self, changed: impl Fn() -> bool + Send + 'static) {
-        let look = move || {
+        let poll = move || {
             let mut before = self.seen.clone();
             loop {
                 std::thread::sleep(PERIOD);
@@ -56,7 +56,7 @@ impl Watch {
             }
         };
         let thread = std::thread::Builder::new().name("files".into());
-        if let Err(error) = thread.spawn(look) {
+        if let Err(error) = thread.spawn(poll) {
             tracing::error!("changes of files are not noticed: {error}");
         }
     }

@@ -46,10 +46,10 @@ impl Ledger {
             return;
         }
         let Some(inode) = refusal.inode else { return };
-        let patience_ms = self.habits.soft_limit_ms + MARGIN_MS;
+        let timeout_ms = self.habits.soft_limit_ms + MARGIN_MS;
         let renewed_ms = self.leases_renewed_ms;
         let holds = |left: Option<(Moment, u64)>| {
-            left.is_none_or(|(_, ms)| ms.max(renewed_ms) + patience_ms > refusal.began_ms)
+            left.is_none_or(|(_, ms)| ms.max(renewed_ms) + timeout_ms > refusal.began_ms)
         };
         let mut writers = self.sessions_of(inode).peekable();
         if writers.peek().is_some()
@@ -57,7 +57,7 @@ impl Ledger {
             && !self.opened_meanwhile(None, refusal.began)
         {
             let words = format!(
-                "inode {inode} had no writer for {patience_ms} ms, client {} is refused: {words}",
+                "inode {inode} had no writer for {timeout_ms} ms, client {} is refused: {words}",
                 refusal.client.0
             );
             self.broken(Broken::Lease, refusal.path, &words);

@@ -188,7 +188,7 @@ impl<E: Env> FirstShard<E> {
             services.push(service);
         }
         for service in &services {
-            service.meet(&services);
+            service.set_services(&services);
             for peer in service.config.namenodes.clone() {
                 actors::start(service, peer);
             }

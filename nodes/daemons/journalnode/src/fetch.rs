@@ -21,15 +21,15 @@ pub(crate) async fn run<E: Env>(
             node.directory.keep_copy(fetch, copy);
             Ok(())
         }
-        Err(Stop::Disk(reason)) => {
+        Err(FetchError::Disk(reason)) => {
             node.disk_failed(&reason);
             return;
         }
-        Err(Stop::Peer(fault)) => {
+        Err(FetchError::Peer(fault)) => {
             tracing::warn!("segment {} from {source}: {fault}", segment.first);
             Err(fault)
         }
-        Err(Stop::Replaced) => return,
+        Err(FetchError::Replaced) => return,
     };
     let now = node.env.now();
     node.acceptor
@@ -46,7 +46,7 @@ pub(crate) async fn run<E: Env>(
     }
 }
 
-enum Stop {
+enum FetchError {
     /// The local disk failed.
     Disk(String),
     /// The peer could not provide the segment, or provided bad data.
@@ -55,11 +55,11 @@ enum Stop {
     Replaced,
 }
 
-fn retry(message: String) -> Stop {
-    Stop::Peer(Fault::new(FaultClass::Retry, message))
+fn retry(message: String) -> FetchError {
+    FetchError::Peer(Fault::new(FaultClass::Retry, message))
 }
 
-impl From<JournalError> for Stop {
+impl From<JournalError> for FetchError {
     fn from(error: JournalError) -> Self {
         match error {
             JournalError::Disk(_) | JournalError::Poisoned(_) => Self::Disk(error.to_string()),
@@ -73,7 +73,7 @@ async fn copy<E: Env>(
     fetch: FetchId,
     source: &str,
     segment: &SegmentState,
-) -> Result<SegmentCopy<E::Disk>, Stop> {
+) -> Result<SegmentCopy<E::Disk>, FetchError> {
     let peer = node.peers.iter().position(|peer| peer.name == source);
     let peer = peer.ok_or_else(|| {
         retry(format!(
@@ -84,10 +84,11 @@ async fn copy<E: Env>(
     let namespace_id = {
         let acceptor = node.acceptor.borrow();
         let info = acceptor.info();
-        info.map(NamespaceInfo::history).ok_or(Stop::Replaced)?
+        info.map(NamespaceInfo::history)
+            .ok_or(FetchError::Replaced)?
     };
     let client = peers::client(node, peer).await.map_err(retry)?;
-    let journal = node.directory.journal().ok_or(Stop::Replaced)?;
+    let journal = node.directory.journal().ok_or(FetchError::Replaced)?;
     // A fetch may repair a finalized segment, but must not change where it ends.
     if let Some(own) = journal.segment(segment.first)
         && own.finalised
@@ -99,7 +100,7 @@ async fn copy<E: Env>(
             own.last.unwrap_or_default(),
             segment.last
         );
-        return Err(Stop::Peer(Fault::new(FaultClass::Corrupt, message)));
+        return Err(FetchError::Peer(Fault::new(FaultClass::Corrupt, message)));
     }
     let mut copy = journal
         .begin_copy(segment.first, segment.epoch, segment.digest_before.0)
@@ -119,7 +120,7 @@ async fn copy<E: Env>(
             Err(error) => return Err(retry(format!("{source}: {error}"))),
         };
         if node.fetching.get() != Some(fetch) {
-            return Err(Stop::Replaced);
+            return Err(FetchError::Replaced);
         }
         copy.write(edits.records).await?;
     }

@@ -184,7 +184,7 @@ impl<E: Env> Node<E> {
                 }
                 Output::Exchange { peer, request } => {
                     if let Some(peer) = self.peers.iter().find(|known| known.name == peer) {
-                        peer.tell(request);
+                        peer.queue_exchange(request);
                     }
                 }
                 Output::Stop { reason } => self.disk_failed(&reason),
@@ -203,7 +203,7 @@ impl<E: Env> Node<E> {
             return;
         };
         if let Some(fault) = &ack.fault {
-            self.note_fenced(fault);
+            self.count_if_fenced(fault);
         }
         queue.push(ack);
         let length = queue.acks.borrow().len();
@@ -212,7 +212,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Counts the rejection if it was caused by a newer writer.
-    pub(crate) fn note_fenced(&self, fault: &Fault) {
+    pub(crate) fn count_if_fenced(&self, fault: &Fault) {
         if fault.class == FaultClass::Fenced {
             self.env.count_event("fenced writes");
         }

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 /// How long to wait for a response before considering a peer unreachable, in milliseconds.
-const ANSWER_MS: u64 = 5_000;
+const RESPONSE_TIMEOUT_MS: u64 = 5_000;
 
 /// Another JournalNode.
 pub(crate) struct Peer {
@@ -39,7 +39,7 @@ impl Peer {
         }
     }
 
-    pub(crate) fn tell(&self, request: Request) {
+    pub(crate) fn queue_exchange(&self, request: Request) {
         *self.pending.borrow_mut() = Some(request);
         self.wake.notify();
     }
@@ -76,8 +76,10 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, index: usize) {
             peer.wake.changed(mark).await;
             continue;
         };
-        let asked = exchange_counts(&node, index, &request);
-        let counts = within(&node.env, ANSWER_MS, asked).await.flatten();
+        let exchange = exchange_counts(&node, index, &request);
+        let counts = within(&node.env, RESPONSE_TIMEOUT_MS, exchange)
+            .await
+            .flatten();
         let name = peer.name.clone();
         node.acceptor.borrow_mut().handle_counts(&name, counts);
         node.pump();
@@ -86,7 +88,7 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, index: usize) {
 
 /// Sends a call from the acceptor to a peer.
 pub(crate) async fn ask<E: Env>(node: Rc<Node<E>>, id: AskId, name: String, request: Request) {
-    let answer = within(&node.env, ANSWER_MS, call(&node, &name, &request)).await;
+    let answer = within(&node.env, RESPONSE_TIMEOUT_MS, call(&node, &name, &request)).await;
     let outcome = answer.unwrap_or_else(|| Err(unanswered(&name, "no answer in time")));
     let now = node.env.now();
     node.acceptor.borrow_mut().handle_answer(now, id, outcome);

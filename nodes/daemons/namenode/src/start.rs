@@ -73,7 +73,7 @@ pub async fn run_with<E: Env>(
     let (node, keepers) = assemble(env.clone(), config, identity, starts);
     // Do this before the lease keeper starts, because a NameNode that has not loaded its namespace
     // must not request the lease.
-    node.role.controller.tell().handle_ready(env.now(), false);
+    node.role.controller.update().handle_ready(env.now(), false);
     keepers.start(&node, threads.lease, threads.journal)?;
     node.calls.are_relayed.set(threads.arrivals.is_some());
     env.spawn("namenode checkpoints", checkpointer::run(Rc::clone(&node)));

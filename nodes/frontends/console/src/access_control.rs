@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_pages_of_the_clusters_namenodes_may_read_from_elsewhere() {
+    async fn only_namenode_origins_may_make_cross_origin_requests() {
         let member = Member {
             name: "nn2".into(),
             address: ([127, 0, 0, 1], 8020).into(),

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_file_that_a_page_needs_is_served() {
+    fn every_referenced_asset_is_served() {
         let pages = [
             include_str!("../assets/datanode.html"),
             include_str!("../assets/journalnode.html"),
@@ -100,7 +100,7 @@ mod tests {
     /// Any user can choose file names. Scripts must insert them as text, never as HTML, so that
     /// they cannot inject code.
     #[test]
-    fn no_script_makes_html_from_text() {
+    fn scripts_never_insert_raw_html() {
         for (name, _, content) in ASSETS {
             for way in [
                 "innerHTML",

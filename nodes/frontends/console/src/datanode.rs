@@ -14,7 +14,7 @@ use hadal_proto::transfer::DatanodeInfo;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-async fn ask(node: &Node) -> Result<DatanodeInfo, ClientError> {
+async fn fetch_info(node: &Node) -> Result<DatanodeInfo, ClientError> {
     let Member { name, address, .. } = &node.member;
     node.dfs.datanode_info(*address, Some(name)).await
 }
@@ -41,7 +41,7 @@ pub fn datanode(
 
 async fn overview(State(node): State<Arc<Node>>) -> Json<Value> {
     let pages = Member::pages(&node.namenodes);
-    Json(match ask(&node).await {
+    Json(match fetch_info(&node).await {
         Ok(info) => of(&node.member.name, &info, pages),
         Err(error) => json!({
             "name": node.member.name,
@@ -95,24 +95,24 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
 
 async fn numbers(State(node): State<Arc<Node>>) -> Response {
     metrics::answer(
-        DatanodeMetrics(ask(&node).await.ok()),
+        DatanodeMetrics(fetch_info(&node).await.ok()),
         metrics::TransportMetrics::of(&node.identity),
     )
 }
 
-async fn beans(State(node): State<Arc<Node>>, Query(wanted): Query<jmx::Wanted>) -> Response {
-    let info = ask(&node).await.ok();
+async fn beans(State(node): State<Arc<Node>>, Query(wanted): Query<jmx::QueryParams>) -> Response {
+    let info = fetch_info(&node).await.ok();
     wanted.answer(jmx::datanode::beans(&node.member, info.as_ref()))
 }
 
 /// Reports the DataNode's health. A DataNode that has not registered with a NameNode yet counts as
 /// healthy, because restarting it would not help.
 async fn is_healthy(State(node): State<Arc<Node>>) -> Response {
-    match ask(&node).await {
+    match fetch_info(&node).await {
         Ok(_) => "ok\n".into_response(),
         Err(ClientError::Fault(fault)) if fault.class == FaultClass::Retry => {
             format!("starting: {}\n", fault.message).into_response()
         }
-        Err(error) => health::sick(&error.to_string()),
+        Err(error) => health::unhealthy(&error.to_string()),
     }
 }

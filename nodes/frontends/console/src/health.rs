@@ -29,12 +29,12 @@ pub(crate) fn is_active(state: Result<HaState, ClientError>) -> Response {
 pub(crate) fn of_namenode(own: &Result<Own, Absent>) -> Response {
     match own {
         Ok(own) if own.trouble.is_empty() => "ok\n".into_response(),
-        Ok(own) => sick(&own.trouble),
+        Ok(own) => unhealthy(&own.trouble),
         Err(Absent::Starting(reason)) => format!("starting: {reason}\n").into_response(),
-        Err(Absent::Silent(reason)) => sick(reason),
+        Err(Absent::Silent(reason)) => unhealthy(reason),
     }
 }
 
-pub(crate) fn sick(reason: &str) -> Response {
+pub(crate) fn unhealthy(reason: &str) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
 }

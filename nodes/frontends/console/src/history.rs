@@ -293,7 +293,7 @@ mod tests {
     use hadal_types::Epoch;
 
     #[test]
-    fn a_failover_says_who_took_over_from_whom_and_how_long_it_took() {
+    fn failover_records_both_namenodes_and_the_gap() {
         let mut history = History::default();
         for (at, active) in [(0, "nn1"), (1_000, "nn1"), (2_000, ""), (2_600, "nn2")] {
             history.note_active(at, active);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn phases_belong_to_the_failover_that_they_were_part_of() {
+    fn phases_are_attached_to_the_matching_failover() {
         let promotion = |epoch| Promotion {
             epoch: Epoch(epoch),
             claim_ms: 10 * epoch,
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn each_shard_has_its_share_of_the_requests() {
+    fn request_rates_are_tracked_per_shard() {
         let requests = |first, second| NamenodeStats {
             requests: [(0, first), (1, second)]
                 .map(|(shard, requests)| ShardRequests { shard, requests })
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn without_calls_there_is_no_latency() {
+    fn empty_histogram_has_no_quantile() {
         assert_eq!(quantile(&[0; CALL_TIME_BUCKETS], 0.5), None);
     }
 }

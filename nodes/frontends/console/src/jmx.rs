@@ -17,14 +17,14 @@ use serde_json::{Map, Value, json};
 /// The query parameters.
 #[derive(Deserialize, Default)]
 #[serde(default)]
-pub(crate) struct Wanted {
+pub(crate) struct QueryParams {
     /// A bean name pattern, in which `*` matches any text.
     qry: Option<String>,
     /// A single attribute, in the form `BEAN::ATTRIBUTE`.
     get: Option<String>,
 }
 
-impl Wanted {
+impl QueryParams {
     /// Responds the way HDFS does, with all beans if none is specified and an empty list if none
     /// match.
     pub(crate) fn answer(&self, beans: Vec<Value>) -> Response {

@@ -21,7 +21,7 @@ struct Console {
 }
 
 impl Console {
-    async fn ask(&self) -> Result<JournalState, ClientError> {
+    async fn fetch_state(&self) -> Result<JournalState, ClientError> {
         let Member { name, address, .. } = &self.node.member;
         self.node.dfs.journal_state(*address, name).await
     }
@@ -53,7 +53,7 @@ pub fn journalnode(
 }
 
 async fn overview(State(console): State<Arc<Console>>) -> Json<Value> {
-    let mut answer = match console.ask().await {
+    let mut answer = match console.fetch_state().await {
         Ok(state) => of(&state),
         Err(error) => json!({"absent": error.to_string()}),
     };
@@ -81,13 +81,16 @@ fn of(state: &JournalState) -> Value {
 
 async fn numbers(State(console): State<Arc<Console>>) -> Response {
     metrics::answer(
-        JournalnodeMetrics(console.ask().await.ok()),
+        JournalnodeMetrics(console.fetch_state().await.ok()),
         metrics::TransportMetrics::of(&console.node.identity),
     )
 }
 
-async fn beans(State(console): State<Arc<Console>>, Query(wanted): Query<jmx::Wanted>) -> Response {
-    let state = console.ask().await.ok();
+async fn beans(
+    State(console): State<Arc<Console>>,
+    Query(wanted): Query<jmx::QueryParams>,
+) -> Response {
+    let state = console.fetch_state().await.ok();
     let (own, nameservice) = (&console.node.member, &console.nameservice);
     wanted.answer(jmx::journalnode::beans(own, nameservice, state.as_ref()))
 }
@@ -95,9 +98,9 @@ async fn beans(State(console): State<Arc<Console>>, Query(wanted): Query<jmx::Wa
 /// Reports the JournalNode's health. A JournalNode that cannot vote yet counts as healthy, because
 /// restarting it would not help.
 async fn is_healthy(State(console): State<Arc<Console>>) -> Response {
-    match console.ask().await {
+    match console.fetch_state().await {
         Ok(_) => "ok\n".into_response(),
-        Err(error) => health::sick(&error.to_string()),
+        Err(error) => health::unhealthy(&error.to_string()),
     }
 }
 
@@ -124,7 +127,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_page_tells_how_far_the_journal_is() {
+    fn overview_shows_journal_progress() {
         let answer = of(&state());
         assert_eq!(answer["standing"], "voter");
         assert_eq!(
@@ -134,7 +137,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn beans_have_hadoops_names() {
+    fn beans_use_hadoop_names() {
         let own = Member {
             name: "jn1".into(),
             address: ([127, 0, 0, 1], 8485).into(),

@@ -13,9 +13,9 @@ const ROWS: usize = 100;
 /// The query parameters sent by the web UI.
 #[derive(Deserialize, Default, Debug)]
 #[serde(default)]
-pub(crate) struct Wanted {
+pub(crate) struct QueryParams {
     /// The minimum severity to include.
-    level: Least,
+    level: MinLevel,
     /// Space-separated substrings, all of which must appear in a line.
     search: String,
     rows: Option<usize>,
@@ -23,7 +23,7 @@ pub(crate) struct Wanted {
 
 #[derive(Clone, Copy, Deserialize, Default, Debug)]
 #[serde(rename_all = "lowercase")]
-enum Least {
+enum MinLevel {
     Error,
     Warn,
     Info,
@@ -31,7 +31,7 @@ enum Least {
     All,
 }
 
-impl Least {
+impl MinLevel {
     fn level(self) -> Level {
         match self {
             Self::Error => Level::ERROR,
@@ -43,13 +43,13 @@ impl Least {
 }
 
 /// Returns the matching lines, newest first.
-pub(crate) async fn answer(Query(wanted): Query<Wanted>) -> Json<Value> {
+pub(crate) async fn answer(Query(wanted): Query<QueryParams>) -> Json<Value> {
     let search = wanted.search.to_lowercase();
     let words: Vec<&str> = search.split_whitespace().collect();
-    let least = wanted.level.level();
+    let min_level = wanted.level.level();
     let lines = recent_log(wanted.rows.unwrap_or(ROWS), |line| {
         // More verbose levels compare as greater.
-        line.level <= least && {
+        line.level <= min_level && {
             let text = line.text.to_lowercase();
             words.iter().all(|word| text.contains(word))
         }

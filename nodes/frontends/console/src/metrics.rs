@@ -150,12 +150,12 @@ impl Collector for NamenodeMetrics {
         let help = "1 for the state that this NameNode is in";
         let rows = states.iter().map(|(name, is)| (name.as_str(), *is));
         out.family("namenode_state", None, help, "state", rows)?;
-        let is_well = snapshot
+        let no_problems = snapshot
             .own
             .as_ref()
             .is_ok_and(|own| own.trouble.is_empty());
         let help = "1 while this NameNode answers and finds nothing wrong";
-        out.gauge("namenode_healthy", help, is_well.into())?;
+        out.gauge("namenode_healthy", help, no_problems.into())?;
         let Ok(own) = &snapshot.own else {
             return Ok(());
         };
@@ -582,8 +582,8 @@ impl Collector for ProcessMetrics {
         )?;
         out.bytes("resident_memory", "Resident memory", usage.resident_bytes)?;
         out.gauge("open_fds", "Open file descriptors", usage.open_files)?;
-        if let Some(most) = usage.open_files_max {
-            out.gauge("max_fds", "Most file descriptors that may be open", most)?;
+        if let Some(limit) = usage.open_files_max {
+            out.gauge("max_fds", "Most file descriptors that may be open", limit)?;
         }
         out.gauge("threads", "Threads", usage.threads)?;
         out.threads(&Threads::now())?;

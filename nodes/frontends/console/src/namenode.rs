@@ -5,7 +5,7 @@ use crate::history::Sample;
 use crate::json::Json;
 use crate::metrics::{self, NamenodeMetrics};
 use crate::options::{Cluster, Member, Options, Setting};
-use crate::query::Query as Wanted;
+use crate::query::Query as QueryParams;
 use crate::snapshot::wall_ms;
 use crate::watch::{Source, Watch};
 use crate::{api, assets, health, jmx, log};
@@ -76,7 +76,7 @@ async fn overview<S: Source>(State(console): Shared<S>) -> Json<Value> {
 
 async fn datanodes<S: Source>(
     State(console): Shared<S>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<QueryParams>,
 ) -> Json<Value> {
     let snapshot = console.source.snapshot().await;
     Json(api::datanodes(&snapshot.report.nodes, &wanted))
@@ -123,7 +123,7 @@ struct Part {
 async fn ask<S: Source>(
     console: &Console<S>,
     request: Request,
-    question: impl FnOnce(Part) -> client::Request,
+    build_request: impl FnOnce(Part) -> client::Request,
 ) -> Result<client::Response, Response> {
     let query = |error: axum::extract::rejection::QueryRejection| error.into_response();
     let Query(part) = Query::try_from_uri(request.uri()).map_err(query)?;
@@ -132,7 +132,7 @@ async fn ask<S: Source>(
     let access = &console.access_control.access;
     let user = access.admit(client, HadoopProtocol::WebHdfs, &name, None);
     let user = user.map_err(|refusal| refused(StatusCode::FORBIDDEN, &refusal))?;
-    let answer = console.source.ask(user, question(part)).await;
+    let answer = console.source.ask(user, build_request(part)).await;
     answer.map_err(|error| match &error {
         ClientError::Fault(_) => refused(StatusCode::FORBIDDEN, &error),
         _ => refused(StatusCode::SERVICE_UNAVAILABLE, &error),
@@ -195,7 +195,7 @@ async fn numbers<S: Source>(State(console): Shared<S>) -> Response {
 
 async fn beans<S: Source>(
     State(console): Shared<S>,
-    Query(wanted): Query<jmx::Wanted>,
+    Query(wanted): Query<jmx::QueryParams>,
 ) -> Response {
     // Refresh first, because HDFS's beans are live and scripts read them right after making a
     // change.

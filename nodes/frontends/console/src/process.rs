@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_runs() {
+    fn reads_usage_of_the_current_process() {
         let usage = Usage::now();
         assert!(usage.resident_bytes > 0 && usage.threads > 0 && usage.open_files > 0);
         assert!(usage.started > 1e9, "{}", usage.started);

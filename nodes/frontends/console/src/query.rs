@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn who_needs_help_is_first_and_numbers_count_as_numbers() {
+    fn default_order_is_urgency_then_natural_name() {
         let nodes = [
             datanode("dn10", "live"),
             datanode("dn2", "live"),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thousand_come_in_pages() {
+    fn long_lists_are_paginated() {
         let nodes: Vec<_> = (0..1000)
             .map(|n| datanode(&format!("dn{n}"), "live"))
             .collect();

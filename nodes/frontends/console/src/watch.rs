@@ -23,7 +23,7 @@ const QUICK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const WINDOW_MS: u64 = 1_000;
 /// How long the DataNode report is cached. The report is big in a large cluster, so it is fetched
 /// only on demand and at most this often.
-const REPORT_KNOWN_FOR: Duration = Duration::from_secs(2);
+const REPORT_TTL: Duration = Duration::from_secs(2);
 /// The user for queries that need no privileges.
 const NOBODY: &str = "dr.who";
 
@@ -162,7 +162,7 @@ impl Watch {
                     other => Err(unexpected(other)),
                 };
                 if is_active {
-                    watch.ask_for_promotion(&peer.member).await;
+                    watch.fetch_promotion(&peer.member).await;
                 }
             }));
         }
@@ -197,7 +197,7 @@ impl Watch {
     }
 
     /// Fetches the details of the active NameNode's last promotion.
-    async fn ask_for_promotion(&self, member: &Member) {
+    async fn fetch_promotion(&self, member: &Member) {
         let request = Request::NamenodeStats;
         let answer = self.admin(Role::Namenode, member, &request).await;
         if let Ok(Response::NamenodeStats { stats }) = answer
@@ -208,7 +208,7 @@ impl Watch {
         }
     }
 
-    async fn ask_own(&self) -> Result<Own, Absent> {
+    async fn query_own(&self) -> Result<Own, Absent> {
         let absent = |error: ClientError| match error {
             ClientError::Fault(fault) if fault.class == FaultClass::Retry => {
                 Absent::Starting(fault.message)
@@ -249,12 +249,12 @@ impl Watch {
 
     /// Records which NameNode is active. Returns whether any NameNode is.
     async fn update(&self) -> bool {
-        let own = self.ask_own().await;
+        let own = self.query_own().await;
         let active = match &own {
             Ok(own) if own.status.state == HaState::Active => self.member.name.clone(),
             Ok(_) => {
-                let told = self.dfs.service_state().await;
-                told.map_or_else(|_| String::new(), |(_, active)| active)
+                let reported = self.dfs.service_state().await;
+                reported.map_or_else(|_| String::new(), |(_, active)| active)
             }
             Err(_) => String::new(),
         };
@@ -278,7 +278,7 @@ impl Watch {
         // Hold the lock during the fetch, so that concurrent requests share the same response.
         let mut known = self.report.lock().await;
         if let Some((at, report)) = &*known
-            && at.elapsed() < REPORT_KNOWN_FOR
+            && at.elapsed() < REPORT_TTL
         {
             return Arc::clone(report);
         }
@@ -311,7 +311,7 @@ impl Watch {
 
 impl Source for Arc<Watch> {
     async fn refresh(&self) {
-        let own = self.ask_own().await;
+        let own = self.query_own().await;
         lock(&self.known).own = own;
     }
 

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packets_wait_for_the_flush_behind_them() {
+    fn packets_are_acked_only_after_a_later_flush() {
         let mut book = AckBook::default();
         for sent in [
             Sent::Packet(0),

@@ -16,9 +16,9 @@ use hadal_proto::{Fault, FaultClass};
 /// compared across the two systems.
 pub(crate) async fn block_checksum<E: Sockets>(
     client: &Client<E>,
-    asked: &OpBlockChecksumProto,
+    op: &OpBlockChecksumProto,
 ) -> Result<(), ClientError> {
-    let response = match compute(&client.front_end.shard, asked).await {
+    let response = match compute(&client.front_end.shard, op).await {
         Ok(checksum) => BlockOpResponseProto {
             checksum_response: Some(checksum),
             ..BlockOpResponseProto::new(Status::Success, "")
@@ -30,12 +30,9 @@ pub(crate) async fn block_checksum<E: Sockets>(
 
 async fn compute<E: Sockets>(
     shard: &LocalShard<E>,
-    asked: &OpBlockChecksumProto,
+    op: &OpBlockChecksumProto,
 ) -> Result<OpBlockChecksumResponseProto, Fault> {
-    let (base, options) = (
-        &asked.header,
-        asked.block_checksum_options.unwrap_or_default(),
-    );
+    let (base, options) = (&op.header, op.block_checksum_options.unwrap_or_default());
     if options.stripe_length() > 0 {
         let message = "UnsupportedOperation: checksums of stripes, which only erasure coding needs";
         return Err(Fault::new(FaultClass::Unsupported, message));

@@ -139,13 +139,13 @@ fn checksums_of(data: &[u8], chunk: usize) -> Bytes {
 
 /// Splits data that is too long for one frame.
 fn split(mut offset: u64, mut data: Bytes, mut checksums: Bytes, chunk: usize) -> Vec<Piece> {
-    let most = (FRAME_BYTES / chunk).max(1);
+    let max_chunks = (FRAME_BYTES / chunk).max(1);
     let mut pieces = Vec::with_capacity(1);
     while !data.is_empty() {
         let piece = Piece {
             offset,
-            data: data.split_to(data.len().min(most * chunk)),
-            checksums: checksums.split_to(checksums.len().min(most * 4)),
+            data: data.split_to(data.len().min(max_chunks * chunk)),
+            checksums: checksums.split_to(checksums.len().min(max_chunks * 4)),
         };
         offset += piece.data.len() as u64;
         pieces.push(piece);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn javas_packets_go_on_as_they_are() {
+    fn java_packets_pass_through_unchanged() {
         let checksum = DataChecksum::crc32c(512);
         let mut chunker = Chunker::new(checksum, 512, 0, Bytes::new());
         let sent = packet(checksum, 0..1300);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_goes_on_in_the_middle_of_a_chunk() {
+    fn append_can_start_mid_chunk() {
         for (client, chunk) in [
             (DataChecksum::crc32c(512), 512),
             (DataChecksum::crc32c(512), 4096),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_data_and_gaps_are_refused() {
+    fn corrupt_data_and_gaps_are_rejected() {
         let mut chunker = Chunker::new(crc32(512), 512, 0, Bytes::new());
         let mut bad = packet(crc32(512), 0..2000);
         bad.data = bytes(1..2001);

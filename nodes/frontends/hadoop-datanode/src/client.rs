@@ -137,7 +137,7 @@ impl Input {
         tokio::select! {
             biased;
             next = within(client.env(), timeout_ms, next) => next.unwrap_or(Ok(None)),
-            () = place.needed() => Ok(None),
+            () = place.evicted() => Ok(None),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Per-shard front end state, and the state that all shards share.
 
 use crate::options::Options;
-use crate::waiting::Waiting;
+use crate::waiting::IdleConnections;
 use async_channel::Sender;
 use bytes::BytesMut;
 use hadal_datanode::LocalShard;
@@ -42,9 +42,9 @@ pub(crate) enum Job<D> {
 }
 
 /// Settings and limits that apply to the whole DataNode.
-pub(crate) struct Shared<D> {
+pub(crate) struct ServerContext<D> {
     pub(crate) options: Options,
-    pub(crate) waiting: Waiting,
+    pub(crate) waiting: IdleConnections,
     /// Permits for large packets, one per KiB.
     pub(crate) large_packets: Arc<Semaphore>,
     /// Job queues, indexed by shard.
@@ -52,12 +52,12 @@ pub(crate) struct Shared<D> {
     log_limit: LogLimit,
 }
 
-impl<D> Shared<D> {
+impl<D> ServerContext<D> {
     pub(crate) fn new(options: Options, inboxes: Vec<Sender<Job<D>>>) -> Self {
         // Always leave room for at least one maximum-size packet.
         let large_packets = options.large_packets.max(2 * PACKET_LEN_MAX);
         Self {
-            waiting: Waiting::new(options.waiting_max),
+            waiting: IdleConnections::new(options.waiting_max),
             large_packets: Arc::new(Semaphore::new(large_packets >> 10)),
             log_limit: LogLimit::default(),
             inboxes,
@@ -68,7 +68,7 @@ impl<D> Shared<D> {
 
 /// The front end on one shard.
 pub struct FrontEnd<E: Sockets> {
-    pub(crate) shared: Arc<Shared<E::Detached>>,
+    pub(crate) shared: Arc<ServerContext<E::Detached>>,
     pub(crate) shard: LocalShard<E>,
     /// The index of this shard.
     pub(crate) index: u16,
@@ -99,7 +99,7 @@ impl<E: Sockets> FrontEnd<E> {
     }
 
     /// Like [`Self::send`], but waits for the reply.
-    pub(crate) async fn ask<T>(
+    pub(crate) async fn send_and_wait<T>(
         &self,
         block: BlockId,
         job: impl FnOnce(oneshot::Sender<Result<T, Fault>>) -> Job<E::Detached>,

@@ -172,9 +172,9 @@ impl From<RpcError> for Exception {
 }
 
 /// A length-prefixed encoded response, or an exception.
-type Answer = Result<Vec<u8>, Exception>;
+type CallResult = Result<Vec<u8>, Exception>;
 
-fn respond(response: &impl Message) -> Answer {
+fn respond(response: &impl Message) -> CallResult {
     Ok(response.encode_length_delimited_to_vec())
 }
 
@@ -186,7 +186,7 @@ struct Session<'a, E: Sockets> {
 }
 
 impl<E: Sockets> Session<'_, E> {
-    async fn answer(&self, call: &Call) -> Answer {
+    async fn answer(&self, call: &Call) -> CallResult {
         let method = call.method.method_name.as_str();
         let protocol = call.method.declaring_class_protocol_name.as_str();
         let unknown = || Exception {
@@ -235,10 +235,10 @@ impl<E: Sockets> Session<'_, E> {
     /// Returns a replica's visible length. This protocol only accepts block tokens through SASL,
     /// which Hadal does not offer, so any client that is allowed to connect can learn a replica's
     /// length, but not its data.
-    async fn visible_length(&self, request: GetReplicaVisibleLengthRequestProto) -> Answer {
+    async fn visible_length(&self, request: GetReplicaVisibleLengthRequestProto) -> CallResult {
         let (pool, block) = (request.block.pool(), request.block.block());
         let job = |reply| Job::VisibleLength { pool, block, reply };
-        let answer = self.front_end.ask(block.id, job).await;
+        let answer = self.front_end.send_and_wait(block.id, job).await;
         let answer = answer.map_err(|fault| match fault.class {
             // If every DataNode throws ReplicaNotFoundException, the Java client treats the block
             // as empty. The NameNode only reports a length of zero for a block that may really be
@@ -253,7 +253,7 @@ impl<E: Sockets> Session<'_, E> {
 
     /// Scripts poll this call to check whether the process is up, so it must not depend on a
     /// NameNode.
-    async fn local_info(&self) -> Answer {
+    async fn local_info(&self) -> CallResult {
         self.admit()?;
         match self.operate(admin::Request::GetStatus).await? {
             admin::Response::Status { status } => respond(&GetDatanodeInfoResponseProto {
@@ -268,7 +268,7 @@ impl<E: Sockets> Session<'_, E> {
         }
     }
 
-    async fn balancer_bandwidth(&self) -> Answer {
+    async fn balancer_bandwidth(&self) -> CallResult {
         self.admit()?;
         match self.operate(admin::Request::GetBalancerBandwidth).await? {
             admin::Response::BalancerBandwidth { bytes_per_s } => {
@@ -280,7 +280,7 @@ impl<E: Sockets> Session<'_, E> {
         }
     }
 
-    async fn volume_report(&self) -> Answer {
+    async fn volume_report(&self) -> CallResult {
         self.check_superuser().await?;
         let volumes = self.describe().await?.volumes.into_iter();
         let volumes = volumes.map(|volume| DatanodeVolumeInfoProto {
@@ -297,7 +297,7 @@ impl<E: Sockets> Session<'_, E> {
         })
     }
 
-    async fn delete_block_pool(&self, request: DeleteBlockPoolRequestProto) -> Answer {
+    async fn delete_block_pool(&self, request: DeleteBlockPoolRequestProto) -> CallResult {
         self.check_superuser().await?;
         let pools = self.describe().await?.pools;
         if pools
@@ -312,7 +312,7 @@ impl<E: Sockets> Session<'_, E> {
         Err(Exception::unsupported("deleteBlockPool"))
     }
 
-    async fn trigger_block_report(&self, request: TriggerBlockReportRequestProto) -> Answer {
+    async fn trigger_block_report(&self, request: TriggerBlockReportRequestProto) -> CallResult {
         self.check_superuser().await?;
         if request.incremental {
             // Changes are reported as they happen, except for deletions, which wait for the next
@@ -338,7 +338,7 @@ impl<E: Sockets> Session<'_, E> {
     }
 
     /// Executes a superuser-only request that returns no result.
-    async fn command(&self, request: admin::Request) -> Answer {
+    async fn command(&self, request: admin::Request) -> CallResult {
         self.check_superuser().await?;
         let (user, address) = (self.user.effective_user(), self.origin.address);
         tracing::info!("{user} at {address} requests {}", request.name());

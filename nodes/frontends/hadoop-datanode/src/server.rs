@@ -1,7 +1,7 @@
 //! Starts the front end on each shard and accepts connections.
 
 use crate::client::{Client, Input};
-use crate::front_end::{FrontEnd, Job, Shared};
+use crate::front_end::{FrontEnd, Job, ServerContext};
 use crate::operations;
 use crate::options::Options;
 use async_channel::Receiver;
@@ -18,7 +18,7 @@ const INBOX_MAX: usize = 1024;
 /// One shard's part of the front end, before it moves to that shard's thread. `D` is
 /// [`Sockets::Detached`].
 pub struct Server<D> {
-    shared: Arc<Shared<D>>,
+    shared: Arc<ServerContext<D>>,
     index: u16,
     inbox: Receiver<Job<D>>,
 }
@@ -30,7 +30,7 @@ impl<D: 'static> Server<D> {
         let (senders, inboxes): (Vec<_>, Vec<_>) = (0..shards)
             .map(|_| async_channel::bounded(INBOX_MAX))
             .unzip();
-        let shared = Arc::new(Shared::new(options, senders));
+        let shared = Arc::new(ServerContext::new(options, senders));
         let server = |(index, inbox)| Self {
             shared: Arc::clone(&shared),
             index,

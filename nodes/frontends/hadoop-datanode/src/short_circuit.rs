@@ -168,7 +168,10 @@ impl<E: Sockets> Registry<E> {
 
     async fn serve(&self, stream: &mut UnixStream) -> io::Result<()> {
         let mut buffer = BytesMut::new();
-        while let Some(operation) = self.in_time(next_operation(stream, &mut buffer)).await? {
+        while let Some(operation) = self
+            .with_timeout(next_operation(stream, &mut buffer))
+            .await?
+        {
             match operation {
                 Operation::RequestShortCircuitShm => return self.hold_segment(stream).await,
                 Operation::RequestShortCircuitFds(request) => match self.open(*request).await {
@@ -211,7 +214,7 @@ impl<E: Sockets> Registry<E> {
         Ok(())
     }
 
-    async fn in_time<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    async fn with_timeout<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let timeout_ms = self.front_end.options().first_operation_ms;
         within(self.front_end.env(), timeout_ms, work)
             .await
@@ -227,7 +230,7 @@ impl<E: Sockets> Registry<E> {
         files: &[&File],
     ) -> io::Result<()> {
         let descriptors: Vec<_> = files.iter().map(|file| file.as_fd()).collect();
-        self.in_time(async {
+        self.with_timeout(async {
             stream
                 .write_all(&response.encode_length_delimited_to_vec())
                 .await?;
@@ -323,7 +326,7 @@ impl<E: Sockets> Registry<E> {
         let block = header.block.block();
         let loan = self
             .front_end
-            .ask(block.id, |reply| Job::Lend {
+            .send_and_wait(block.id, |reply| Job::Lend {
                 header,
                 borrower,
                 reply,

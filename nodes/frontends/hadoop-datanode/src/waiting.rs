@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 /// Tracks idle connections, so that clients that connect and then send nothing cannot lock others
 /// out. When there are too many, the connections that have been idle the longest are closed.
-pub(crate) struct Waiting {
+pub(crate) struct IdleConnections {
     max: usize,
     queue: Mutex<Queue>,
 }
@@ -19,13 +19,13 @@ struct Queue {
 }
 
 /// An idle connection's entry in the queue.
-pub(crate) struct Place<'a> {
-    home: &'a Waiting,
+pub(crate) struct IdleEntry<'a> {
+    owner: &'a IdleConnections,
     number: u64,
-    leave: oneshot::Receiver<()>,
+    eviction: oneshot::Receiver<()>,
 }
 
-impl Waiting {
+impl IdleConnections {
     pub(crate) fn new(max: usize) -> Self {
         Self {
             max: max.max(1),
@@ -37,8 +37,8 @@ impl Waiting {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn enter(&self) -> Place<'_> {
-        let (tell, leave) = oneshot::channel();
+    pub(crate) fn enter(&self) -> IdleEntry<'_> {
+        let (tx, eviction) = oneshot::channel();
         let mut queue = self.queue();
         if queue.waiting.len() >= self.max {
             // Dropping the sender wakes the connection.
@@ -46,25 +46,25 @@ impl Waiting {
         }
         let number = queue.next;
         queue.next += 1;
-        queue.waiting.insert(number, tell);
-        Place {
-            home: self,
+        queue.waiting.insert(number, tx);
+        IdleEntry {
+            owner: self,
             number,
-            leave,
+            eviction,
         }
     }
 }
 
-impl Place<'_> {
+impl IdleEntry<'_> {
     /// Completes when the connection must close to make room for another one.
-    pub(crate) async fn needed(&mut self) {
-        drop((&mut self.leave).await);
+    pub(crate) async fn evicted(&mut self) {
+        drop((&mut self.eviction).await);
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for IdleEntry<'_> {
     fn drop(&mut self) {
-        self.home.queue().waiting.remove(&self.number);
+        self.owner.queue().waiting.remove(&self.number);
     }
 }
 
@@ -74,18 +74,18 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn the_one_that_waits_longest_makes_room() {
-        let waiting = Waiting::new(2);
+    fn longest_idle_connection_is_evicted() {
+        let waiting = IdleConnections::new(2);
         let mut first = waiting.enter();
         let mut second = waiting.enter();
-        assert!(first.needed().now_or_never().is_none());
+        assert!(first.evicted().now_or_never().is_none());
         let mut third = waiting.enter();
-        assert!(first.needed().now_or_never().is_some());
+        assert!(first.evicted().now_or_never().is_some());
         drop(first);
-        assert!(second.needed().now_or_never().is_none());
-        assert!(third.needed().now_or_never().is_none());
+        assert!(second.evicted().now_or_never().is_none());
+        assert!(third.evicted().now_or_never().is_none());
         drop(second);
         let _fourth = waiting.enter();
-        assert!(third.needed().now_or_never().is_none());
+        assert!(third.evicted().now_or_never().is_none());
     }
 }

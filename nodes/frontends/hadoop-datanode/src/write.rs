@@ -61,7 +61,7 @@ pub(crate) async fn write_block<E: Sockets>(
     })?;
     let (header, chunker) = match translate(&client.front_end, request, checksum).await {
         Ok(translated) => translated,
-        Err(failure) => return refuse(client, request, failure).await,
+        Err(failure) => return fail_setup(client, request, failure).await,
     };
     let pipeline = &Pipeline {
         client,
@@ -100,7 +100,7 @@ fn blame<E: Sockets>(client: &Client<E>, failure: Failure) -> Failure {
 }
 
 /// Reports to the client that pipeline setup failed.
-async fn refuse<E: Sockets>(
+async fn fail_setup<E: Sockets>(
     client: &Client<E>,
     request: &OpWriteBlockProto,
     failure: Failure,
@@ -160,7 +160,7 @@ impl<E: Sockets> Pipeline<'_, E> {
             failure.reason
         );
         match self.phase.replace(Phase::Failed) {
-            Phase::Setup => refuse(self.client, self.request, failure).await,
+            Phase::Setup => fail_setup(self.client, self.request, failure).await,
             Phase::Streaming => {
                 let packet = self.framer.borrow().book.oldest().unwrap_or(UNKNOWN_SEQNO);
                 let ack = PipelineAckProto::failed(packet, node, failure.status);

@@ -6,7 +6,7 @@ use hadal_proto::Fault;
 use prost::Message;
 
 /// A length-prefixed response, or an exception.
-pub(crate) type Answer = Result<Vec<u8>, Failure>;
+pub(crate) type CallResult = Result<Vec<u8>, Failure>;
 
 /// An exception in the form that Hadoop clients receive.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl From<RpcError> for Failure {
 }
 
 /// Encodes a response with a length prefix.
-pub(crate) fn response(message: &impl Message) -> Answer {
+pub(crate) fn response(message: &impl Message) -> CallResult {
     Ok(message.encode_length_delimited_to_vec())
 }
 

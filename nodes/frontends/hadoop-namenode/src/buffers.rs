@@ -1,6 +1,6 @@
 //! Connection buffers, with limits on how long a client may keep them full.
 
-use crate::front_end::Shared;
+use crate::front_end::ServerContext;
 use bytes::BytesMut;
 use std::sync::atomic::Ordering;
 
@@ -13,10 +13,10 @@ const STEP: usize = 32 << 10;
 const OUTPUT_MAX: usize = 256 << 10;
 
 pub(crate) struct Buffers<'a, D> {
-    shared: &'a Shared<D>,
+    shared: &'a ServerContext<D>,
     pub(crate) input: BytesMut,
     pub(crate) output: BytesMut,
-    /// This connection's share of [`Shared::buffered`].
+    /// This connection's share of [`ServerContext::buffered`].
     counted: usize,
     /// How long `counted` has been above zero, in ms.
     counted_ms: u64,
@@ -26,7 +26,7 @@ pub(crate) struct Buffers<'a, D> {
 }
 
 impl<'a, D> Buffers<'a, D> {
-    pub(crate) fn new(shared: &'a Shared<D>) -> Self {
+    pub(crate) fn new(shared: &'a ServerContext<D>) -> Self {
         Self {
             shared,
             input: BytesMut::new(),

@@ -1,6 +1,6 @@
 //! Cluster-wide queries and administrative commands.
 
-use crate::answer::{Answer, Failure, parts, response};
+use crate::answer::{CallResult, Failure, parts, response};
 use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
 use hadal_hadoop::client::{
@@ -35,29 +35,29 @@ pub(crate) fn ha_state(state: HaState) -> HaServiceState {
 }
 
 impl<E: Sockets> RpcCall<'_, E> {
-    pub(crate) async fn get_ha_service_state(&self) -> Answer {
+    pub(crate) async fn get_ha_service_state(&self) -> CallResult {
         let state = ha_state(self.service_state().await?).into();
         response(&HaServiceStateResponseProto { state })
     }
 
-    pub(crate) async fn save_namespace(&self) -> Answer {
+    pub(crate) async fn save_namespace(&self) -> CallResult {
         self.operate(admin::Request::SaveNamespace).await?;
         response(&FlagProto { result: true })
     }
 
-    pub(crate) async fn roll_edits(&self) -> Answer {
+    pub(crate) async fn roll_edits(&self) -> CallResult {
         let rolled = self.operate(admin::Request::RollEdits).await?;
         let value = parts!(rolled, admin::Response::AtTxid { txid } => txid.0);
         response(&NumberProto { value })
     }
 
-    pub(crate) async fn meta_save(&self) -> Answer {
+    pub(crate) async fn meta_save(&self) -> CallResult {
         let TextProto { value: file } = self.request()?;
         self.administer(admin::Request::MetaSave { file }).await
     }
 
-    pub(crate) async fn get_server_defaults(&self) -> Answer {
-        let defaults = self.ask(Request::GetServerDefaults).await?;
+    pub(crate) async fn get_server_defaults(&self) -> CallResult {
+        let defaults = self.forward(Request::GetServerDefaults).await?;
         let defaults = parts!(defaults, Response::Defaults { defaults } => defaults);
         response(&GetServerDefaultsResponseProto {
             server_defaults: FsServerDefaultsProto::new(&defaults),
@@ -65,11 +65,11 @@ impl<E: Sockets> RpcCall<'_, E> {
     }
 
     async fn fs_stats(&self) -> Result<FsStats, Failure> {
-        let stats = self.ask(Request::GetFsStats).await?;
+        let stats = self.forward(Request::GetFsStats).await?;
         Ok(parts!(stats, Response::FsStats { stats } => stats))
     }
 
-    pub(crate) async fn get_fs_stats(&self) -> Answer {
+    pub(crate) async fn get_fs_stats(&self) -> CallResult {
         let stats = self.fs_stats().await?;
         response(&GetFsStatsResponseProto {
             capacity: stats.capacity,
@@ -83,7 +83,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         })
     }
 
-    pub(crate) async fn get_fs_replicated_block_stats(&self) -> Answer {
+    pub(crate) async fn get_fs_replicated_block_stats(&self) -> CallResult {
         let stats = self.fs_stats().await?;
         response(&GetFsReplicatedBlockStatsResponseProto {
             low_redundancy: stats.under_replicated,
@@ -98,9 +98,9 @@ impl<E: Sockets> RpcCall<'_, E> {
         })
     }
 
-    pub(crate) async fn rolling_upgrade(&self) -> Answer {
-        let asked: RollingUpgradeRequestProto = self.request()?;
-        let action = match RollingUpgradeAction::try_from(asked.action) {
+    pub(crate) async fn rolling_upgrade(&self) -> CallResult {
+        let args: RollingUpgradeRequestProto = self.request()?;
+        let action = match RollingUpgradeAction::try_from(args.action) {
             Ok(RollingUpgradeAction::Query) => UpgradeAction::Query,
             Ok(RollingUpgradeAction::Start) => UpgradeAction::Prepare,
             Ok(RollingUpgradeAction::Finalize) => UpgradeAction::Finalize,
@@ -127,15 +127,15 @@ impl<E: Sockets> RpcCall<'_, E> {
     }
 
     pub(crate) async fn service_state(&self) -> Result<HaState, Failure> {
-        let state = self.ask(Request::GetServiceState).await?;
+        let state = self.forward(Request::GetServiceState).await?;
         Ok(parts!(state, Response::ServiceState { state, .. } => state))
     }
 
-    pub(crate) async fn list_corrupt_file_blocks(&self) -> Answer {
-        let asked: ListCorruptFileBlocksRequestProto = self.request()?;
-        let cookie = asked.cookie.unwrap_or_default();
-        let page = self.ask(Request::ListCorruptFileBlocks {
-            path: asked.path,
+    pub(crate) async fn list_corrupt_file_blocks(&self) -> CallResult {
+        let args: ListCorruptFileBlocksRequestProto = self.request()?;
+        let cookie = args.cookie.unwrap_or_default();
+        let page = self.forward(Request::ListCorruptFileBlocks {
+            path: args.path,
             cookie: cookie.parse().unwrap_or(0),
         });
         let (files, cookie) =
@@ -148,17 +148,17 @@ impl<E: Sockets> RpcCall<'_, E> {
         })
     }
 
-    pub(crate) async fn list_open_files(&self) -> Answer {
-        let asked: ListOpenFilesRequestProto = self.request()?;
-        let mut after = InodeId(u64::try_from(asked.id).unwrap_or(0));
-        let path = asked.path.unwrap_or_default();
+    pub(crate) async fn list_open_files(&self) -> CallResult {
+        let args: ListOpenFilesRequestProto = self.request()?;
+        let mut after = InodeId(u64::try_from(args.id).unwrap_or(0));
+        let path = args.path.unwrap_or_default();
         let blocking = i32::from(OpenFilesType::BlockingDecommission);
-        let is_blocking = asked.types.contains(&blocking);
+        let is_blocking = args.types.contains(&blocking);
         // The NameNode can return an empty page even though more pages follow. Skip such pages,
         // because the Java client would stop at the first one.
         let (files, next) = loop {
             let path = path.clone();
-            let page = self.ask(if is_blocking {
+            let page = self.forward(if is_blocking {
                 Request::ListFilesBlockingDecommission { after, path }
             } else {
                 Request::ListOpenFiles { after, path }
@@ -179,12 +179,12 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&ListOpenFilesResponseProto {
             entries: entries.collect(),
             has_more: next.is_some(),
-            types: asked.types,
+            types: args.types,
         })
     }
 
     /// Reports DataNodes whose network or disks are much slower than those of their peers.
-    pub(crate) async fn get_slow_datanode_report(&self) -> Answer {
+    pub(crate) async fn get_slow_datanode_report(&self) -> CallResult {
         let nodes = self.all_datanodes().await?;
         let slow = nodes.iter().filter(|node| !node.slow.is_empty());
         let di = slow
@@ -200,16 +200,16 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     /// Returns the DataNodes in the requested state. Requires superuser privileges.
     async fn datanodes(&self) -> Result<Vec<DatanodeStatus>, Failure> {
-        let asked: GetDatanodeReportRequestProto = self.request()?;
+        let args: GetDatanodeReportRequestProto = self.request()?;
         let nodes = self.all_datanodes().await?;
-        let wanted = asked.r#type();
+        let wanted = args.r#type();
         Ok(nodes
             .into_iter()
             .filter(|node| is_wanted(wanted, node.state))
             .collect())
     }
 
-    pub(crate) async fn get_datanode_report(&self) -> Answer {
+    pub(crate) async fn get_datanode_report(&self) -> CallResult {
         let nodes = self.datanodes().await?;
         let di = nodes
             .iter()
@@ -218,7 +218,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&GetDatanodeReportResponseProto { di })
     }
 
-    pub(crate) async fn get_datanode_storage_report(&self) -> Answer {
+    pub(crate) async fn get_datanode_storage_report(&self) -> CallResult {
         let nodes = self.datanodes().await?;
         let reports = nodes.iter().map(|node| DatanodeStorageReportProto {
             datanode_info: datanode_info(node, self.front_end.env.wall_ms()),
@@ -229,13 +229,13 @@ impl<E: Sockets> RpcCall<'_, E> {
         })
     }
 
-    pub(crate) async fn set_safe_mode(&self) -> Answer {
-        let asked: SetSafeModeRequestProto = self.request()?;
-        if asked.checked.unwrap_or(false) && self.service_state().await? != HaState::Active {
+    pub(crate) async fn set_safe_mode(&self) -> CallResult {
+        let args: SetSafeModeRequestProto = self.request()?;
+        if args.checked.unwrap_or(false) && self.service_state().await? != HaState::Active {
             let message = "safe mode is asked of the active NameNode, which this is not";
             return Err(Failure::new(exception::STANDBY, message));
         }
-        let action = match SafeModeAction::try_from(asked.action) {
+        let action = match SafeModeAction::try_from(args.action) {
             Ok(SafeModeAction::Get) => admin::SafeModeAction::Get,
             Ok(SafeModeAction::Enter) => admin::SafeModeAction::Enter,
             Ok(SafeModeAction::Leave) => admin::SafeModeAction::Leave,
@@ -252,9 +252,9 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&FlagProto { result })
     }
 
-    pub(crate) async fn set_balancer_bandwidth(&self) -> Answer {
-        let asked: SetBalancerBandwidthRequestProto = self.request()?;
-        let Ok(bytes_per_s) = u64::try_from(asked.bandwidth) else {
+    pub(crate) async fn set_balancer_bandwidth(&self) -> CallResult {
+        let args: SetBalancerBandwidthRequestProto = self.request()?;
+        let Ok(bytes_per_s) = u64::try_from(args.bandwidth) else {
             let message = "Bandwidth should not be negative";
             return Err(Failure::new(exception::ILLEGAL_ARGUMENT, message));
         };

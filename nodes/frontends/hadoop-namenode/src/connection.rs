@@ -3,7 +3,7 @@
 //! A single task reads the calls, runs them concurrently, and sends each response as soon as it is
 //! ready.
 
-use crate::answer::{Answer, Failure};
+use crate::answer::{CallResult, Failure};
 use crate::buffers::Buffers;
 use crate::front_end::FrontEnd;
 use crate::methods;
@@ -24,11 +24,11 @@ use thiserror::Error;
 /// No new calls start once the total weight of a client's running calls reaches this limit.
 const WEIGHT_MAX: u32 = 64;
 /// The weight of a call that can have a large response (up to several hundred KiB).
-const LONG_ANSWER: u32 = 16;
+const LARGE_RESPONSE_WEIGHT: u32 = 16;
 /// How long a client has to identify itself.
-const GREETING_MS: u64 = 30_000;
+const HANDSHAKE_MS: u64 = 30_000;
 /// Maximum number of bytes a client may send before identifying itself.
-const GREETING_BYTES: usize = 64 << 10;
+const HANDSHAKE_BYTES: usize = 64 << 10;
 /// When the server is crowded, clients that have been idle this long are disconnected. Java clients
 /// disconnect on their own after 10 s.
 const IDLE_MS: u64 = 20_000;
@@ -63,8 +63,13 @@ pub(crate) async fn serve<E: Sockets>(
     let env = &front_end.env;
     let mut buffers = Buffers::new(&front_end.shared);
     let outcome = async {
-        let greeted = within(env, GREETING_MS, greet(front_end, stream, &mut buffers)).await;
-        let session = greeted.ok_or(ClientError::Slow)??;
+        let identified = within(
+            env,
+            HANDSHAKE_MS,
+            handshake(front_end, stream, &mut buffers),
+        )
+        .await;
+        let session = identified.ok_or(ClientError::Slow)??;
         serve_calls(front_end, stream, &mut buffers, &session).await
     };
     let Err(error) = outcome.await else {
@@ -96,7 +101,7 @@ pub(crate) async fn serve<E: Sockets>(
 }
 
 /// Performs the handshake and identifies the client.
-async fn greet<E: Sockets>(
+async fn handshake<E: Sockets>(
     front_end: &FrontEnd<E>,
     stream: &E::Stream,
     buffers: &mut Buffers<'_, E::Detached>,
@@ -107,7 +112,7 @@ async fn greet<E: Sockets>(
         match (receive(stream, buffers, take_frame).await?, authentication) {
             (Frame::Sasl(step), Authentication::Sasl) if step.state() == SaslState::Negotiate => {
                 put_switch_to_simple(&mut buffers.output);
-                write_all(&front_end.env, stream, &mut buffers.output, GREETING_MS).await?;
+                write_all(&front_end.env, stream, &mut buffers.output, HANDSHAKE_MS).await?;
                 authentication = Authentication::Simple;
             }
             (Frame::Ping, _) => {}
@@ -137,9 +142,9 @@ async fn receive<D, T>(
         if let Some(message) = take(&mut buffers.input)? {
             return Ok(message);
         }
-        if buffers.input.len() > GREETING_BYTES {
+        if buffers.input.len() > HANDSHAKE_BYTES {
             return Err(ClientError::Refused(format!(
-                "the connection context is longer than {GREETING_BYTES} bytes"
+                "the connection context is longer than {HANDSHAKE_BYTES} bytes"
             )));
         }
         buffers.reserve_input();
@@ -154,10 +159,10 @@ fn admit<E: Sockets>(
     origin: Origin,
     context: &IpcConnectionContextProto,
 ) -> Result<Session, Refusal> {
-    let who = context.user_info.clone().unwrap_or_default();
+    let user_info = context.user_info.clone().unwrap_or_default();
     let access = &front_end.options().access;
-    let name = who.effective_user.unwrap_or_default();
-    let real_user = who.real_user.as_deref().map(short_name);
+    let name = user_info.effective_user.unwrap_or_default();
+    let real_user = user_info.real_user.as_deref().map(short_name);
     let user = access.admit(origin, HadoopProtocol::Rpc, short_name(&name), real_user)?;
     Ok(Session {
         user,
@@ -230,7 +235,7 @@ async fn serve_calls<E: Sockets>(
 }
 
 fn weight(call: &Call) -> u32 {
-    let has_long_answer = matches!(
+    let has_large_response = matches!(
         call.method.method_name.as_str(),
         "getListing"
             | "getBatchedListing"
@@ -242,14 +247,18 @@ fn weight(call: &Call) -> u32 {
     );
     // A large request uses as much memory as a large response.
     let by_length = u32::try_from(call.body.len() >> 13).unwrap_or(WEIGHT_MAX);
-    let by_method = if has_long_answer { LONG_ANSWER } else { 1 };
+    let by_method = if has_large_response {
+        LARGE_RESPONSE_WEIGHT
+    } else {
+        1
+    };
     by_length.clamp(by_method, WEIGHT_MAX)
 }
 
 /// A completed call and its result.
 struct Finished {
     call: Call,
-    answer: Answer,
+    answer: CallResult,
     /// The latest txid that the response reflects.
     state: Option<i64>,
 }

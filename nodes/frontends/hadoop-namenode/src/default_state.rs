@@ -1,6 +1,6 @@
 //! Calls for HDFS features that Hadal supports only in their default state.
 
-use crate::answer::{Answer, Failure, parts, response};
+use crate::answer::{CallResult, Failure, parts, response};
 use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
 use hadal_hadoop::client::{
@@ -12,12 +12,12 @@ use hadal_hadoop::client::{
 use hadal_hadoop::hdfs::{BlockStoragePolicyProto, FsPermissionProto};
 use hadal_proto::client::{AclEntry, Request, Response};
 
-pub(crate) fn storage_policies() -> Answer {
+pub(crate) fn storage_policies() -> CallResult {
     let policies = vec![BlockStoragePolicyProto::hot()];
     response(&GetStoragePoliciesResponseProto { policies })
 }
 
-pub(crate) fn block_group_stats() -> Answer {
+pub(crate) fn block_group_stats() -> CallResult {
     response(&GetFsEcBlockGroupStatsResponseProto {
         highest_prio_low_redundancy_blocks: Some(0),
         badly_distributed_blocks: Some(0),
@@ -26,14 +26,14 @@ pub(crate) fn block_group_stats() -> Answer {
 }
 
 /// Returns the single page of an empty list.
-pub(crate) fn empty_batch() -> Answer {
+pub(crate) fn empty_batch() -> CallResult {
     response(&EmptyBatchProto { has_more: false })
 }
 
 impl<E: Sockets> RpcCall<'_, E> {
-    pub(crate) async fn get_acl_status(&self) -> Answer {
+    pub(crate) async fn get_acl_status(&self) -> CallResult {
         let TextProto { value: path } = self.request()?;
-        let answer = self.ask(Request::GetAclStatus { path }).await?;
+        let answer = self.forward(Request::GetAclStatus { path }).await?;
         let status = parts!(answer, Response::FileInfo { status: Some(status) } => status);
         let result = AclStatusProto {
             owner: status.owner,
@@ -47,20 +47,20 @@ impl<E: Sockets> RpcCall<'_, E> {
     }
 
     /// Handles a call that takes a path and a list of ACL entries.
-    pub(crate) async fn on_acl(&self, request: fn(String, Vec<AclEntry>) -> Request) -> Answer {
+    pub(crate) async fn on_acl(&self, request: fn(String, Vec<AclEntry>) -> Request) -> CallResult {
         let AclRequestProto { src, acl_spec } = self.request()?;
         let entries = acl_spec.into_iter().map(AclEntry::try_from);
         self.done(request(src, entries.collect::<Result<_, _>>()?))
             .await
     }
 
-    pub(crate) async fn get_xattrs(&self) -> Answer {
+    pub(crate) async fn get_xattrs(&self) -> CallResult {
         let GetXAttrsRequestProto { src, x_attrs } = self.request()?;
         let names = x_attrs.iter().map(XAttrProto::prefixed_name).collect();
         self.done(Request::GetXAttrs { path: src, names }).await
     }
 
-    pub(crate) async fn set_quota(&self) -> Answer {
+    pub(crate) async fn set_quota(&self) -> CallResult {
         let request: SetQuotaRequestProto = self.request()?;
         self.done(Request::SetQuota {
             path: request.path,
@@ -70,14 +70,14 @@ impl<E: Sockets> RpcCall<'_, E> {
         .await
     }
 
-    pub(crate) async fn get_storage_policy(&self) -> Answer {
+    pub(crate) async fn get_storage_policy(&self) -> CallResult {
         let TextProto { value: path } = self.request()?;
-        self.ask(Request::GetStoragePolicy { path }).await?;
+        self.forward(Request::GetStoragePolicy { path }).await?;
         let storage_policy = BlockStoragePolicyProto::hot();
         response(&GetStoragePolicyResponseProto { storage_policy })
     }
 
-    pub(crate) async fn set_storage_policy(&self) -> Answer {
+    pub(crate) async fn set_storage_policy(&self) -> CallResult {
         let SetPolicyRequestProto { src, policy_name } = self.request()?;
         self.done(Request::SetStoragePolicy {
             path: src,
@@ -86,7 +86,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         .await
     }
 
-    pub(crate) async fn set_erasure_coding_policy(&self) -> Answer {
+    pub(crate) async fn set_erasure_coding_policy(&self) -> CallResult {
         let SetPolicyRequestProto { src, policy_name } = self.request()?;
         let policy = policy_name.filter(|name| !name.is_empty());
         let policy =
@@ -97,14 +97,15 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     /// Files can be renamed between paths that share an enclosing root. Without encryption zones,
     /// that root is always `/`.
-    pub(crate) async fn get_enclosing_root(&self) -> Answer {
+    pub(crate) async fn get_enclosing_root(&self) -> CallResult {
         let TextProto { value: path } = self.request()?;
-        self.ask(Request::GetEncryptionZone { path }).await?;
+        self.forward(Request::GetEncryptionZone { path }).await?;
         response(&TextProto { value: "/".into() })
     }
 
-    pub(crate) async fn list_encryption_zones(&self) -> Answer {
-        self.ask(Request::CheckSuperuser { request: None }).await?;
+    pub(crate) async fn list_encryption_zones(&self) -> CallResult {
+        self.forward(Request::CheckSuperuser { request: None })
+            .await?;
         empty_batch()
     }
 }

@@ -19,7 +19,7 @@ pub(crate) struct Admission {
 }
 
 /// Settings and limits that apply to the whole NameNode. `D` is a detached connection.
-pub(crate) struct Shared<D> {
+pub(crate) struct ServerContext<D> {
     pub(crate) options: Options,
     /// The block pool ID, cached on first use. It never changes.
     pub(crate) pool: OnceLock<BlockPoolId>,
@@ -35,7 +35,7 @@ pub(crate) struct Shared<D> {
     log_limit: LogLimit,
 }
 
-impl<D> Shared<D> {
+impl<D> ServerContext<D> {
     pub(crate) fn new(options: Options, inboxes: Vec<Sender<(D, Admission)>>) -> Self {
         Self {
             pool: OnceLock::new(),
@@ -72,7 +72,7 @@ impl<D> Shared<D> {
 pub struct FrontEnd<E: Sockets> {
     pub(crate) env: E,
     pub(crate) namenode: LocalCalls,
-    pub(crate) shared: Arc<Shared<E::Detached>>,
+    pub(crate) shared: Arc<ServerContext<E::Detached>>,
 }
 
 impl<E: Sockets> FrontEnd<E> {

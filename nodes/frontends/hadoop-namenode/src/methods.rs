@@ -1,6 +1,6 @@
 //! All RPC methods that the server handles, grouped by protocol.
 
-use crate::answer::{Answer, Failure, response};
+use crate::answer::{CallResult, Failure, response};
 use crate::default_state;
 use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
@@ -26,7 +26,7 @@ macro_rules! protocols {
         }),+];
 
         /// Dispatches a call to its handler.
-        pub(crate) async fn answer<E: Sockets>($call: &RpcCall<'_, E>) -> Answer {
+        pub(crate) async fn answer<E: Sockets>($call: &RpcCall<'_, E>) -> CallResult {
             let header = &$call.call.method;
             let (protocol, method) = (&*header.declaring_class_protocol_name, &*header.method_name);
             let unknown = || Failure::no_such_method(method, protocol);

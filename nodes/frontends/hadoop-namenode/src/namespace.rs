@@ -1,6 +1,6 @@
 //! Calls that query or modify files and directories.
 
-use crate::answer::{Answer, Failure, parts, response};
+use crate::answer::{CallResult, Failure, parts, response};
 use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
 use hadal_hadoop::client::{
@@ -41,17 +41,17 @@ fn illegal_argument(message: impl Into<String>) -> Failure {
 }
 
 impl<E: Sockets> RpcCall<'_, E> {
-    pub(crate) async fn get_file_info(&self) -> Answer {
+    pub(crate) async fn get_file_info(&self) -> CallResult {
         let TextProto { value: path } = self.request()?;
-        let answer = self.ask(Request::GetFileInfo { path }).await?;
+        let answer = self.forward(Request::GetFileInfo { path }).await?;
         let status = parts!(answer, Response::FileInfo { status } => status);
         let fs = status.map(HdfsFileStatusProto::unnamed);
         response(&FileResponseProto { fs })
     }
 
-    pub(crate) async fn get_located_file_info(&self) -> Answer {
+    pub(crate) async fn get_located_file_info(&self) -> CallResult {
         let request: GetLocatedFileInfoRequestProto = self.request()?;
-        let answer = self.ask(Request::GetLocatedFileInfo {
+        let answer = self.forward(Request::GetLocatedFileInfo {
             for_reading: request.need_block_token(),
             path: request.src.unwrap_or_default(),
             reader_host: Some(self.session.host),
@@ -63,26 +63,26 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     /// Always fails because Hadal has no symbolic links. The lookup only determines which error to
     /// return.
-    pub(crate) async fn get_link_target(&self) -> Answer {
+    pub(crate) async fn get_link_target(&self) -> CallResult {
         let TextProto { value: path } = self.request()?;
         let answer = self
-            .ask(Request::GetFileInfo { path: path.clone() })
+            .forward(Request::GetFileInfo { path: path.clone() })
             .await?;
         let status = parts!(answer, Response::FileInfo { status } => status);
         let (class, message) = exception::not_a_link(&path, status.is_some());
         Err(Failure::new(class, message))
     }
 
-    pub(crate) async fn is_file_closed(&self) -> Answer {
+    pub(crate) async fn is_file_closed(&self) -> CallResult {
         let TextProto { value: path } = self.request()?;
         self.flag(Request::IsFileClosed { path }).await
     }
 
-    pub(crate) async fn get_listing(&self) -> Answer {
+    pub(crate) async fn get_listing(&self) -> CallResult {
         let request: GetListingRequestProto = self.request()?;
         let start_after = std::str::from_utf8(&request.start_after)
             .map_err(|_| illegal_argument("`startAfter` is not valid UTF-8"))?;
-        let answer = self.ask(Request::GetListing {
+        let answer = self.forward(Request::GetListing {
             path: request.src,
             start_after: start_after.into(),
             limit: 0,
@@ -93,7 +93,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&GetListingResponseProto { dir_list })
     }
 
-    pub(crate) async fn get_batched_listing(&self) -> Answer {
+    pub(crate) async fn get_batched_listing(&self) -> CallResult {
         let request: GetBatchedListingRequestProto = self.request()?;
         // A cursor is only valid for the list of paths it was issued for.
         let checksum = xxh3_64(request.paths.join("\0").as_bytes());
@@ -110,7 +110,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             }
         };
         let first = from.path;
-        let answer = self.ask(Request::GetBatchedListing {
+        let answer = self.forward(Request::GetBatchedListing {
             paths: request.paths,
             from,
             locations: request.need_location,
@@ -145,7 +145,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         })
     }
 
-    pub(crate) async fn get_block_locations(&self) -> Answer {
+    pub(crate) async fn get_block_locations(&self) -> CallResult {
         let GetBlockLocationsRequestProto {
             src,
             offset,
@@ -153,7 +153,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         } = self.request()?;
         let negative =
             |what| illegal_argument(format!("Negative {what} is not supported. File: {src}"));
-        let answer = self.ask(Request::GetBlockLocations {
+        let answer = self.forward(Request::GetBlockLocations {
             offset: non_negative(offset).ok_or_else(|| negative("offset"))?,
             length: non_negative(length).ok_or_else(|| negative("length"))?,
             path: src,
@@ -174,36 +174,38 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     async fn summary(&self, request: fn(String) -> Request) -> Result<ContentSummary, Failure> {
         let TextProto { value: path } = self.request()?;
-        let answer = self.ask(request(path)).await?;
+        let answer = self.forward(request(path)).await?;
         Ok(parts!(answer, Response::ContentSummary { summary } => summary))
     }
 
-    pub(crate) async fn get_content_summary(&self) -> Answer {
+    pub(crate) async fn get_content_summary(&self) -> CallResult {
         let summary = self.summary(|path| Request::GetContentSummary { path });
         let summary = ContentSummaryProto::new(&summary.await?);
         response(&ContentSummaryResponseProto { summary })
     }
 
-    pub(crate) async fn get_quota_usage(&self) -> Answer {
+    pub(crate) async fn get_quota_usage(&self) -> CallResult {
         let summary = self.summary(|path| Request::GetQuotaUsage { path });
         let usage = QuotaUsageProto::new(&summary.await?);
         response(&QuotaUsageResponseProto { usage })
     }
 
-    pub(crate) async fn get_preferred_block_size(&self) -> Answer {
+    pub(crate) async fn get_preferred_block_size(&self) -> CallResult {
         let TextProto { value: path } = self.request()?;
-        let answer = self.ask(Request::GetPreferredBlockSize { path }).await?;
+        let answer = self
+            .forward(Request::GetPreferredBlockSize { path })
+            .await?;
         let value = parts!(answer, Response::FileInfo { status: Some(file) } => file.block_size);
         response(&NumberProto { value })
     }
 
-    pub(crate) async fn check_access(&self) -> Answer {
+    pub(crate) async fn check_access(&self) -> CallResult {
         let CheckAccessRequestProto { path, mode } = self.request()?;
         let access = (mode & 7) as u8;
         self.done(Request::CheckAccess { path, access }).await
     }
 
-    pub(crate) async fn mkdirs(&self) -> Answer {
+    pub(crate) async fn mkdirs(&self) -> CallResult {
         let request: MkdirsRequestProto = self.request()?;
         self.flag(Request::Mkdirs {
             path: request.src,
@@ -213,12 +215,12 @@ impl<E: Sockets> RpcCall<'_, E> {
         .await
     }
 
-    pub(crate) async fn rename(&self) -> Answer {
+    pub(crate) async fn rename(&self) -> CallResult {
         let RenameRequestProto { src, dst, .. } = self.request()?;
         self.flag(Request::Move { from: src, to: dst }).await
     }
 
-    pub(crate) async fn rename2(&self) -> Answer {
+    pub(crate) async fn rename2(&self) -> CallResult {
         let request: RenameRequestProto = self.request()?;
         self.done(Request::Rename {
             overwrite: request.overwrite_dest(),
@@ -229,7 +231,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         .await
     }
 
-    pub(crate) async fn delete(&self) -> Answer {
+    pub(crate) async fn delete(&self) -> CallResult {
         let DeleteRequestProto { src, recursive } = self.request()?;
         self.flag(Request::Delete {
             path: src,
@@ -238,7 +240,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         .await
     }
 
-    pub(crate) async fn concat(&self) -> Answer {
+    pub(crate) async fn concat(&self) -> CallResult {
         let request: ConcatRequestProto = self.request()?;
         self.done(Request::Concat {
             target: request.trg,
@@ -247,7 +249,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         .await
     }
 
-    pub(crate) async fn set_replication(&self) -> Answer {
+    pub(crate) async fn set_replication(&self) -> CallResult {
         let request: SetReplicationRequestProto = self.request()?;
         self.flag(Request::SetReplication {
             path: request.src,
@@ -256,7 +258,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         .await
     }
 
-    pub(crate) async fn set_permission(&self) -> Answer {
+    pub(crate) async fn set_permission(&self) -> CallResult {
         let request: SetPermissionRequestProto = self.request()?;
         self.done(Request::SetPermission {
             path: request.src,
@@ -265,7 +267,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         .await
     }
 
-    pub(crate) async fn set_owner(&self) -> Answer {
+    pub(crate) async fn set_owner(&self) -> CallResult {
         let request: SetOwnerRequestProto = self.request()?;
         self.done(Request::SetOwner {
             path: request.src,
@@ -275,7 +277,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         .await
     }
 
-    pub(crate) async fn set_times(&self) -> Answer {
+    pub(crate) async fn set_times(&self) -> CallResult {
         let request: SetTimesRequestProto = self.request()?;
         // A negative time leaves the current value unchanged.
         self.done(Request::SetTimes {

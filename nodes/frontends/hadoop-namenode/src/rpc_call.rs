@@ -1,6 +1,6 @@
 //! Forwards a Hadoop client's call to the NameNode as a native request.
 
-use crate::answer::{Answer, Failure, parts, response};
+use crate::answer::{CallResult, Failure, parts, response};
 use crate::front_end::FrontEnd;
 use hadal_env::Sockets;
 use hadal_hadoop::client::{EmptyProto, FlagProto, TextProto};
@@ -74,23 +74,27 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
 
     /// Sends a request to the NameNode under the client's own call ID, so that retries are
     /// recognized.
-    pub(crate) async fn ask(&self, request: Request) -> Result<Response, Fault> {
+    pub(crate) async fn forward(&self, request: Request) -> Result<Response, Fault> {
         let (client, call) = (self.client, self.call.header.call_id.unsigned_abs());
         let call = CallId(call.into());
-        self.ask_as(ClientId(client), call, request).await
+        self.forward_as(ClientId(client), call, request).await
     }
 
     /// Sends a request on behalf of a writer. Hadal identifies a lease holder by client ID while
     /// HDFS uses the client name, so the ID is derived from the name. Calls from different
     /// processes with the same name still get distinct call IDs.
-    pub(crate) async fn ask_writer(&self, name: &str, request: Request) -> Result<Response, Fault> {
+    pub(crate) async fn forward_as_writer(
+        &self,
+        name: &str,
+        request: Request,
+    ) -> Result<Response, Fault> {
         let process = xxh3_64(&self.client.to_be_bytes()) << 32;
         let call = process | u64::from(self.call.header.call_id.unsigned_abs());
         let client = ClientId(xxh3_128(name.as_bytes()));
-        self.ask_as(client, CallId(call), request).await
+        self.forward_as(client, CallId(call), request).await
     }
 
-    async fn ask_as(
+    async fn forward_as(
         &self,
         client: ClientId,
         call: CallId,
@@ -134,18 +138,18 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
     }
 
     /// Sends a request that has an empty response.
-    pub(crate) async fn done(&self, request: Request) -> Answer {
-        parts!(self.ask(request).await?, Response::Done => response(&EmptyProto {}))
+    pub(crate) async fn done(&self, request: Request) -> CallResult {
+        parts!(self.forward(request).await?, Response::Done => response(&EmptyProto {}))
     }
 
     /// Sends a request that has a boolean response.
-    pub(crate) async fn flag(&self, request: Request) -> Answer {
-        let result = parts!(self.ask(request).await?, Response::Flag { value } => value);
+    pub(crate) async fn flag(&self, request: Request) -> CallResult {
+        let result = parts!(self.forward(request).await?, Response::Flag { value } => value);
         response(&FlagProto { result })
     }
 
     /// Like [`Self::done`], but for a call whose only argument is a path.
-    pub(crate) async fn on_path(&self, request: fn(String) -> Request) -> Answer {
+    pub(crate) async fn on_path(&self, request: fn(String) -> Request) -> CallResult {
         let TextProto { value: path } = self.request()?;
         self.done(request(path)).await
     }
@@ -172,7 +176,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
     }
 
     /// Like [`Self::operate`], but for a call that has an empty response.
-    pub(crate) async fn administer(&self, request: admin::Request) -> Answer {
+    pub(crate) async fn administer(&self, request: admin::Request) -> CallResult {
         self.operate(request).await?;
         response(&EmptyProto {})
     }

@@ -1,7 +1,7 @@
 //! Starts the front end on each network shard and distributes new connections among the shards.
 
 use crate::connection;
-use crate::front_end::{Admission, FrontEnd, Shared};
+use crate::front_end::{Admission, FrontEnd, ServerContext};
 use crate::options::Options;
 use async_channel::Receiver;
 use hadal_env::{Sockets, TcpStream, next_connection};
@@ -15,7 +15,7 @@ const INBOX_MAX: usize = 1024;
 /// One shard's part of the front end, before it moves to that shard's thread. `D` is
 /// [`Sockets::Detached`].
 pub struct Server<D> {
-    shared: Arc<Shared<D>>,
+    shared: Arc<ServerContext<D>>,
     inbox: Receiver<(D, Admission)>,
 }
 
@@ -26,7 +26,7 @@ impl<D: 'static> Server<D> {
         let (senders, inboxes): (Vec<_>, Vec<_>) = (0..shards)
             .map(|_| async_channel::bounded(INBOX_MAX))
             .unzip();
-        let shared = Arc::new(Shared::new(options, senders));
+        let shared = Arc::new(ServerContext::new(options, senders));
         let server = |inbox| Self {
             shared: Arc::clone(&shared),
             inbox,

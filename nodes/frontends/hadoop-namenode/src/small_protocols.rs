@@ -1,6 +1,6 @@
 //! Calls made by `hdfs haadmin` and `hdfs groups`, which use separate protocols on the same port.
 
-use crate::answer::{Answer, Failure, parts, response};
+use crate::answer::{CallResult, Failure, parts, response};
 use crate::cluster::ha_state;
 use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
@@ -13,10 +13,10 @@ use hadal_types::HaState;
 use std::sync::Arc;
 
 /// The request source that marks a transition as forced by an operator.
-const BY_FORCE: u32 = 1;
+const REQUEST_BY_USER_FORCED: u32 = 1;
 
 impl<E: Sockets> RpcCall<'_, E> {
-    pub(crate) async fn get_service_status(&self) -> Answer {
+    pub(crate) async fn get_service_status(&self) -> CallResult {
         let state = self.service_state().await?;
         let is_ready = matches!(state, HaState::Active | HaState::Standby);
         let reason = (!is_ready).then(|| format!("the NameNode is {state}"));
@@ -27,7 +27,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         })
     }
 
-    pub(crate) async fn monitor_health(&self) -> Answer {
+    pub(crate) async fn monitor_health(&self) -> CallResult {
         let health = self.operate(admin::Request::CheckHealth).await?;
         let (healthy, reason) =
             parts!(health, admin::Response::Health { healthy, reason } => (healthy, reason));
@@ -38,14 +38,14 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&EmptyProto {})
     }
 
-    pub(crate) async fn transition(&self, to: HaState) -> Answer {
+    pub(crate) async fn transition(&self, to: HaState) -> CallResult {
         let request: TransitionRequestProto = self.request()?;
-        let force = request.req_info.req_source == BY_FORCE;
+        let force = request.req_info.req_source == REQUEST_BY_USER_FORCED;
         self.administer(admin::Request::Transition { to, force })
             .await
     }
 
-    pub(crate) async fn get_groups_for_user(&self) -> Answer {
+    pub(crate) async fn get_groups_for_user(&self) -> CallResult {
         let TextProto { value: user } = self.request()?;
         let lookup = Arc::clone(&self.front_end.options().groups);
         let groups = self.front_end.env.blocking(move || lookup(&user)).await;

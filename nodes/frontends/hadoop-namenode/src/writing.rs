@@ -1,6 +1,6 @@
 //! Calls for writing files: create, append, blocks, pipelines and leases.
 
-use crate::answer::{Answer, Failure, parts, response};
+use crate::answer::{CallResult, Failure, parts, response};
 use crate::namespace::{non_negative, permission, replication};
 use crate::rpc_call::RpcCall;
 use hadal_env::{Sockets, until};
@@ -101,7 +101,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         if let Some(pool) = known.get() {
             return Ok(pool.clone());
         }
-        let defaults = self.ask(Request::GetServerDefaults).await?;
+        let defaults = self.forward(Request::GetServerDefaults).await?;
         let defaults = parts!(defaults, Response::Defaults { defaults } => defaults);
         Ok(known.get_or_init(|| defaults.pool).clone())
     }
@@ -115,10 +115,10 @@ impl<E: Sockets> RpcCall<'_, E> {
         (!is_anywhere).then_some(self.session.host)
     }
 
-    pub(crate) async fn create(&self) -> Answer {
-        let asked: CreateRequestProto = self.request()?;
-        let flag = CreateFlag(asked.create_flag);
-        let ec_policy = asked.ec_policy_name.unwrap_or_default();
+    pub(crate) async fn create(&self) -> CallResult {
+        let args: CreateRequestProto = self.request()?;
+        let flag = CreateFlag(args.create_flag);
+        let ec_policy = args.ec_policy_name.unwrap_or_default();
         if !ec_policy.is_empty() && flag.should_replicate() {
             let message = "SHOULD_REPLICATE flag and ecPolicyName are exclusive parameters. \
                            Set both is not allowed!";
@@ -129,39 +129,39 @@ impl<E: Sockets> RpcCall<'_, E> {
                 "erasure coding policy {ec_policy}"
             )));
         }
-        let storage_policy = asked.storage_policy.unwrap_or_default();
+        let storage_policy = args.storage_policy.unwrap_or_default();
         if !storage_policy.is_empty() && !storage_policy.eq_ignore_ascii_case(STORAGE_POLICY) {
             return Err(Failure::unsupported(&format!(
                 "storage policy {storage_policy}"
             )));
         }
         let request = Request::Create {
-            path: asked.src,
-            permission: permission(asked.masked),
+            path: args.src,
+            permission: permission(args.masked),
             overwrite: flag.overwrite(),
             must_exist: !flag.create(),
-            create_parent: asked.create_parent,
-            replication: replication(asked.replication),
-            block_size: asked.block_size,
+            create_parent: args.create_parent,
+            replication: replication(args.replication),
+            block_size: args.block_size,
             first_block: false,
             writer_host: None,
         };
-        let created = self.ask_writer(&asked.client_name, request).await?;
+        let created = self.forward_as_writer(&args.client_name, request).await?;
         let status = parts!(created, Response::Created { status, .. } => status);
         response(&FileResponseProto {
             fs: Some(HdfsFileStatusProto::unnamed(*status)),
         })
     }
 
-    pub(crate) async fn append(&self) -> Answer {
-        let asked: AppendRequestProto = self.request()?;
-        let new_block = CreateFlag(asked.flag.unwrap_or(0)).new_block();
+    pub(crate) async fn append(&self) -> CallResult {
+        let args: AppendRequestProto = self.request()?;
+        let new_block = CreateFlag(args.flag.unwrap_or(0)).new_block();
         let request = Request::Append {
-            path: asked.src,
+            path: args.src,
             new_block,
             writer_host: self.writer_host(false),
         };
-        let appended = self.ask_writer(&asked.client_name, request).await?;
+        let appended = self.forward_as_writer(&args.client_name, request).await?;
         let (reopened, last, status) = parts!(
             appended,
             Response::Appended { reopened, last, status } => (reopened, last, status)
@@ -179,135 +179,133 @@ impl<E: Sockets> RpcCall<'_, E> {
         })
     }
 
-    pub(crate) async fn add_block(&self) -> Answer {
-        let asked: AddBlockRequestProto = self.request()?;
-        let favored = favored_addresses(&self.front_end.env, &asked.favored_nodes).await;
-        let previous = block(asked.previous.as_ref());
-        let inode = inode(asked.file_id);
+    pub(crate) async fn add_block(&self) -> CallResult {
+        let args: AddBlockRequestProto = self.request()?;
+        let favored = favored_addresses(&self.front_end.env, &args.favored_nodes).await;
+        let previous = block(args.previous.as_ref());
+        let inode = inode(args.file_id);
         let add = || Request::AddBlock {
-            path: asked.src.clone(),
+            path: args.src.clone(),
             inode,
             previous,
-            exclude: uuids(&asked.exclude_nodes),
+            exclude: uuids(&args.exclude_nodes),
             favored: favored.clone(),
-            writer_host: self.writer_host(!asked.flags.is_empty()),
+            writer_host: self.writer_host(!args.flags.is_empty()),
         };
-        let client = &asked.client_name;
+        let client = &args.client_name;
         let added = settled!(
             self.front_end.env,
-            self.ask_writer(client, add()).await,
+            self.forward_as_writer(client, add()).await,
             Err(Fault {
                 class: FaultClass::NotReplicatedYet,
                 ..
             })
         );
         let added = parts!(added?, Response::LocatedBlock { block: Some(block) } => block);
-        let block = match &asked.previous {
+        let block = match &args.previous {
             Some(previous) => LocatedBlockProto::new(&previous.pool(), &added),
             None => self.located(&added).await?,
         };
         response(&LocatedBlockResponseProto { block })
     }
 
-    pub(crate) async fn abandon_block(&self) -> Answer {
-        let asked: AbandonBlockRequestProto = self.request()?;
+    pub(crate) async fn abandon_block(&self) -> CallResult {
+        let args: AbandonBlockRequestProto = self.request()?;
         let request = Request::AbandonBlock {
-            path: asked.src,
-            inode: inode(asked.file_id),
-            block: asked.b.block(),
+            path: args.src,
+            inode: inode(args.file_id),
+            block: args.b.block(),
         };
-        self.ask_writer(&asked.holder, request).await?;
+        self.forward_as_writer(&args.holder, request).await?;
         response(&EmptyProto {})
     }
 
-    pub(crate) async fn complete(&self) -> Answer {
-        let asked: CompleteRequestProto = self.request()?;
+    pub(crate) async fn complete(&self) -> CallResult {
+        let args: CompleteRequestProto = self.request()?;
         let complete = || Request::Complete {
-            path: asked.src.clone(),
-            inode: inode(asked.file_id),
-            last: block(asked.last.as_ref()),
+            path: args.src.clone(),
+            inode: inode(args.file_id),
+            last: block(args.last.as_ref()),
         };
         let completed = settled!(
             self.front_end.env,
-            self.ask_writer(&asked.client_name, complete()).await,
+            self.forward_as_writer(&args.client_name, complete()).await,
             Ok(Response::Flag { value: false })
         );
         let result = parts!(completed?, Response::Flag { value } => value);
         response(&FlagProto { result })
     }
 
-    pub(crate) async fn truncate(&self) -> Answer {
-        let asked: TruncateRequestProto = self.request()?;
-        let Some(length) = non_negative(asked.new_length) else {
-            let length = asked.new_length.cast_signed();
+    pub(crate) async fn truncate(&self) -> CallResult {
+        let args: TruncateRequestProto = self.request()?;
+        let Some(length) = non_negative(args.new_length) else {
+            let length = args.new_length.cast_signed();
             let message = format!("Cannot truncate to a negative file size: {length}.");
             return Err(Failure::new(exception::HADOOP_ILLEGAL_ARGUMENT, message));
         };
         let request = Request::Truncate {
-            path: asked.src.clone(),
+            path: args.src.clone(),
             length,
         };
-        let cut = self.ask_writer(&asked.client_name, request).await?;
-        let result = parts!(cut, Response::Flag { value } => value);
+        let truncated = self.forward_as_writer(&args.client_name, request).await?;
+        let result = parts!(truncated, Response::Flag { value } => value);
         if !result {
             // `hdfs dfs -truncate -w` waits for the new length to appear, but Hadal reports it
             // before the DataNodes have finished. Delay the response so that `-w` still waits for
             // them.
-            self.is_soon_closed(&asked.src).await;
+            self.wait_until_closed(&args.src).await;
         }
         response(&FlagProto { result })
     }
 
     /// Waits briefly for the DataNodes to agree on the file's last block, which closes the file.
     /// Returns whether the file was closed.
-    async fn is_soon_closed(&self, path: &str) -> bool {
+    async fn wait_until_closed(&self, path: &str) -> bool {
         let is_closed = || Request::IsFileClosed { path: path.into() };
         let closed = settled!(
             self.front_end.env,
-            self.ask(is_closed()).await,
+            self.forward(is_closed()).await,
             Ok(Response::Flag { value: false })
         );
         matches!(closed, Ok(Response::Flag { value: true }))
     }
 
-    pub(crate) async fn fsync(&self) -> Answer {
-        let asked: FsyncRequestProto = self.request()?;
+    pub(crate) async fn fsync(&self) -> CallResult {
+        let args: FsyncRequestProto = self.request()?;
         let request = Request::Fsync {
-            path: asked.src,
-            inode: inode(asked.file_id),
+            path: args.src,
+            inode: inode(args.file_id),
             // Hadoop sends -1 when there is no length to record.
-            last_block_length: asked
-                .last_block_length
-                .and_then(|it| u64::try_from(it).ok()),
+            last_block_length: args.last_block_length.and_then(|it| u64::try_from(it).ok()),
         };
-        self.ask_writer(&asked.client, request).await?;
+        self.forward_as_writer(&args.client, request).await?;
         response(&EmptyProto {})
     }
 
-    pub(crate) async fn update_block_for_pipeline(&self) -> Answer {
-        let asked: UpdateBlockForPipelineRequestProto = self.request()?;
+    pub(crate) async fn update_block_for_pipeline(&self) -> CallResult {
+        let args: UpdateBlockForPipelineRequestProto = self.request()?;
         let request = Request::UpdateBlockForPipeline {
             path: String::new(),
             inode: InodeId(0),
-            block: asked.block.block(),
+            block: args.block.block(),
         };
-        let updated = self.ask_writer(&asked.client_name, request).await?;
+        let updated = self.forward_as_writer(&args.client_name, request).await?;
         let (generation_stamp, token): (GenerationStamp, _) = parts!(
             updated,
             Response::NewStamp { generation_stamp, token, .. } => (generation_stamp, token)
         );
         let renewed = Block {
             generation_stamp,
-            ..asked.block.block()
+            ..args.block.block()
         };
-        let mut block = unlocated(&asked.block.pool_id, &renewed);
+        let mut block = unlocated(&args.block.pool_id, &renewed);
         block.block_token = TokenProto::from_block_token(&token);
         response(&LocatedBlockResponseProto { block })
     }
 
-    pub(crate) async fn update_pipeline(&self) -> Answer {
-        let asked: UpdatePipelineRequestProto = self.request()?;
-        let nodes = asked.new_nodes.iter().zip(&asked.storage_ids);
+    pub(crate) async fn update_pipeline(&self) -> CallResult {
+        let args: UpdatePipelineRequestProto = self.request()?;
+        let nodes = args.new_nodes.iter().zip(&args.storage_ids);
         let nodes = nodes.map(|(node, storage)| {
             let target = parse_storage(storage).and_then(|storage| node.target(storage));
             target.ok_or_else(|| foreign("DataNode", &node.datanode_uuid))
@@ -315,62 +313,62 @@ impl<E: Sockets> RpcCall<'_, E> {
         let request = Request::UpdatePipeline {
             path: String::new(),
             inode: InodeId(0),
-            old: asked.old_block.block(),
-            new: asked.new_block.block(),
+            old: args.old_block.block(),
+            new: args.new_block.block(),
             nodes: nodes.collect::<Result<_, _>>()?,
         };
-        self.ask_writer(&asked.client_name, request).await?;
+        self.forward_as_writer(&args.client_name, request).await?;
         response(&EmptyProto {})
     }
 
-    pub(crate) async fn get_additional_datanode(&self) -> Answer {
-        let asked: GetAdditionalDatanodeRequestProto = self.request()?;
-        let existing = asked.existings.iter().zip(&asked.existing_storage_uuids);
+    pub(crate) async fn get_additional_datanode(&self) -> CallResult {
+        let args: GetAdditionalDatanodeRequestProto = self.request()?;
+        let existing = args.existings.iter().zip(&args.existing_storage_uuids);
         let existing = existing.map(|(node, storage)| {
             let target = parse_storage(storage).and_then(|storage| node.target(storage));
             target.ok_or_else(|| foreign("DataNode", &node.id.datanode_uuid))
         });
         let request = Request::GetAdditionalDatanode {
-            path: asked.src,
-            inode: inode(asked.file_id),
-            block: asked.blk.block(),
+            path: args.src,
+            inode: inode(args.file_id),
+            block: args.blk.block(),
             existing: existing.collect::<Result<Vec<ReplicaTarget>, _>>()?,
-            exclude: uuids(&asked.excludes),
-            count: u8::try_from(asked.num_additional_nodes).unwrap_or(u8::MAX),
+            exclude: uuids(&args.excludes),
+            count: u8::try_from(args.num_additional_nodes).unwrap_or(u8::MAX),
         };
-        let added = self.ask_writer(&asked.client_name, request).await?;
+        let added = self.forward_as_writer(&args.client_name, request).await?;
         let added = parts!(added, Response::LocatedBlock { block: Some(block) } => block);
         response(&LocatedBlockResponseProto {
-            block: LocatedBlockProto::new(&asked.blk.pool(), &added),
+            block: LocatedBlockProto::new(&args.blk.pool(), &added),
         })
     }
 
-    pub(crate) async fn renew_lease(&self) -> Answer {
-        let asked: RenewLeaseRequestProto = self.request()?;
-        self.ask_writer(&asked.client_name, Request::RenewAllLeases)
+    pub(crate) async fn renew_lease(&self) -> CallResult {
+        let args: RenewLeaseRequestProto = self.request()?;
+        self.forward_as_writer(&args.client_name, Request::RenewAllLeases)
             .await?;
         response(&EmptyProto {})
     }
 
     /// HBase sleeps for four seconds if a dead server's log is not closed immediately. Closing
     /// takes much less time than that, so this method delays the response instead.
-    pub(crate) async fn recover_lease(&self) -> Answer {
-        let asked: RecoverLeaseRequestProto = self.request()?;
+    pub(crate) async fn recover_lease(&self) -> CallResult {
+        let args: RecoverLeaseRequestProto = self.request()?;
         let request = Request::RecoverLease {
-            path: asked.src.clone(),
+            path: args.src.clone(),
         };
-        let recovered = self.ask_writer(&asked.client_name, request).await?;
+        let recovered = self.forward_as_writer(&args.client_name, request).await?;
         let is_done = parts!(recovered, Response::Flag { value } => value);
-        let result = is_done || self.is_soon_closed(&asked.src).await;
+        let result = is_done || self.wait_until_closed(&args.src).await;
         response(&FlagProto { result })
     }
 
     /// Logs and otherwise ignores reports of bad replicas. Hadoop clients are not authenticated,
     /// and acting on a false report would delete good data. DataNodes verify what they read and
     /// report corruption themselves.
-    pub(crate) async fn report_bad_blocks(&self) -> Answer {
-        let asked: ReportBadBlocksRequestProto = self.request()?;
-        for bad in &asked.blocks {
+    pub(crate) async fn report_bad_blocks(&self) -> CallResult {
+        let args: ReportBadBlocksRequestProto = self.request()?;
+        for bad in &args.blocks {
             let (user, block) = (&self.session.user.name, bad.b.block());
             self.front_end.log(format_args!(
                 "{user} reports replicas of {block} as corrupt"

@@ -43,9 +43,9 @@ const USER_NAMES: &str = "^[A-Za-z_][A-Za-z0-9._-]*[$]?$";
 
 fn is_user_name(name: &str) -> bool {
     let name = name.strip_suffix('$').unwrap_or(name);
-    let is_begin = |c: char| c.is_ascii_alphabetic() || c == '_';
+    let is_first_char = |c: char| c.is_ascii_alphabetic() || c == '_';
     let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    name.starts_with(is_begin) && name.chars().all(is_part)
+    name.starts_with(is_first_char) && name.chars().all(is_part)
 }
 
 #[cfg(test)]
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_from_an_unknown_address_is_no_superuser() {
+    fn client_from_unknown_address_cannot_be_superuser() {
         let access = Access::default();
         let is_super = |peer| {
             admit(&access, peer, "user.name=hdfs")
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_named_is_dr_who_and_others_are_refused_by_name() {
+    fn default_user_is_dr_who_and_invalid_names_are_rejected() {
         let access = Access::default();
         assert_eq!(admit(&access, "10.0.0.1", "").unwrap().name, NOBODY);
         for query in [
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn doas_names_the_user_and_user_name_the_service() {
+    fn doas_is_the_effective_user_and_user_name_is_the_proxy() {
         let names = |query| {
             let user = admit(&Access::default(), "10.0.0.1", query).unwrap();
             (user.name, user.client.unwrap().real_user)

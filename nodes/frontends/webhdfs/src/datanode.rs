@@ -4,7 +4,7 @@ use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use crate::operation::Operation;
 use crate::options::Options;
 use crate::parameters::{NAMESERVICE, PREFIX, Parameters};
-use crate::request::{Nameservice, finish, opened};
+use crate::request::{Nameservice, finish, split_request};
 use crate::transfer;
 use crate::upload::Upload;
 use axum::Router;
@@ -27,7 +27,7 @@ pub fn datanode(nameservices: Vec<Options>) -> Router {
 }
 
 async fn handle(State(nameservices): State<Arc<Vec<Nameservice>>>, request: Request) -> Response {
-    let (parts, mut upload) = opened(request);
+    let (parts, mut upload) = split_request(request);
     let answer = match nameservice_of(&nameservices, &parts) {
         Ok(nameservice) => answer(nameservice, &parts, &mut upload).await,
         Err(error) => Err(error),
@@ -58,12 +58,12 @@ async fn answer(
     parts: &Parts,
     upload: &mut Option<Upload>,
 ) -> Result<Response, RemoteException> {
-    let asked = nameservice.admit(parts)?;
-    let (path, parameters) = (&*asked.path, &asked.parameters);
+    let admitted = nameservice.admit(parts)?;
+    let (path, parameters) = (&*admitted.path, &admitted.parameters);
     // HDFS requires the parameter even if the DataNode serves only one nameservice.
     parameters.required(NAMESERVICE)?;
-    let dfs = nameservice.client(&asked.user)?;
-    match asked.operation {
+    let dfs = nameservice.client(&admitted.user)?;
+    match admitted.operation {
         Operation::Open => transfer::open(&dfs, path, parameters).await,
         Operation::Create => {
             transfer::create(dfs, path, parameters, upload, &nameservice.authority).await

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 /// How long to cache the DataNode report. In a large cluster the report is big and rarely changes.
-const KNOWN_FOR: Duration = Duration::from_secs(3);
+const CACHE_TTL: Duration = Duration::from_secs(3);
 
 /// A DataNode that clients can be redirected to.
 #[derive(Clone, Debug)]
@@ -104,7 +104,7 @@ impl Datanodes {
         // Hold the lock during the fetch, so that concurrent requests share one response.
         let mut known = self.known.lock().await;
         if let Some((at, nodes)) = &*known
-            && at.elapsed() < KNOWN_FOR
+            && at.elapsed() < CACHE_TTL
         {
             return Ok(Arc::clone(nodes));
         }
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_sent_to_http_servers_that_are_up() {
+    fn clients_are_redirected_only_to_live_http_servers() {
         let http =
             |state, http| Datanode::of(&status(state, http)).map(|node| node.http.to_string());
         assert_eq!(http("live", "1.2.3.4:80").as_deref(), Some("1.2.3.4:80"));

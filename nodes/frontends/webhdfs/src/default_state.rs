@@ -2,7 +2,7 @@
 
 use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use crate::json;
-use crate::namespace::{Asked, done, unexpected};
+use crate::namespace::{PathRequest, done, unexpected};
 use crate::operation::Feature;
 use axum::response::{IntoResponse, Response as HttpResponse};
 use hadal_hadoop::client::{XATTR_NAMESPACES, quota_change};
@@ -10,7 +10,7 @@ use hadal_hadoop::exception::HADOOP_ILLEGAL_ARGUMENT;
 use hadal_proto::client::{AclEntry, AclKind, QuotaChange, Request, Response};
 use serde_json::{Value, json};
 
-impl Asked<'_> {
+impl PathRequest<'_> {
     pub(crate) async fn feature(
         &self,
         operation: Feature,

@@ -82,7 +82,7 @@ mod tests {
     use hadal_client::{Fault, FaultClass};
 
     #[test]
-    fn errors_have_the_status_that_hdfs_gives_them() {
+    fn error_statuses_match_hdfs() {
         let status = |class| {
             let error = ClientError::from(Fault::new(class, "why"));
             RemoteException::from(error).status().as_u16()

@@ -20,7 +20,7 @@ impl Hosts {
     #[must_use]
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         let names = names.into_iter();
-        Self(names.map(|name| normal(&name)).collect())
+        Self(names.map(|name| normalize(&name)).collect())
     }
 
     /// Returns whether `site` (a host with an optional port) refers to this server and cannot be an
@@ -30,7 +30,7 @@ impl Hosts {
         let Ok(site) = site.parse::<Authority>() else {
             return false;
         };
-        let host = normal(site.host());
+        let host = normalize(site.host());
         let address = host.trim_start_matches('[').trim_end_matches(']');
         address.parse::<IpAddr>().is_ok()
             || host == "localhost"
@@ -76,7 +76,7 @@ impl Hosts {
 }
 
 /// Converts a host name to lowercase and strips any trailing dot.
-fn normal(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
@@ -102,7 +102,7 @@ mod tests {
         Origin::of([10, 0, 0, 9].into(), [10, 0, 0, 1].into())
     }
 
-    fn is_let_in(method: &Method, headers: &[(HeaderName, &str)], client: Origin) -> bool {
+    fn is_allowed(method: &Method, headers: &[(HeaderName, &str)], client: Origin) -> bool {
         let headers = headers.iter();
         let headers = headers.map(|(name, value)| (name.clone(), value.parse().unwrap()));
         hosts().check(method, &headers.collect(), client).is_ok()
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_other_sites_change_nothing() {
+    fn cross_origin_changes_are_rejected() {
         for origin in [
             "http://example.org",
             "null",
@@ -144,33 +144,33 @@ mod tests {
         ] {
             let headers = [(HOST, "nn1:9870"), (ORIGIN, origin)];
             for client in [here(), elsewhere()] {
-                assert!(!is_let_in(&Method::PUT, &headers, client), "{origin}");
-                assert!(is_let_in(&Method::GET, &headers, client), "{origin}");
+                assert!(!is_allowed(&Method::PUT, &headers, client), "{origin}");
+                assert!(is_allowed(&Method::GET, &headers, client), "{origin}");
             }
         }
         let own = [(HOST, "nn1:9870"), (ORIGIN, "http://nn1:9870")];
-        assert!(is_let_in(&Method::DELETE, &own, elsewhere()));
+        assert!(is_allowed(&Method::DELETE, &own, elsewhere()));
     }
 
     /// From the browser's point of view, the site's pages have the same origin as this server.
     #[test]
-    fn a_site_whose_name_points_here_changes_nothing_and_reads_nothing_on_this_host() {
+    fn dns_rebinding_cannot_make_changes_or_read_from_this_host() {
         let site = [
             (HOST, "example.org:9870"),
             (ORIGIN, "http://example.org:9870"),
         ];
-        assert!(!is_let_in(&Method::POST, &site, here()));
-        assert!(!is_let_in(&Method::POST, &site, elsewhere()));
+        assert!(!is_allowed(&Method::POST, &site, here()));
+        assert!(!is_allowed(&Method::POST, &site, elsewhere()));
         let page = [(HOST, "example.org:9870"), (ACCEPT_LANGUAGE, "en")];
-        assert!(!is_let_in(&Method::GET, &page, here()));
+        assert!(!is_allowed(&Method::GET, &page, here()));
     }
 
     #[test]
-    fn programs_on_other_hosts_use_the_names_that_they_know() {
+    fn remote_non_browser_clients_may_use_any_host_name() {
         let named = [(HOST, "namenode.example.org:9870")];
-        assert!(is_let_in(&Method::PUT, &named, elsewhere()));
-        assert!(is_let_in(&Method::GET, &named, here()));
-        assert!(!is_let_in(&Method::PUT, &named, here()));
-        assert!(is_let_in(&Method::PUT, &[], here()), "HTTP 1.0");
+        assert!(is_allowed(&Method::PUT, &named, elsewhere()));
+        assert!(is_allowed(&Method::GET, &named, here()));
+        assert!(!is_allowed(&Method::PUT, &named, here()));
+        assert!(is_allowed(&Method::PUT, &[], here()), "HTTP 1.0");
     }
 }

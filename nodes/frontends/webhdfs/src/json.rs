@@ -274,7 +274,7 @@ mod tests {
     };
 
     /// Checks that an object has the fields that HDFS's schema requires, with the correct types.
-    fn fits(object: &Value, fields: &[(&str, &str)]) {
+    fn assert_schema(object: &Value, fields: &[(&str, &str)]) {
         for (name, kind) in fields {
             let value = &object[name];
             let is_right = match *kind {
@@ -380,7 +380,7 @@ mod tests {
             ("storagePolicy", "integer"),
             ("type", "string"),
         ];
-        fits(&value, &fields);
+        assert_schema(&value, &fields);
         assert_eq!(value["permission"], "644");
         assert_eq!(value["type"], "FILE");
         assert_eq!(value["pathSuffix"], "a.patch");
@@ -408,18 +408,18 @@ mod tests {
             ("typeQuota", "object"),
         ];
         let content = &content_summary(&summary)["ContentSummary"];
-        fits(content, &both);
+        assert_schema(content, &both);
         let counts = [("directoryCount", "integer"), ("fileCount", "integer")];
-        fits(content, &counts);
-        fits(content, &[("length", "integer"), ("ecPolicy", "string")]);
+        assert_schema(content, &counts);
+        assert_schema(content, &[("length", "integer"), ("ecPolicy", "string")]);
         assert_eq!(content["quota"], -1);
         let usage = &quota_usage(&summary)["QuotaUsage"];
-        fits(usage, &both);
+        assert_schema(usage, &both);
         assert_eq!(usage["fileAndDirectoryCount"], 3);
     }
 
     #[test]
-    fn the_clusters_numbers_have_the_documented_fields() {
+    fn server_defaults_and_status_have_the_documented_fields() {
         let defaults = ServerDefaults {
             block_size: 1 << 27,
             bytes_per_checksum: 512,
@@ -440,17 +440,17 @@ mod tests {
             ("blockSize", "integer"),
             ("bytesPerChecksum", "integer"),
         ];
-        fits(&server_defaults(&defaults)["FsServerDefaults"], &fields);
+        assert_schema(&server_defaults(&defaults)["FsServerDefaults"], &fields);
         let numbers = [
             ("used", "integer"),
             ("remaining", "integer"),
             ("capacity", "integer"),
         ];
-        fits(&fs_status(&FsStats::default())["FsStatus"], &numbers);
+        assert_schema(&fs_status(&FsStats::default())["FsStatus"], &numbers);
     }
 
     #[test]
-    fn a_checksum_is_told_in_hexadecimal_digits() {
+    fn checksum_is_hex_encoded() {
         let checksum = FileChecksum {
             algorithm: "MD5-of-1MD5-of-512CRC32".into(),
             bytes: vec![0, 0x2f],
@@ -477,14 +477,14 @@ mod tests {
             ("storageTypes", "array"),
             ("topologyPaths", "array"),
         ];
-        fits(location, &fields);
+        assert_schema(location, &fields);
         assert_eq!(location["hosts"][0], "10.0.0.7");
         assert_eq!(location["names"][0], "10.0.0.7:9866");
         assert_eq!(location["topologyPaths"][0], "/r1/10.0.0.7:9866");
     }
 
     #[test]
-    fn located_blocks_have_what_javas_client_reads() {
+    fn located_blocks_have_the_fields_the_java_client_reads() {
         let located = located();
         let nodes = [Datanode::of(&datanode()).unwrap()];
         let value = located_blocks(&located, &nodes);
@@ -496,7 +496,7 @@ mod tests {
             ("lastLocatedBlock", "object"),
             ("locatedBlocks", "array"),
         ];
-        fits(value, &fields);
+        assert_schema(value, &fields);
         let block = &value["locatedBlocks"][0];
         assert_eq!(block["block"]["generationStamp"], 1001);
         assert_eq!(block["blockToken"]["urlString"], "AAAAAA");
@@ -507,7 +507,7 @@ mod tests {
             ("infoPort", "integer"),
             ("ipcPort", "integer"),
         ];
-        fits(node, &fields);
+        assert_schema(node, &fields);
         assert_eq!(
             (&node["xferPort"], &node["infoPort"]),
             (&json!(9866), &json!(9864))
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn exceptions_have_their_short_and_their_full_name() {
+    fn exceptions_include_short_and_full_class_names() {
         let error = RemoteException::new(FILE_NOT_FOUND, "File does not exist: /foo/a.patch");
         let expected = json!({"RemoteException": {
             "exception": "FileNotFoundException",

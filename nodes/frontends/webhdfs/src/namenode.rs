@@ -4,11 +4,11 @@ use crate::access::NOBODY;
 use crate::datanodes::{Datanodes, Excluded, holder};
 use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException, SECURITY, STANDBY};
 use crate::json;
-use crate::namespace::Asked;
+use crate::namespace::PathRequest;
 use crate::operation::Operation;
 use crate::options::{DataPath, Options};
 use crate::parameters::{NAMESERVICE, PREFIX, escape_path};
-use crate::request::{Admitted, Nameservice, finish, opened};
+use crate::request::{Admitted, Nameservice, finish, split_request};
 use crate::transfer;
 use crate::upload::Upload;
 use axum::Router;
@@ -52,7 +52,7 @@ pub fn namenode(
     own: NamenodeAddress,
     data: DataPath,
 ) -> Result<Router, ClientError> {
-    let mut beside = ClientOptions {
+    let mut local = ClientOptions {
         namenodes: vec![own.clone()],
         proxied: Some(ProxiedUser {
             name: NOBODY.into(),
@@ -61,12 +61,12 @@ pub fn namenode(
         }),
         ..options.client.clone()
     };
-    beside.failover.window_ms = OWN_WINDOW_MS;
-    let beside = connect(beside, &options.identity)?;
+    local.failover.window_ms = OWN_WINDOW_MS;
+    let local = connect(local, &options.identity)?;
     let node = Namenode {
         nameservice: Nameservice::new(options),
-        own: beside.clone(),
-        datanodes: Datanodes::new(beside, own),
+        own: local.clone(),
+        datanodes: Datanodes::new(local, own),
         data,
     };
     let routes = Router::new()
@@ -77,7 +77,7 @@ pub fn namenode(
 }
 
 async fn handle(State(node): State<Arc<Namenode>>, request: Request) -> Response {
-    let (parts, mut upload) = opened(request);
+    let (parts, mut upload) = split_request(request);
     let answer = node.answer(&parts, &mut upload).await;
     finish(answer, upload).await
 }
@@ -88,21 +88,21 @@ impl Namenode {
         parts: &Parts,
         upload: &mut Option<Upload>,
     ) -> Result<Response, RemoteException> {
-        let asked = self.nameservice.admit(parts)?;
+        let admitted = self.nameservice.admit(parts)?;
         // A web page can neither fail over to another NameNode nor follow a redirect to a DataNode,
         // because browsers hide cross-origin responses from it. The client used below finds the
         // active NameNode on its own.
-        let data = if asked.parameters.flag(DATA, false)? {
+        let data = if admitted.parameters.flag(DATA, false)? {
             DataPath::Namenode
         } else {
             self.check_active().await?;
             self.data
         };
-        let dfs = self.nameservice.client(&asked.user)?;
-        if asked.real_user().is_some() {
+        let dfs = self.nameservice.client(&admitted.user)?;
+        if admitted.real_user().is_some() {
             check_impersonation(&dfs).await?;
         }
-        match (asked.operation, data) {
+        match (admitted.operation, data) {
             (
                 Operation::Open
                 | Operation::Create
@@ -110,28 +110,28 @@ impl Namenode {
                 | Operation::GetFileChecksum,
                 DataPath::Datanodes,
             ) => {
-                let address = self.datanode_for(&dfs, &asked).await?;
-                self.redirect(&asked, &address, &[])
+                let address = self.datanode_for(&dfs, &admitted).await?;
+                self.redirect(&admitted, &address, &[])
             }
             (Operation::GetFileChecksum, DataPath::Namenode) => {
-                transfer::checksum(&dfs, &asked.path).await
+                transfer::checksum(&dfs, &admitted.path).await
             }
             (Operation::Open | Operation::Create | Operation::Append, DataPath::Namenode) => {
-                self.pass_on(dfs, &asked, upload).await
+                self.proxy_data(dfs, &admitted, upload).await
             }
             (Operation::GetFileBlockLocations, _) => {
-                let located = locations(&dfs, &asked, None).await?;
+                let located = locations(&dfs, &admitted, None).await?;
                 Ok(json::answer(&json::block_locations(&located)).into_response())
             }
-            (Operation::GetBlockLocations, _) => self.located_blocks(&dfs, &asked).await,
+            (Operation::GetBlockLocations, _) => self.located_blocks(&dfs, &admitted).await,
             (operation, _) => {
-                let asked = Asked {
+                let admitted = PathRequest {
                     dfs: &dfs,
-                    user: &asked.user.name,
-                    path: &asked.path,
-                    parameters: &asked.parameters,
+                    user: &admitted.user.name,
+                    path: &admitted.path,
+                    parameters: &admitted.parameters,
                 };
-                asked.answer(operation).await
+                admitted.answer(operation).await
             }
         }
     }
@@ -154,18 +154,22 @@ impl Namenode {
 
     /// Returns the HTTP address of the DataNode to redirect the client to. Prefers a node that
     /// holds the requested bytes or, for an append, the end of the file.
-    async fn datanode_for(&self, dfs: &Dfs, asked: &Admitted) -> Result<String, RemoteException> {
-        let excluded = Excluded::parse(asked.parameters.text("excludedatanodes"));
-        check_new_path(&asked.path).map_err(ClientError::Fault)?;
+    async fn datanode_for(
+        &self,
+        dfs: &Dfs,
+        admitted: &Admitted,
+    ) -> Result<String, RemoteException> {
+        let excluded = Excluded::parse(admitted.parameters.text("excludedatanodes"));
+        check_new_path(&admitted.path).map_err(ClientError::Fault)?;
         let nodes = self.datanodes.all().await?;
-        if let Some(offset) = offset_of_interest(dfs, asked).await? {
-            let located = locations(dfs, asked, Some((offset, 1))).await?;
+        if let Some(offset) = offset_of_interest(dfs, admitted).await? {
+            let located = locations(dfs, admitted, Some((offset, 1))).await?;
             let replicas = located.blocks.first().map(|block| &*block.locations);
             if let Some(node) = holder(&nodes, replicas.unwrap_or_default(), &excluded) {
                 return Ok(node.http.to_string());
             }
         }
-        let node = self.datanodes.any(&nodes, asked.peer, &excluded)?;
+        let node = self.datanodes.any(&nodes, admitted.peer, &excluded)?;
         Ok(node.http.to_string())
     }
 
@@ -173,26 +177,29 @@ impl Namenode {
     /// client set `noredirect`.
     fn redirect(
         &self,
-        asked: &Admitted,
+        admitted: &Admitted,
         address: &str,
         more: &[(&str, &str)],
     ) -> Result<Response, RemoteException> {
-        let op = asked.parameters.op();
+        let op = admitted.parameters.op();
         let mut first = vec![
             ("op", &*op),
             // As in HDFS, this parameter must not come last, because programs that edit the URL
             // look for the `&` after it.
             (NAMESERVICE, &*self.nameservice.authority),
-            ("user.name", asked.real_user().unwrap_or(&asked.user.name)),
+            (
+                "user.name",
+                admitted.real_user().unwrap_or(&admitted.user.name),
+            ),
         ];
         first.extend(more);
         let without = ["noredirect", "excludedatanodes"];
-        let query = asked.parameters.query(&without, &first);
+        let query = admitted.parameters.query(&without, &first);
         let url = format!(
             "http://{address}{PREFIX}{}?{query}",
-            escape_path(&asked.path)
+            escape_path(&admitted.path)
         );
-        if asked.parameters.flag("noredirect", false)? {
+        if admitted.parameters.flag("noredirect", false)? {
             return Ok(json::answer(&json::location(&url)).into_response());
         }
         let location = HeaderValue::try_from(url)
@@ -206,25 +213,25 @@ impl Namenode {
 
     /// Proxies data through this server. Clients that write in two steps are redirected back to
     /// this server for the second step.
-    async fn pass_on(
+    async fn proxy_data(
         &self,
         dfs: Dfs,
-        asked: &Admitted,
+        admitted: &Admitted,
         upload: &mut Option<Upload>,
     ) -> Result<Response, RemoteException> {
-        let (path, parameters) = (&*asked.path, &asked.parameters);
-        let is_second = match asked.operation {
+        let (path, parameters) = (&*admitted.path, &admitted.parameters);
+        let is_second = match admitted.operation {
             Operation::Open => !parameters.flag("noredirect", false)?,
             _ => parameters.flag(DATA, false)?,
         };
         if !is_second {
-            let host = asked.host.as_deref().ok_or_else(|| {
+            let host = admitted.host.as_deref().ok_or_else(|| {
                 let message = "the request has no Host header: there is no URL for the data";
                 RemoteException::new(ILLEGAL_ARGUMENT, message)
             })?;
-            return self.redirect(asked, host, &[(DATA, "true")]);
+            return self.redirect(admitted, host, &[(DATA, "true")]);
         }
-        match asked.operation {
+        match admitted.operation {
             Operation::Open => transfer::open(&dfs, path, parameters).await,
             Operation::Append => transfer::append(dfs, path, upload).await,
             _ => transfer::create(dfs, path, parameters, upload, &self.nameservice.authority).await,
@@ -234,10 +241,10 @@ impl Namenode {
     async fn located_blocks(
         &self,
         dfs: &Dfs,
-        asked: &Admitted,
+        admitted: &Admitted,
     ) -> Result<Response, RemoteException> {
         let nodes = self.datanodes.all().await?;
-        let located = locations(dfs, asked, None).await?;
+        let located = locations(dfs, admitted, None).await?;
         let value = json::located_blocks(&located, &nodes);
         Ok(json::answer(&value).into_response())
     }
@@ -258,20 +265,23 @@ async fn check_impersonation(dfs: &Dfs) -> Result<(), RemoteException> {
 
 /// Returns the file offset that determines which DataNode should serve the request, or `None` if
 /// any DataNode will do.
-async fn offset_of_interest(dfs: &Dfs, asked: &Admitted) -> Result<Option<u64>, RemoteException> {
-    if asked.operation == Operation::Create {
+async fn offset_of_interest(
+    dfs: &Dfs,
+    admitted: &Admitted,
+) -> Result<Option<u64>, RemoteException> {
+    if admitted.operation == Operation::Create {
         return Ok(None);
     }
-    let path = &asked.path;
+    let path = &admitted.path;
     let Some(status) = dfs.try_file_status(path).await? else {
         let message = format!("File {path} not found.");
         return Err(RemoteException::new(FILE_NOT_FOUND, message));
     };
     let size = status.length;
-    if asked.operation != Operation::Open {
+    if admitted.operation != Operation::Open {
         return Ok(size.checked_sub(1));
     }
-    let offset = asked.parameters.number("offset", i64::MAX as u64)?;
+    let offset = admitted.parameters.number("offset", i64::MAX as u64)?;
     let offset = offset.unwrap_or(0);
     // An open file may be longer than the length recorded by the NameNode.
     if offset >= size && size > 0 && !status.under_construction {
@@ -285,21 +295,21 @@ async fn offset_of_interest(dfs: &Dfs, asked: &Admitted) -> Result<Option<u64>, 
 /// request. Replicas closest to the client come first.
 async fn locations(
     dfs: &Dfs,
-    asked: &Admitted,
+    admitted: &Admitted,
     range: Option<(u64, u64)>,
 ) -> Result<LocatedBlocks, RemoteException> {
-    let most = i64::MAX as u64;
+    let max = i64::MAX as u64;
     let (offset, length) = match range {
         Some(range) => range,
         None => {
-            let number = |name| asked.parameters.number(name, most);
+            let number = |name| admitted.parameters.number(name, max);
             (
                 number("offset")?.unwrap_or(0),
-                number("length")?.unwrap_or(most),
+                number("length")?.unwrap_or(max),
             )
         }
     };
     Ok(dfs
-        .locations_for(&asked.path, offset, length, asked.peer)
+        .locations_for(&admitted.path, offset, length, admitted.peer)
         .await?)
 }

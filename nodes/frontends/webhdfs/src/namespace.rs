@@ -19,14 +19,14 @@ use serde_json::Value;
 const DIRECTORY_PERMISSION: u16 = 0o755;
 
 /// A request that operates on a path.
-pub(crate) struct Asked<'a> {
+pub(crate) struct PathRequest<'a> {
     pub(crate) dfs: &'a Dfs,
     pub(crate) user: &'a str,
     pub(crate) path: &'a str,
     pub(crate) parameters: &'a Parameters,
 }
 
-impl Asked<'_> {
+impl PathRequest<'_> {
     /// Runs the operation. Operations that involve file data, block locations or DataNodes are
     /// handled elsewhere.
     pub(crate) async fn answer(&self, operation: Operation) -> Result<Response, RemoteException> {

@@ -171,7 +171,7 @@ mod tests {
     use crate::exception::ILLEGAL_ARGUMENT;
 
     #[test]
-    fn each_operation_has_its_method() {
+    fn operation_requires_the_correct_http_method() {
         let parse = Operation::parse;
         assert_eq!(parse(&Method::PUT, "MKDIRS").unwrap(), Operation::Mkdirs);
         let wrong = parse(&Method::GET, "MKDIRS").unwrap_err();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_says_so_by_name() {
+    fn error_names_the_unsupported_operation() {
         for (method, name) in [(Method::PUT, "SETXATTR"), (Method::GET, "NULL")] {
             let error = Operation::parse(&method, name).unwrap_err();
             assert_eq!(error.class, UNSUPPORTED);

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn names_come_in_any_case_and_values_as_programs_write_them() {
+    fn names_are_case_insensitive_and_values_are_decoded() {
         let found = parse("OP=mkdirs&Recursive=True&startAfter=a+b%2Bc&empty=&flag");
         assert_eq!(found.op(), "MKDIRS");
         assert!(found.flag("recursive", false).unwrap());
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirect_carries_the_parameters_on() {
+    fn redirect_preserves_parameters() {
         let found = parse("op=create&noredirect=true&user.name=ann&x=a%26b+c");
         let query = found.query(&["noredirect"], &[("op", "CREATE")]);
         assert_eq!(query, "op=CREATE&user.name=ann&x=a%26b%20c");

@@ -67,7 +67,7 @@ impl Nameservice {
         let peer = request.extensions.get::<Peer>();
         let client = peer.map(|Peer(client)| *client);
         let origin = client.unwrap_or_else(Origin::unknown);
-        let user = self.let_in(request, origin, &parameters);
+        let user = self.authorize(request, origin, &parameters);
         let user = user.inspect_err(|refusal| {
             if let Some(left_out) = self.refusal_limit.admit(uptime()) {
                 let (address, reason) = (origin.address, &refusal.message);
@@ -86,7 +86,7 @@ impl Nameservice {
     }
 
     /// Runs the access checks and returns the request's effective user.
-    fn let_in(
+    fn authorize(
         &self,
         request: &Parts,
         origin: Origin,
@@ -104,7 +104,7 @@ impl Nameservice {
 }
 
 /// Splits a request into its head and body.
-pub(crate) fn opened(request: Request) -> (Parts, Option<Upload>) {
+pub(crate) fn split_request(request: Request) -> (Parts, Option<Upload>) {
     let (parts, body) = request.into_parts();
     let upload = Upload::new(&parts.headers, body);
     (parts, Some(upload))

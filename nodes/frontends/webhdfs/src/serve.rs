@@ -31,8 +31,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub async fn serve(listener: TcpListener, routes: Router) {
     let free = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let place = Arc::clone(&free).acquire_owned().await;
-        let place = place.expect("nobody closes the semaphore");
+        let permit = Arc::clone(&free).acquire_owned().await;
+        let permit = permit.expect("nobody closes the semaphore");
         let (stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -46,7 +46,7 @@ pub async fn serve(listener: TcpListener, routes: Router) {
             if let Err(error) = serve_client(stream, peer, routes).await {
                 tracing::debug!("HTTP connection of {peer} ended: {error}");
             }
-            drop(place);
+            drop(permit);
         });
     }
 }

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_made_with_hdfs_defaults() {
+    fn files_are_created_with_hdfs_defaults() {
         assert_eq!(options("").unwrap(), CreateOptions::default());
         let all =
             "permission=600&overwrite=True&createparent=false&replication=2&blocksize=1048576";
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn javas_create_flags_are_understood() {
+    fn java_create_flags_are_parsed() {
         assert!(options("createflag=CREATE%2COVERWRITE").unwrap().overwrite);
         assert!(!options("createflag=create,sync_block").unwrap().overwrite);
         assert!(!options("createflag=create,append").unwrap().overwrite);

@@ -23,14 +23,14 @@ pub(crate) struct Upload {
     data: BodyDataStream,
     /// Whether the client is waiting for permission to send (`Expect: 100-continue`). Reading the
     /// body grants that permission.
-    is_held_back: bool,
+    expects_continue: bool,
 }
 
 impl Upload {
     pub(crate) fn new(headers: &HeaderMap, body: Body) -> Self {
         Self {
             data: body.into_data_stream(),
-            is_held_back: headers.contains_key(EXPECT),
+            expects_continue: headers.contains_key(EXPECT),
         }
     }
 
@@ -39,7 +39,7 @@ impl Upload {
     /// # Errors
     /// Returns a message describing the cause if the body ends prematurely.
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, String>> {
-        self.is_held_back = false;
+        self.expects_continue = false;
         match timeout(SILENCE_MAX, self.data.next()).await {
             Ok(bytes) => Some(bytes?.map_err(|error| error.to_string())),
             Err(_) => Some(Err(format!("nothing came for {SILENCE_MAX:?}"))),
@@ -49,7 +49,7 @@ impl Upload {
     /// Drains the rest of the body unless it is too long. Returns `false` if the connection cannot
     /// be reused.
     pub(crate) async fn discard(mut self) -> bool {
-        if self.is_held_back {
+        if self.expects_continue {
             return false;
         }
         let reading = async {
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_nobody_wants_is_read_within_a_limit() {
+    async fn unused_body_is_drained_up_to_a_limit() {
         let none = HeaderMap::new();
         assert!(Upload::new(&none, Body::empty()).discard().await);
         assert!(Upload::new(&none, sent(64)).discard().await);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nobody_waits_for_a_body_that_does_not_come() {
+    async fn stalled_body_times_out() {
         let none = HeaderMap::new();
         let never = || Body::from_stream(stream::pending::<Result<Bytes, std::io::Error>>());
         assert!(!Upload::new(&none, never()).discard().await);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_waits_for_leave_is_not_given_it_for_nothing() {
+    async fn discarding_a_body_does_not_send_100_continue() {
         let mut headers = HeaderMap::new();
         headers.insert(EXPECT, "100-continue".parse().unwrap());
         let never = Body::from_stream(stream::pending::<Result<Bytes, std::io::Error>>());

@@ -41,21 +41,21 @@ const OPERATIONS: [(&str, &[&str]); 4] = [
 ];
 
 /// Sends a request with the given header and returns the entire response.
-async fn ask(server: SocketAddr, method: &str, path: &str, header: &str) -> String {
+async fn send_request(server: SocketAddr, method: &str, path: &str, header: &str) -> String {
     let mut stream = TcpStream::connect(server).await.unwrap();
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: {server}\r\n{header}Connection: close\r\nContent-Length: 0\r\n\r\n"
     );
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 /// The server rejects unlisted users, clients on other networks and cross-origin pages without
 /// contacting a NameNode.
 #[tokio::test]
-async fn who_is_not_let_in_reaches_no_namenode() {
+async fn rejected_requests_never_reach_a_namenode() {
     let (ca, _) = ClusterCa::generate("test", Validity::days(1)).unwrap();
     let issued = ca.issue(Role::Namenode, "nn1", &[], Validity::days(1));
     let issued = issued.unwrap();
@@ -96,8 +96,8 @@ async fn who_is_not_let_in_reaches_no_namenode() {
             name: "nn1".into(),
             address,
         };
-        let beside_namenode = namenode(options.clone(), own, DataPath::default());
-        for routes in [beside_namenode.unwrap(), datanode(vec![options])] {
+        let namenode_routes = namenode(options.clone(), own, DataPath::default());
+        for routes in [namenode_routes.unwrap(), datanode(vec![options])] {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
             let listener = listener.unwrap();
             let server = listener.local_addr().unwrap();
@@ -107,10 +107,10 @@ async fn who_is_not_let_in_reaches_no_namenode() {
             for (method, names) in all.filter(|(method, _)| header.is_empty() || *method != "GET") {
                 for name in names {
                     let path = format!("/webhdfs/v1/f?op={name}&user.name={user}");
-                    let answer = ask(server, method, &path, header).await;
-                    let is_refused = answer.starts_with("HTTP/1.1 403")
-                        && answer.contains("\"AuthorizationException\"");
-                    assert!(is_refused, "{name} for {user}: {answer}");
+                    let response = send_request(server, method, &path, header).await;
+                    let is_refused = response.starts_with("HTTP/1.1 403")
+                        && response.contains("\"AuthorizationException\"");
+                    assert!(is_refused, "{name} for {user}: {response}");
                 }
             }
         }

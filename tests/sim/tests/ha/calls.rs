@@ -129,7 +129,7 @@ fn a_power_failure_of_the_whole_quorum_loses_nothing() {
             acknowledged.push(path);
         }
         let (writer, dfs) = (cluster.admin, cluster.dfs.clone());
-        let under_way: Vec<_> = (0..20)
+        let in_flight: Vec<_> = (0..20)
             .map(|at| mkdirs(&cluster, &dfs, writer, format!("/under-way-{at}")))
             .collect();
         cluster
@@ -153,8 +153,8 @@ fn a_power_failure_of_the_whole_quorum_loses_nothing() {
         for path in &acknowledged {
             assert!(cluster.exists(path), "seed {seed}: {path}");
         }
-        cluster.until("the others' calls end", |_| all_done(&under_way));
-        for (at, one) in under_way.iter().enumerate() {
+        cluster.until("the others' calls end", |_| all_done(&in_flight));
+        for (at, one) in in_flight.iter().enumerate() {
             if one.borrow_mut().take().expect("done").is_ok() {
                 assert!(cluster.exists(&format!("/under-way-{at}")), "seed {seed}");
             }

@@ -16,7 +16,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// How long to wait for a node to respond, in milliseconds.
-const ANSWER_MS: u64 = 3_000;
+const RESPONSE_TIMEOUT_MS: u64 = 3_000;
 /// Clock skew above this many milliseconds is a warning.
 const APART_MS: u64 = 1_000;
 /// Clock skew above this many milliseconds is an error, because certificates and tokens may be
@@ -120,7 +120,7 @@ impl Cluster {
             return Ok(nothing("there is no certificate to ask with".into()));
         };
         let mut options = hadal_launcher::client_options(config)?;
-        options.failover.window_ms = ANSWER_MS;
+        options.failover.window_ms = RESPONSE_TIMEOUT_MS;
         let runtime = session::runtime()?;
         let cluster = runtime.block_on(async {
             let dfs = hadal_client::connect(options, &identity)?;

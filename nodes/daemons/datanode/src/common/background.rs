@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// How long a client is considered active after it last transferred data.
-const CLIENT_STAYS_MS: u64 = 1_000;
+const CLIENT_ACTIVE_MS: u64 = 1_000;
 /// The minimum interval between updates to the client activity timestamp. Every shard reads it, so
 /// writes are expensive.
-const NOTE_MS: u64 = 100;
+const UPDATE_INTERVAL_MS: u64 = 100;
 
 /// Tracks the disk time available for background reads.
 pub(crate) struct Background {
@@ -52,8 +52,8 @@ impl Background {
 
     /// Records that a client is reading or writing.
     pub(crate) fn handle_client(&self, now: Tick) {
-        let until = now.after_ms(CLIENT_STAYS_MS);
-        if Tick(self.clients_until.load(Relaxed)).after_ms(NOTE_MS) <= until {
+        let until = now.after_ms(CLIENT_ACTIVE_MS);
+        if Tick(self.clients_until.load(Relaxed)).after_ms(UPDATE_INTERVAL_MS) <= until {
             self.clients_until.fetch_max(until.0, Relaxed);
         }
     }
@@ -139,9 +139,9 @@ mod tests {
     use std::task::Poll;
 
     /// A clock that the test advances manually.
-    struct Hand(Cell<Tick>);
+    struct ManualClock(Cell<Tick>);
 
-    impl Clock for Hand {
+    impl Clock for ManualClock {
         fn now(&self) -> Tick {
             self.0.get()
         }
@@ -164,8 +164,8 @@ mod tests {
     /// While clients are active, only one task reads from a disk at a time. The next task is woken
     /// when the current one finishes its read or is dropped.
     #[test]
-    fn whoever_reads_or_gives_up_wakes_the_next() {
-        let clock = Hand(Cell::new(Tick::from_ms(10_000)));
+    fn finished_or_dropped_task_wakes_the_next() {
+        let clock = ManualClock(Cell::new(Tick::from_ms(10_000)));
         let background = Background::new(50);
         background.handle_client(clock.now());
         let begin = || background.begin(WorkClass::Scan, DISK);
@@ -193,8 +193,8 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_forgotten_after_a_while() {
-        let clock = Hand(Cell::new(Tick::from_ms(10_000)));
+    fn throttling_stops_when_clients_go_idle() {
+        let clock = ManualClock(Cell::new(Tick::from_ms(10_000)));
         let background = Background::new(50);
         background.handle_client(clock.now());
         let (first, second) = (
@@ -204,7 +204,7 @@ mod tests {
         assert!(first.turn(&clock).now_or_never().is_some());
         let mut waits = pin!(second.turn(&clock));
         assert!((&mut waits).now_or_never().is_none());
-        clock.0.set(clock.now().after_ms(CLIENT_STAYS_MS));
+        clock.0.set(clock.now().after_ms(CLIENT_ACTIVE_MS));
         assert!((&mut waits).now_or_never().is_some());
     }
 }

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copies_wait_for_each_other_in_steps() {
+    fn transfers_share_the_budget_in_steps() {
         let budget = BalanceBudget::new(1_000_000);
         let now = Tick::from_ms(5_000);
         assert_eq!(

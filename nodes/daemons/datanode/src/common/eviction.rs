@@ -8,30 +8,30 @@ use std::sync::Arc;
 /// Asks the writers of one shard to continue without this DataNode.
 pub(crate) struct Eviction {
     common: Arc<Common>,
-    ordered: Notify,
+    evicted: Notify,
 }
 
 impl Eviction {
     pub(crate) fn new(common: Arc<Common>) -> Self {
         Self {
             common,
-            ordered: Notify::new(),
+            evicted: Notify::new(),
         }
     }
 
-    /// Returns a mark for the current moment, to pass to [`Self::ordered_since`].
+    /// Returns a mark for the current moment, to pass to [`Self::evicted_since`].
     pub(crate) fn mark(&self) -> u64 {
-        self.ordered.mark()
+        self.evicted.mark()
     }
 
     /// Resolves when writers that were active at `mark` are evicted.
-    pub(crate) async fn ordered_since(&self, mark: u64) {
-        self.ordered.changed(mark).await;
+    pub(crate) async fn evicted_since(&self, mark: u64) {
+        self.evicted.changed(mark).await;
     }
 
     /// Evicts all current writers on this shard.
     pub(crate) fn evict(&self) {
-        self.ordered.notify();
+        self.evicted.notify();
     }
 
     /// Returns the fault that tells a writer why it was evicted.

@@ -86,9 +86,9 @@ impl Counter {
         self.0.load(Relaxed)
     }
 
-    /// Increments the count if it is below `most`.
-    pub(crate) fn count_below(&self, most: u32) -> Option<Counted> {
-        let more = |count: u32| (count < most).then(|| count + 1);
+    /// Increments the count if it is below `limit`.
+    pub(crate) fn count_below(&self, limit: u32) -> Option<Counted> {
+        let more = |count: u32| (count < limit).then(|| count + 1);
         let counted = self.0.fetch_update(Relaxed, Relaxed, more);
         counted.is_ok().then(|| Counted(self.clone()))
     }
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_counted_counts_while_it_lives() {
+    fn dropping_a_guard_decrements_the_count() {
         let counter = Counter::default();
         let one = counter.count_below(2).expect("room");
         let two = counter.count();

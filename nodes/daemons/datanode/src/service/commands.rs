@@ -14,7 +14,7 @@ use std::rc::Rc;
 use store_replica::{ReplicaStore, StoreError};
 
 /// The maximum number of concurrent deletions per command.
-const DELETIONS_AT_ONCE: usize = 32;
+const CONCURRENT_DELETIONS: usize = 32;
 /// Commands that take longer than this are logged (HDFS: `dfs.datanode.processcommands.threshold`).
 const SLOW_MS: u64 = 2_000;
 
@@ -119,7 +119,7 @@ async fn invalidate<E: Env>(shard: Rc<Shard<E>>, blocks: Vec<Block>, upgrade: Op
         .into_iter()
         .map(|block| invalidate_one(&shard, &store, &removing, block, upgrade));
     futures_util::stream::iter(deletions)
-        .buffer_unordered(DELETIONS_AT_ONCE)
+        .buffer_unordered(CONCURRENT_DELETIONS)
         .for_each(|()| ready(()))
         .await;
     let took_ms = shard.env.now().ms_since(began);

@@ -92,13 +92,13 @@ fn fail_for_others<E: Env>(service: &Rc<BlockPoolService<E>>, new: &[(PathBuf, S
 /// Reports the failure to every NameNode, then stops the process.
 async fn stop_process<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
     let all = service.all();
-    join_all(all.iter().map(|service| report_end(service, reason))).await;
+    join_all(all.iter().map(|service| report_exit(service, reason))).await;
     service.env.stop(EXIT_VOLUMES_FAILED, reason);
 }
 
 /// Tells a nameservice's NameNodes why the process is exiting, and waits briefly for their
 /// responses.
-async fn report_end<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
+async fn report_exit<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
     let now = service.env.now();
     for slot in service.slots() {
         let mut actor = slot.actor.borrow_mut();

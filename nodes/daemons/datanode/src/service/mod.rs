@@ -103,7 +103,7 @@ pub(crate) struct BlockPoolService<E: Env> {
     /// Whether an actor is currently opening the volumes.
     opening: Cell<bool>,
     /// Held while restoring replicas from the trash.
-    pub(crate) bringing_back: Mutex<()>,
+    pub(crate) restore_lock: Mutex<()>,
     /// Reloads the list of NameNodes from the configuration.
     namenodes: Option<NamenodeList>,
     /// Tickets for short-circuit reads, if enabled.
@@ -155,7 +155,7 @@ impl<E: Env> BlockPoolService<E> {
             failed_dirs: RefCell::new(found.failed),
             known_volumes: found.known,
             opening: Cell::new(false),
-            bringing_back: Mutex::default(),
+            restore_lock: Mutex::default(),
             namenodes,
             local,
             env,
@@ -166,7 +166,7 @@ impl<E: Env> BlockPoolService<E> {
 
     /// Gives this service the list of all services in the process. Must be called once, before any
     /// other method.
-    pub(crate) fn meet(&self, all: &[Rc<Self>]) {
+    pub(crate) fn set_services(&self, all: &[Rc<Self>]) {
         let all = all.iter().map(Rc::downgrade).collect();
         // This only fails if the list is already set.
         drop(self.all.set(all));

@@ -35,7 +35,7 @@ pub(crate) async fn handle_outcome<E: Env>(
     outcome: Outcome,
 ) {
     let was_refused = slot.actor.borrow().refusal().is_some();
-    handle_answer(service, slot, outcome).await;
+    handle_response(service, slot, outcome).await;
     if let Some((reason, again)) = slot.actor.borrow().refusal()
         && !was_refused
     {
@@ -65,7 +65,7 @@ pub(crate) async fn handle_outcome<E: Env>(
 
 /// Records the namespace's format version in the data directories. The recorded version never
 /// decreases, even if a lagging standby reports an older one.
-async fn note_format<E: Env>(service: &BlockPoolService<E>, format: FormatVersion) {
+async fn record_format<E: Env>(service: &BlockPoolService<E>, format: FormatVersion) {
     if service.format.get() >= Some(format) {
         return;
     }
@@ -81,7 +81,7 @@ async fn note_format<E: Env>(service: &BlockPoolService<E>, format: FormatVersio
     }
 }
 
-async fn handle_answer<E: Env>(
+async fn handle_response<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     slot: &Rc<ActorSlot>,
     outcome: Outcome,
@@ -113,7 +113,7 @@ async fn handle_answer<E: Env>(
             if !Planted::ForgetNewKeys.is_on() {
                 service.common.keys.learn(now, &keys);
             }
-            note_format(service, format).await;
+            record_format(service, format).await;
             // Apply the claim first, because a newly active NameNode may include commands in its
             // first heartbeat response.
             apply_claim(service, slot, &claim).await;
@@ -275,7 +275,7 @@ async fn handle_registered<E: Env>(
         );
     }
     service.common.keys.learn(now, keys);
-    note_format(service, format).await;
+    record_format(service, format).await;
     service.env.serves();
     slot.actor.borrow_mut().handle_registered(now);
     tracing::info!("registered with NameNode {}", slot.peer.name);

@@ -73,7 +73,7 @@ fn open_writes<E: Env>(shard: &Rc<Shard<E>>) -> Vec<(PathBuf, Vec<Block>)> {
 }
 
 /// Saves the list of a nameservice's open replicas.
-async fn remember_open_replicas<E: Env>(service: &BlockPoolService<E>) {
+async fn save_open_replicas<E: Env>(service: &BlockPoolService<E>) {
     let expires_ms = service.env.wall_ms() + service.config.restart_replica_expiration_ms;
     let mut open: BTreeMap<PathBuf, Vec<Block>> = BTreeMap::new();
     for (dir, more) in service.ask_each(open_writes).await.into_iter().flatten() {
@@ -97,7 +97,7 @@ async fn finish_shutdown<E: Env>(service: Rc<BlockPoolService<E>>, for_upgrade: 
     }
     if for_upgrade {
         for service in service.all() {
-            remember_open_replicas(&service).await;
+            save_open_replicas(&service).await;
         }
     }
     let flushed = service.env.now().after_ms(FLUSH_MS);

@@ -37,11 +37,11 @@ pub(crate) async fn bring_back<E: Env>(
     };
     // Make the other actors wait too. Once all DataNodes have reported, a NameNode abandons the
     // last block of an open file if none of them has it.
-    let _turn = service.bringing_back.lock().await;
+    let _turn = service.restore_lock.lock().await;
     let mut is_changed = false;
     for back in rolled_back {
         if store.trash_upgrades().contains(&back.upgrade) {
-            bring_back_one(service, *back).await;
+            restore_one(service, *back).await;
             is_changed = true;
         }
     }
@@ -56,7 +56,7 @@ pub(crate) async fn bring_back<E: Env>(
     }
 }
 
-async fn bring_back_one<E: Env>(service: &Rc<BlockPoolService<E>>, rolled_back: RolledBack) {
+async fn restore_one<E: Env>(service: &Rc<BlockPoolService<E>>, rolled_back: RolledBack) {
     let (working, finished) = async_channel::bounded::<()>(1);
     service.on_each(move |shard| {
         let (shard, working) = (Rc::clone(shard), working.clone());

@@ -63,7 +63,7 @@ mod tests {
     use std::cell::RefCell;
 
     #[test]
-    fn jobs_run_in_the_order_in_which_they_were_sent() {
+    fn jobs_run_in_send_order() {
         let (sender, receiver) = jobs::<RefCell<Vec<u32>>>();
         let list = Rc::new(RefCell::new(Vec::new()));
         sender.send(|list| list.borrow_mut().push(1));

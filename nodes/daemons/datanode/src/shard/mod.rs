@@ -260,7 +260,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// Records the latency of a replica sync that started at `began`.
-    pub(crate) fn note_sync(&self, storage: StorageUuid, began: Tick) {
+    pub(crate) fn record_sync(&self, storage: StorageUuid, began: Tick) {
         let now = self.env.now();
         let mut syncs = self.syncs.borrow_mut();
         let mean = syncs.entry(storage).or_default();

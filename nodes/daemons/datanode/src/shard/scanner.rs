@@ -19,7 +19,7 @@ use store_record::{Contents, Record, RecordError};
 use store_replica::{StoreError, VerifyOutcome};
 
 /// The minimum number of bytes charged per replica, which accounts for reading its headers.
-const LEAST_BYTES: u64 = 4096;
+const MIN_BYTES: u64 = 4096;
 /// How long the directory scanner pauses between batches of file names.
 const NAMES_PAUSE_MS: u64 = 1;
 /// The maximum number of unknown files to log by name. The rest are only counted.
@@ -184,7 +184,7 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
     };
     loop {
         let Some(info) = store.get(id) else { return };
-        done(LEAST_BYTES).await;
+        done(MIN_BYTES).await;
         let verified = store.verify_paced(id, &ready, &done).await;
         // Verification may have stopped in the middle of a part.
         reads.end_turn(shard.env.now());

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_works_once_and_expires() {
+    fn ticket_works_once_and_expires() {
         let reads = LocalReads::new("here", 0);
         let at = |ms| Tick(0).after_ms(ms);
         reads.issue(at(0), 7, "a".into(), block(1)).unwrap();
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_opened_again_is_read_through_the_cache() {
+    fn reopened_replica_is_read_through_the_cache() {
         let reads = LocalReads::new("here", 20);
         let open = |ticket: u64, id| {
             let path = PathBuf::from("a");

@@ -13,7 +13,7 @@ pub(crate) const IDLE_MS: u64 = 1_000;
 
 /// How long to wait for an error from a node that has stopped accepting frames. If the node sent
 /// one, it is already in flight.
-pub(crate) const LAST_WORD_MS: u64 = 500;
+pub(crate) const ERROR_ACK_WAIT_MS: u64 = 500;
 
 impl<E: Env> Shard<E> {
     /// Returns how long this node may spend on one step, including waiting for a buffer. This is

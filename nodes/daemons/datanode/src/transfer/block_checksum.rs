@@ -50,7 +50,7 @@ pub(crate) async fn block_checksum<E: Env>(
         .await
         .map_err(|error| fault_of(&error))?;
     while let Some(part) = reader.next().await.map_err(|error| fault_of(&error))? {
-        if !is_sound(&part, info.bytes_per_checksum as usize) {
+        if !matches_checksums(&part, info.bytes_per_checksum as usize) {
             shard.check_replica(block.id).await;
             let message = format!("the replica of {block} does not match its checksums");
             return Err(Fault::new(FaultClass::Corrupt, message));
@@ -76,7 +76,7 @@ pub(crate) async fn block_checksum<E: Env>(
     })
 }
 
-fn is_sound(part: &ReadPart, chunk: usize) -> bool {
+fn matches_checksums(part: &ReadPart, chunk: usize) -> bool {
     let mut pairs = part.data.chunks(chunk).zip(part.checksums.chunks_exact(4));
     pairs.all(|(data, stored)| crc32c(data).to_le_bytes() == *stored)
 }
@@ -161,7 +161,7 @@ mod tests {
 
     /// The expected values come from HDFS 3.5.0.
     #[test]
-    fn a_blocks_checksum_is_that_of_hdfs() {
+    fn block_checksum_matches_hdfs() {
         let data: Vec<u8> = (0..10_000u32).map(|at| (at % 251) as u8).collect();
         for (range, crc_type, chunk, md5, crc) in [
             (

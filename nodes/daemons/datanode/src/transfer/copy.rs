@@ -279,7 +279,7 @@ async fn send_once<E: Env>(
         match ack.ok_or_else(silent)?.map_err(lost)? {
             None => return Err(CopyFailure::lost("the target ended the stream")),
             Some(ack) => {
-                if let Some(broken) = refusal(&ack) {
+                if let Some(broken) = failure_from_ack(&ack) {
                     return Err(broken);
                 }
                 if ack.sequence.is_some_and(|sequence| sequence >= last) {
@@ -334,7 +334,7 @@ async fn stream<E: Env, C: Conn>(
 
 /// Returns the failure reported by an ack, if any. If the first target finds corrupt data, the
 /// local replica is suspect. If a later target does, the target before it is suspect.
-fn refusal(ack: &Ack) -> Option<CopyFailure> {
+fn failure_from_ack(ack: &Ack) -> Option<CopyFailure> {
     let fault = ack.fault.clone()?;
     if fault.class == FaultClass::Corrupt && ack.bad_node == Some(0) {
         return Some(CopyFailure::CorruptAtTarget(fault));
@@ -349,7 +349,7 @@ async fn read_fault<E: Env, C: Conn>(
 ) -> Option<CopyFailure> {
     let read = async {
         while let Ok(Some(ack)) = acks.next().await {
-            if let Some(broken) = refusal(&ack) {
+            if let Some(broken) = failure_from_ack(&ack) {
                 return Some(broken);
             }
         }

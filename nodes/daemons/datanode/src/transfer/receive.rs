@@ -16,7 +16,7 @@ use super::upstream::{AckSink, FrameSource};
 use crate::common::Counted;
 use crate::common::tokens::only_datanodes;
 use crate::error::fault_of;
-use crate::shard::timeouts::{IDLE_MS, LAST_WORD_MS};
+use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, IDLE_MS};
 use crate::shard::{NetConn, Shard};
 use futures_util::future::{Either, select};
 use futures_util::{FutureExt, select_biased};
@@ -276,7 +276,7 @@ async fn finalise<E: Env>(
         let began = shard.env.now();
         let finished = writer.finish(durably).await;
         if durably && finished.is_ok() {
-            shard.note_sync(storage, began);
+            shard.record_sync(storage, began);
         }
         (finished, ChangeKind::Received)
     };
@@ -308,7 +308,7 @@ async fn evicted<E: Env>(shard: &Shard<E>, header: &WriteBlock, mark: u64) -> Pi
     if is_copy(header) {
         return std::future::pending().await;
     }
-    shard.eviction.ordered_since(mark).await;
+    shard.eviction.evicted_since(mark).await;
     PipelineError::here(shard.eviction.fault(&shard.config.name))
 }
 
@@ -376,8 +376,8 @@ async fn frame_loop<E: Env>(
             if let Err(error) = sending.await {
                 // A node that stops accepting frames reports the reason and the node at fault. Give
                 // `ack_loop` time to read that report, which also ends this loop.
-                let last_word = shard.env.now().after_ms(LAST_WORD_MS);
-                shard.env.sleep_until(last_word).await;
+                let error_ack_deadline = shard.env.now().after_ms(ERROR_ACK_WAIT_MS);
+                shard.env.sleep_until(error_ack_deadline).await;
                 return Err(PipelineError::next(error.to_string()));
             }
         }

@@ -52,11 +52,11 @@ enum Failure {
 }
 
 async fn lead_recovery<E: Env>(shard: &Rc<Shard<E>>, work: &RecoveryWork) -> Result<(), Failure> {
-    let asked = work
+    let queries = work
         .locations
         .iter()
-        .map(|target| ask_location(shard, target, work.block, work.recovery_id));
-    let answers = join_all(asked).await;
+        .map(|target| query_location(shard, target, work.block, work.recovery_id));
+    let answers = join_all(queries).await;
     let plan = plan(work, &answers).map_err(Failure::Recovery)?;
     let updates = plan
         .participants
@@ -140,18 +140,18 @@ fn pool_of<E: Env>(shard: &Rc<Shard<E>>) -> BlockPoolId {
     shard.identity().map(|it| it.pool).unwrap_or_default()
 }
 
-fn is_here<E: Env>(shard: &Rc<Shard<E>>, target: &ReplicaTarget) -> bool {
+fn is_local<E: Env>(shard: &Rc<Shard<E>>, target: &ReplicaTarget) -> bool {
     let identity = shard.identity();
     identity.is_ok_and(|it| it.datanode == target.datanode)
 }
 
-async fn ask_location<E: Env>(
+async fn query_location<E: Env>(
     shard: &Rc<Shard<E>>,
     target: &ReplicaTarget,
     block: Block,
     recovery_id: GenerationStamp,
 ) -> LocationResponse {
-    let said = if is_here(shard, target) {
+    let result = if is_local(shard, target) {
         // Stopping the local writer can hang on a bad disk, which must not delay the other
         // locations.
         with_timeout(shard, init_replica(shard, block, recovery_id))
@@ -172,7 +172,7 @@ async fn ask_location<E: Env>(
             Err(fault) => Err(fault),
         }
     };
-    match said {
+    match result {
         Ok(Some(info)) => LocationResponse::Replica(info),
         Ok(None) => LocationResponse::Absent,
         Err(fault) if fault.class == FaultClass::RecoveryInProgress => LocationResponse::Preempted,
@@ -194,7 +194,7 @@ async fn update_location<E: Env>(
         length: participant.old_length,
         ..work.block
     };
-    if is_here(shard, target) {
+    if is_local(shard, target) {
         return update_replica(shard, block, work.recovery_id, new_length, work.upgrade)
             .await
             .map_err(|fault| fault.message);

@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_volumes_are_read_as_they_were_written_or_not_at_all() {
+    fn list_round_trips_and_rejects_truncation() {
         let known = KnownVolumes(BTreeMap::from([
             (PathBuf::from("/data/1"), StorageUuid(7)),
             (PathBuf::from("/data/a disk"), StorageUuid(u128::MAX)),

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_decodes_to_what_was_encoded() {
+    fn record_round_trips() {
         let block = |id| Block {
             id: BlockId(id),
             generation_stamp: GenerationStamp(id + 1),

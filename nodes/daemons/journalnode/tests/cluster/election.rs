@@ -17,13 +17,13 @@ use std::time::Duration;
 pub(crate) const TTL: u32 = 600;
 
 /// A client that sends election requests to the JournalNodes.
-struct Asker {
+struct ElectionClient {
     env: SimEnv,
     addresses: Vec<(String, SocketAddr)>,
     seq: u64,
 }
 
-impl Asker {
+impl ElectionClient {
     async fn ask(&self, jn: usize, call: Call) -> Result<Response, FaultClass> {
         let (name, address) = &self.addresses[jn];
         let expect = Expect::node(Role::Journalnode, name.clone());
@@ -83,10 +83,10 @@ impl Cluster {
             .add_node(name, role, address, |_| Box::pin(pending()))
     }
 
-    fn asking<T: 'static, F: Future<Output = T> + 'static>(
+    fn with_client<T: 'static, F: Future<Output = T> + 'static>(
         &self,
         node: NodeId,
-        scenario: impl FnOnce(Asker) -> F + 'static,
+        scenario: impl FnOnce(ElectionClient) -> F + 'static,
     ) -> T {
         let env = self.world.env_of(node);
         // Derive the sequence number from the clock, so that a later client with the same name
@@ -94,7 +94,7 @@ impl Cluster {
         let seq = env.now().as_ms();
         let addresses = self.addresses.clone();
         self.world.block_on(node, async move {
-            scenario(Asker {
+            scenario(ElectionClient {
                 env,
                 addresses,
                 seq,
@@ -107,22 +107,22 @@ impl Cluster {
 /// Each JournalNode grants one lease and reports it to any caller. A renewal below the acceptor's
 /// promised epoch is rejected.
 #[test]
-fn leases_are_granted_beside_real_promises() {
+fn leases_are_exclusive_and_respect_promised_epochs() {
     let cluster = Cluster::formatted(41);
     let nn2 = cluster.member("nn2", Role::Namenode);
     let client = cluster.member("ada", Role::Client);
     cluster.world.run_for(Duration::from_millis(u64::from(TTL)));
-    cluster.asking(cluster.namenode, |mut nn1| async move {
+    cluster.with_client(cluster.namenode, |mut nn1| async move {
         for jn in 0..3 {
             assert_eq!(nn1.lease(jn, 1, 0).await, Ok(()));
         }
     });
-    cluster.asking(nn2, |mut nn2| async move {
+    cluster.with_client(nn2, |mut nn2| async move {
         for jn in 0..3 {
             assert_eq!(nn2.lease(jn, 0, 0).await, Err(Refusal::Held));
         }
     });
-    cluster.asking(client, |client| async move {
+    cluster.with_client(client, |client| async move {
         let view = client.view(1).await;
         assert_eq!((view.holder.as_str(), view.serving), ("nn1", true));
         assert!(view.left_ms <= TTL && view.left_ms > 0);
@@ -132,7 +132,7 @@ fn leases_are_granted_beside_real_promises() {
     // The JournalNodes promise epoch 1 to the first claim and epoch 2 to the second.
     cluster.run(41, workload);
     cluster.run(42, workload);
-    cluster.asking(cluster.namenode, |mut nn1| async move {
+    cluster.with_client(cluster.namenode, |mut nn1| async move {
         let view = nn1.view(0).await;
         assert_eq!(view.promised, Epoch(2));
         assert_eq!(nn1.lease(0, 1, 0).await, Err(Refusal::BelowPromise));
@@ -143,7 +143,7 @@ fn leases_are_granted_beside_real_promises() {
 /// A restarted JournalNode grants no leases for one lease period. After that, it first accepts only
 /// the owner of the last epoch, and later any NameNode.
 #[test]
-fn a_restarted_journalnode_is_silent_then_prefers_the_last_owner() {
+fn restarted_journalnode_waits_then_prefers_the_last_owner() {
     let cluster = Cluster::formatted(43);
     let nn2 = cluster.member("nn2", Role::Namenode);
     cluster.run(43, workload);
@@ -151,7 +151,7 @@ fn a_restarted_journalnode_is_silent_then_prefers_the_last_owner() {
     // This is long enough for the peers to confirm the node's count, but shorter than its silent
     // period.
     cluster.world.run_for(Duration::from_millis(300));
-    cluster.asking(nn2, |mut nn2| async move {
+    cluster.with_client(nn2, |mut nn2| async move {
         assert_eq!(nn2.lease(0, 0, 0).await, Err(Refusal::Silence));
         let view = nn2.view(0).await;
         assert_eq!(view.promised, Epoch(1));
@@ -159,20 +159,20 @@ fn a_restarted_journalnode_is_silent_then_prefers_the_last_owner() {
         nn2.wait(u64::from(view.free_in_ms)).await;
         assert_eq!(nn2.lease(0, 0, 0).await, Err(Refusal::OwnerFirst));
     });
-    cluster.asking(cluster.namenode, |mut nn1| async move {
+    cluster.with_client(cluster.namenode, |mut nn1| async move {
         assert_eq!(nn1.lease(0, 0, 1).await, Ok(()));
     });
     cluster
         .world
         .run_for(Duration::from_millis(2 * u64::from(TTL)));
-    cluster.asking(nn2, |mut nn2| async move {
+    cluster.with_client(nn2, |mut nn2| async move {
         assert_eq!(nn2.lease(0, 0, 0).await, Ok(()));
     });
 }
 
 /// A node that may have lost its promises grants no leases, but still reports its view.
 #[test]
-fn learners_grant_nothing() {
+fn learners_do_not_grant_leases() {
     let cluster = Cluster::formatted(44);
     let image = cluster.world.disk_of(cluster.journalnodes[2]).image();
     cluster.run(44, workload);
@@ -184,7 +184,7 @@ fn learners_grant_nothing() {
         .put_back(&image);
     cluster.world.restart(cluster.journalnodes[2]);
     cluster.world.run_for(Duration::from_secs(5));
-    cluster.asking(cluster.namenode, |mut nn1| async move {
+    cluster.with_client(cluster.namenode, |mut nn1| async move {
         assert_eq!(nn1.lease(0, 0, 1).await, Ok(()));
         let lease = LeaseRequest {
             term: 1,

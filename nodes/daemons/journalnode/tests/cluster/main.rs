@@ -203,7 +203,7 @@ fn laggards_catch_up_inside_the_segment() {
 }
 
 #[test]
-fn a_second_process_on_the_directory_is_refused() {
+fn second_process_cannot_open_the_directory() {
     let cluster = Cluster::formatted(1);
     let mut spec = NodeSpec::new(
         "jn9",
@@ -230,7 +230,7 @@ fn a_second_process_on_the_directory_is_refused() {
 
 /// The errors identify unformatted nodes and nodes from another namespace.
 #[test]
-fn unformatted_and_foreign_nodes_refuse_by_name() {
+fn unformatted_and_foreign_nodes_return_specific_errors() {
     let cluster = Cluster::new(5);
     cluster.run(5, |mut nn| async move {
         let fault = nn.claim().await.unwrap_err();
@@ -262,7 +262,7 @@ fn unformatted_and_foreign_nodes_refuse_by_name() {
 /// After a failure, the node exits with the dedicated exit code and the others continue. No
 /// acknowledged edits are missing after a restart.
 #[test]
-fn every_disk_operation_may_fail_or_be_cut() {
+fn acked_edits_survive_a_failure_of_any_disk_operation() {
     let count = {
         let cluster = Cluster::formatted(11);
         let disk = cluster.world.disk_of(cluster.journalnodes[1]);
@@ -316,7 +316,7 @@ async fn workload(mut nn: Namenode) {
 
 /// A node restored from an old disk image comes back as a learner.
 #[test]
-fn a_node_on_an_old_disk_image_is_a_learner() {
+fn node_restored_from_old_disk_image_is_a_learner() {
     let cluster = Cluster::formatted(21);
     let jn2 = cluster.journalnodes[2];
     let image = cluster.world.disk_of(jn2).image();
@@ -336,7 +336,7 @@ fn a_node_on_an_old_disk_image_is_a_learner() {
 }
 
 #[test]
-fn unreadable_promises_are_not_new_ones() {
+fn corrupt_promises_file_prevents_startup() {
     let cluster = Cluster::formatted(31);
     let jn0 = cluster.journalnodes[0];
     cluster.world.crash(jn0, Crash::Process);
@@ -397,7 +397,7 @@ fn missed_segments_are_copied() {
 /// A JournalNode with an empty disk is formatted and refilled by its peers and the writer, and then
 /// votes again. After that, the cluster survives the loss of another node.
 #[test]
-fn a_wiped_journalnode_votes_again() {
+fn wiped_journalnode_votes_again() {
     for seed in 51..=54 {
         let cluster = Cluster::new(seed);
         let empty = cluster.world.disk_of(cluster.journalnodes[2]).image();

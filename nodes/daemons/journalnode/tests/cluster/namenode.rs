@@ -108,7 +108,7 @@ impl Namenode {
         }
     }
 
-    async fn carry_out(&mut self, output: Output) {
+    async fn execute(&mut self, output: Output) {
         match output {
             Output::Call { jn, id, request } => {
                 let outcome = self.ask(jn, &request).await;
@@ -196,7 +196,7 @@ impl Namenode {
         let end = self.env.now().after_ms(60_000);
         loop {
             while let Some(output) = self.writer.poll_output() {
-                self.carry_out(output).await;
+                self.execute(output).await;
             }
             while !self.events.is_empty() {
                 let event = self.events.remove(0);
@@ -228,7 +228,7 @@ impl Namenode {
             self.connect_all().await;
             self.writer.handle_timeout(self.env.now());
             while let Some(output) = self.writer.poll_output() {
-                self.carry_out(output).await;
+                self.execute(output).await;
             }
             self.read_ack().await;
         }

@@ -22,7 +22,7 @@ pub(crate) enum Origin<'a> {
 /// A user and the preformatted prefix of their audit lines. It is built once per user stream, and
 /// once per call for calls that a node relays.
 #[derive(Clone)]
-pub(crate) struct Asker {
+pub(crate) struct AuditUser {
     /// The user name, followed by the part of the line from `ugi` to `cmd`.
     text: String,
     line_at: usize,
@@ -30,7 +30,7 @@ pub(crate) struct Asker {
     protocol: &'static str,
 }
 
-impl Asker {
+impl AuditUser {
     pub(crate) fn new(user: &str, origin: Origin<'_>) -> Self {
         let mut text = String::with_capacity(TEXT_LEN);
         text.push_str(user);
@@ -93,11 +93,11 @@ pub(crate) struct AuditEvent {
 
 impl AuditEvent {
     /// Creates the event for a client call. Paths are logged exactly as the caller wrote them.
-    pub(crate) fn new(asker: &Asker, request: &Request) -> Self {
+    pub(crate) fn new(audit_user: &AuditUser, request: &Request) -> Self {
         let (command, [source, target]) = (request.audit(), request.paths());
         let file = target.single().or(source.single());
         let file = file.filter(|_| command.shows_ownership);
-        let mut event = Self::begin(asker, command, file.unwrap_or_default());
+        let mut event = Self::begin(audit_user, command, file.unwrap_or_default());
         event.put_paths(source, target);
         event
     }
@@ -113,18 +113,18 @@ impl AuditEvent {
         if !command.logs_success() {
             return None;
         }
-        let asker = Asker::new(user, Origin::Certificate(address));
-        let mut event = Self::begin(&asker, command, "");
+        let audit_user = AuditUser::new(user, Origin::Certificate(address));
+        let mut event = Self::begin(&audit_user, command, "");
         event.put_paths(Paths::None, Paths::None);
         event.at_ms = at_ms;
         Some(event)
     }
 
     /// Formats the line up to and including the operation name.
-    fn begin(asker: &Asker, command: Audit, file: &str) -> Self {
+    fn begin(audit_user: &AuditUser, command: Audit, file: &str) -> Self {
         let mut text = String::with_capacity(TEXT_LEN);
         text.push_str(file);
-        text.push_str(&asker.text);
+        text.push_str(&audit_user.text);
         // HDFS's method names match Hadal's request names, except that they start with a lowercase
         // letter.
         let mut letters = command.name.chars();
@@ -136,10 +136,10 @@ impl AuditEvent {
             at_ms: 0,
             allowed: true,
             command,
-            is_of_node: asker.is_node,
-            protocol: asker.protocol,
+            is_of_node: audit_user.is_node,
+            protocol: audit_user.protocol,
             user_at: file.len(),
-            line_at: file.len() + asker.line_at,
+            line_at: file.len() + audit_user.line_at,
             ownership_at: text.len(),
             text,
         }
@@ -302,10 +302,10 @@ mod tests {
 
     /// The expected lines come from HDFS logs, except for the host and realm names.
     #[test]
-    fn lines_are_those_of_hdfs() {
+    fn lines_match_hdfs() {
         let rpc = |address| client(address, HadoopProtocol::Rpc, None);
         let event = |user, client: &ProxiedClient, request| {
-            AuditEvent::new(&Asker::new(user, Origin::Proxied(client)), &request)
+            AuditEvent::new(&AuditUser::new(user, Origin::Proxied(client)), &request)
         };
         let path = |path: &str| path.to_owned();
         let status = event(
@@ -371,21 +371,21 @@ mod tests {
     }
 
     #[test]
-    fn native_clients_are_known_by_certificate() {
+    fn native_clients_are_logged_with_certificate_auth() {
         let concat = Request::Concat {
             target: "/c".into(),
             sources: vec!["/a".to_owned(), "/b".to_owned()],
         };
         let origin = Origin::Certificate("2001:db8::1".parse().unwrap());
         assert_eq!(
-            AuditEvent::new(&Asker::new("ann", origin), &concat).to_string(),
+            AuditEvent::new(&AuditUser::new("ann", origin), &concat).to_string(),
             "allowed=true\tugi=ann (auth:CERTIFICATE)\tip=/2001:db8:0:0:0:0:0:1\tcmd=concat\tsrc=[/a, /b]\tdst=/c\tperm=null\tproto=hadal"
         );
     }
 
     #[test]
-    fn owner_and_permission_are_those_of_what_was_changed() {
-        let new = |request| AuditEvent::new(&Asker::new("ann", Origin::Node), &request);
+    fn ownership_is_logged_for_the_changed_file() {
+        let new = |request| AuditEvent::new(&AuditUser::new("ann", Origin::Node), &request);
         let rename = new(Request::Rename {
             from: "/a".into(),
             to: "/b".into(),
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_forges_a_field_or_a_line() {
+    fn names_cannot_forge_fields_or_lines() {
         let text = |text| {
             let mut line = String::new();
             put_escaped(&mut line, text);
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn permissions_are_symbols_as_in_ls() {
+    fn permissions_are_formatted_like_ls() {
         for (permission, symbols) in [
             (0o755, "rwxr-xr-x"),
             (0o640, "rw-r-----"),

@@ -6,5 +6,5 @@
 mod event;
 mod queue;
 
-pub(crate) use event::{Asker, AuditEvent, Origin};
+pub(crate) use event::{AuditEvent, AuditUser, Origin};
 pub use queue::{AuditLog, AuditText};

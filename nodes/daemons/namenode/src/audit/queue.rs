@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// How long the writer lets events accumulate between writes. On a busy NameNode this avoids having
 /// to wake the writer, which costs much more than queuing an event.
-const GATHERING: Duration = Duration::from_millis(10);
+const BATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// The maximum capacity that a text buffer retains after it is cleared.
 const TEXT_KEPT: usize = 4 << 20;
@@ -72,10 +72,10 @@ impl AuditText {
 /// A queue of events that have not been written yet. Clones share the queue.
 #[derive(Clone)]
 pub struct AuditLog {
-    shared: Arc<Shared>,
+    shared: Arc<Inner>,
 }
 
-struct Shared {
+struct Inner {
     queue: Mutex<Queue>,
     /// Wakes the writer.
     filled: Condvar,
@@ -83,7 +83,7 @@ struct Shared {
     emptied: Notify,
     is_full: AtomicBool,
     on_full: OnFull,
-    most: usize,
+    capacity: usize,
     /// The number of events lost since startup.
     lost: AtomicU64,
 }
@@ -99,16 +99,16 @@ struct Queue {
 }
 
 impl AuditLog {
-    /// Creates a queue that holds at most `most` events.
+    /// Creates a queue that holds at most `capacity` events.
     #[must_use]
-    pub fn new(most: usize, on_full: OnFull) -> Self {
-        let shared = Shared {
+    pub fn new(capacity: usize, on_full: OnFull) -> Self {
+        let shared = Inner {
             queue: Mutex::default(),
             filled: Condvar::new(),
             emptied: Notify::new(),
             is_full: AtomicBool::new(false),
             on_full,
-            most,
+            capacity,
             lost: AtomicU64::new(0),
         };
         Self {
@@ -127,18 +127,18 @@ impl AuditLog {
         let length = queue.lines.count();
         // With `Wait`, calls that were already in progress when the queue filled up can push it
         // past the limit.
-        if length >= shared.most && shared.on_full == OnFull::Drop {
+        if length >= shared.capacity && shared.on_full == OnFull::Drop {
             queue.dropped += 1;
             shared.lost.fetch_add(1, Ordering::Relaxed);
             return;
         }
         queue.lines.push(event);
-        if length + 1 == shared.most {
+        if length + 1 == shared.capacity {
             shared.is_full.store(true, Ordering::Relaxed);
         }
         let is_awaited = std::mem::take(&mut queue.is_awaited);
         drop(queue);
-        if is_awaited || length == shared.most / 2 {
+        if is_awaited || length == shared.capacity / 2 {
             shared.filled.notify_one();
         }
     }
@@ -167,10 +167,10 @@ impl AuditLog {
         written.clear();
         let shared = &*self.shared;
         let gathers =
-            |queue: &mut Queue| queue.lines.count() <= shared.most / 2 && !queue.has_ended;
+            |queue: &mut Queue| queue.lines.count() <= shared.capacity / 2 && !queue.has_ended;
         let waited = shared
             .filled
-            .wait_timeout_while(self.queue(), GATHERING, gathers);
+            .wait_timeout_while(self.queue(), BATCH_DELAY, gathers);
         let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let waited = shared.filled.wait_while(queue, |queue| {
             queue.is_awaited = queue.lines.count() == 0 && !queue.has_ended;
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_counted() {
+    fn dropped_events_are_counted() {
         let log = AuditLog::new(2, OnFull::Drop);
         (0..5).for_each(|at| log.push(&event(at)));
         assert!(log.room().now_or_never().is_some(), "no call waits");

@@ -14,7 +14,7 @@ use std::time::Duration;
 const ALONE: Duration = Duration::from_millis(5);
 /// The same limit while other users are active. It is shorter because a call passes through several
 /// tasks, each of which may have to wait.
-const BESIDE_OTHERS: Duration = Duration::from_micros(100);
+const CONTENDED: Duration = Duration::from_micros(100);
 /// The portion of [`ALONE`] after which a round starts early (see [`FairShare::begin_rounds`]).
 /// Each round polls the network, so a few short calls should not trigger one.
 const EARLY: Duration = Duration::from_millis(1);
@@ -38,7 +38,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// The longest combined pause for all of a user's listings.
 const PAUSES_MAX: Duration = Duration::from_millis(100);
 /// How often to check whether the machine is short on CPU.
-const LOOK: Duration = Duration::from_millis(10);
+const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a CPU shortage stays in effect. The pauses themselves relieve the shortage, so the next
 /// check would otherwise let a burst of listings through.
 const SHORTAGE: Duration = Duration::from_millis(500);
@@ -46,7 +46,7 @@ const SHORTAGE: Duration = Duration::from_millis(500);
 /// Divides the shard's time among users. In each round, every task on the shard runs once.
 #[derive(Default)]
 pub(crate) struct FairShare {
-    users: RefCell<BTreeMap<String, Taken>>,
+    users: RefCell<BTreeMap<String, Usage>>,
     /// The time used in this round while several users were active.
     total: Cell<Duration>,
     /// The number of rounds so far.
@@ -62,17 +62,17 @@ pub(crate) struct FairShare {
 /// When CPU load was last checked, and until when the machine counts as short on CPU.
 #[derive(Clone, Copy, Default)]
 struct Processors {
-    looked: Tick,
+    checked_at: Tick,
     short_until: Tick,
 }
 
 /// A user's usage, which decays with each round.
 #[derive(Default)]
-struct Taken {
+struct Usage {
     time: Duration,
     /// Whether the user has exceeded their share. If so, their calls wait until the usage has
     /// decayed.
-    rests: bool,
+    throttled: bool,
     /// The time at which the accumulated listing pauses end.
     pauses_until: Tick,
     /// Whether the next call has to wait for those pauses to end.
@@ -94,7 +94,7 @@ impl FairShare {
     /// Returns whether [`Self::wait`] would return immediately.
     pub(crate) fn has_turn(&self, user: &str) -> bool {
         let users = self.users.borrow();
-        self.total.get() < ALL && users.get(user).is_none_or(|it| !it.rests && !it.pauses)
+        self.total.get() < ALL && users.get(user).is_none_or(|it| !it.throttled && !it.pauses)
     }
 
     /// Runs forever, starting a new round before the only active user exhausts their share. That
@@ -121,8 +121,8 @@ impl FairShare {
     }
 
     fn is_used_up(&self, user: &str) -> bool {
-        let rests = self.users.borrow().get(user).is_some_and(|it| it.rests);
-        rests || self.total.get() >= ALL
+        let throttled = self.users.borrow().get(user).is_some_and(|it| it.throttled);
+        throttled || self.total.get() >= ALL
     }
 
     /// Records that the user's last call was a listing with the given duration.
@@ -130,19 +130,19 @@ impl FairShare {
         let now = env.now();
         if now < self.shared_until.get()
             && self.are_processors_short(env, now)
-            && let Some(taken) = self.users.borrow_mut().get_mut(user)
+            && let Some(usage) = self.users.borrow_mut().get_mut(user)
         {
             let pause = (took * PAUSE).min(PAUSE_MAX);
-            let until = taken.pauses_until.max(now) + pause;
-            taken.pauses_until = until.min(now + PAUSES_MAX);
-            taken.pauses = until >= now + PAUSE_MIN;
+            let until = usage.pauses_until.max(now) + pause;
+            usage.pauses_until = until.min(now + PAUSES_MAX);
+            usage.pauses = until >= now + PAUSE_MIN;
         }
     }
 
     fn are_processors_short(&self, compute: &impl Compute, now: Tick) -> bool {
         let mut processors = self.processors.get();
-        if now.since(processors.looked) >= LOOK {
-            processors.looked = now;
+        if now.since(processors.checked_at) >= CPU_CHECK_INTERVAL {
+            processors.checked_at = now;
             if compute.are_processors_short() {
                 processors.short_until = now + SHORTAGE;
             }
@@ -155,9 +155,9 @@ impl FairShare {
     /// other callers continue.
     fn take_pause(&self, user: &str) -> Option<Tick> {
         let mut users = self.users.borrow_mut();
-        let taken = users.get_mut(user).filter(|taken| taken.pauses)?;
-        taken.pauses = false;
-        Some(taken.pauses_until)
+        let usage = users.get_mut(user).filter(|usage| usage.pauses)?;
+        usage.pauses = false;
+        Some(usage.pauses_until)
     }
 
     fn begin_round(&self, now: Tick) {
@@ -166,13 +166,13 @@ impl FairShare {
         let forgiven = match now < self.shared_until.get() {
             // This makes the user sit out every other round. Those rounds are very short if no one
             // else needs them.
-            true => BESIDE_OTHERS / 2,
+            true => CONTENDED / 2,
             false => ALONE,
         };
-        self.users.borrow_mut().retain(|_, taken| {
-            taken.time = taken.time.saturating_sub(forgiven);
-            taken.rests &= taken.time >= forgiven;
-            !taken.time.is_zero() || taken.pauses_until > now
+        self.users.borrow_mut().retain(|_, usage| {
+            usage.time = usage.time.saturating_sub(forgiven);
+            usage.throttled &= usage.time >= forgiven;
+            !usage.time.is_zero() || usage.pauses_until > now
         });
     }
 
@@ -190,20 +190,20 @@ impl FairShare {
             }
             user.clone_into(&mut last);
         }
-        let most = if now < self.shared_until.get() {
+        let limit = if now < self.shared_until.get() {
             self.total.set(self.total.get() + took);
-            BESIDE_OTHERS
+            CONTENDED
         } else {
             ALONE
         };
         let mut users = self.users.borrow_mut();
-        let taken = match users.get_mut(user) {
-            Some(taken) => taken,
+        let usage = match users.get_mut(user) {
+            Some(usage) => usage,
             None => users.entry(user.to_owned()).or_default(),
         };
-        taken.time += took;
-        taken.rests |= taken.time >= most;
-        if most == ALONE && taken.time >= EARLY {
+        usage.time += took;
+        usage.throttled |= usage.time >= limit;
+        if limit == ALONE && usage.time >= EARLY {
             self.early.notify();
         }
         took
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn one_user_cannot_take_the_time_of_others() {
+    fn one_user_cannot_starve_others() {
         let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(0)));
         for _ in 0..30 {
             share.take(&clock, "greedy", |_| {});
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn who_calls_alone_waits_only_if_others_could_not_run_in_between() {
+    fn lone_user_waits_only_if_other_tasks_could_not_run() {
         let world = World::new(1);
         let env = world.env_of(world.add_client("nn1"));
         let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(0)));
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_lists_large_directories_pauses_while_others_wait_for_processors() {
+    fn large_listings_are_paused_under_cpu_contention() {
         let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(1 << 30)));
         let list = |took_ms| {
             share.take(&clock, "lister", |_| {});
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn listing_a_small_directory_costs_no_pause() {
+    fn small_listings_are_not_paused() {
         let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(1 << 30)));
         for user in ["other", "lister"] {
             share.take(&clock, user, |_| {});
@@ -321,20 +321,20 @@ mod tests {
     }
 
     #[test]
-    fn a_shortage_of_processors_outlasts_a_quiet_moment() {
+    fn cpu_shortage_outlasts_a_quiet_moment() {
         struct Quiet;
         impl Compute for Quiet {}
         let (share, now) = (FairShare::default(), Tick::from_ms(1_000));
         assert!(share.are_processors_short(&SlowCalls(Cell::new(0)), now));
-        assert!(share.are_processors_short(&Quiet, now + LOOK));
+        assert!(share.are_processors_short(&Quiet, now + CPU_CHECK_INTERVAL));
         assert!(!share.are_processors_short(&Quiet, now + SHORTAGE));
     }
 
     #[test]
-    fn whoever_makes_long_calls_lets_others_have_more_turns() {
-        let rounds = |beside_others: bool| {
+    fn long_calls_give_other_users_more_turns() {
+        let rounds = |contended: bool| {
             let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(0)));
-            if beside_others {
+            if contended {
                 share.take(&clock, "modest", |_| {});
             }
             share.take(&clock, "greedy", |_| {

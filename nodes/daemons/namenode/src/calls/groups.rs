@@ -14,10 +14,10 @@ use std::sync::Arc;
 /// The age in milliseconds at which a user's groups are refreshed. The old groups are used until
 /// the lookup completes. The lookup may have its own cache that keeps results for longer.
 const FRESH_MS: u64 = 1_000;
-/// If a user has been idle for this many milliseconds, their next call waits up to [`PATIENCE_MS`]
+/// If a user has been idle for this many milliseconds, their next call waits up to [`REFRESH_TIMEOUT_MS`]
 /// for fresh groups.
 const IDLE_MS: u64 = 10_000;
-const PATIENCE_MS: u64 = 1_000;
+const REFRESH_TIMEOUT_MS: u64 = 1_000;
 /// The age in milliseconds at which cached groups expire, no matter how slow the directory service
 /// is. HDFS caches groups for the same time (`hadoop.security.groups.cache.secs`).
 const OVERDUE_MS: u64 = 300_000;
@@ -41,7 +41,7 @@ struct User {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Refresh {
     /// No call has requested a refresh.
-    Unasked,
+    NotRequested,
     /// A call requested a refresh, but too many lookups were in progress.
     Wanted,
     /// A refresh is in progress, and calls wait for it until the given time.
@@ -125,9 +125,9 @@ impl Groups {
                     Next::Use
                 }
                 refresh => {
-                    let was_idle = refresh == Refresh::Unasked && age_ms >= IDLE_MS;
-                    let patience_ms = if was_idle { PATIENCE_MS } else { 0 };
-                    known.refresh = Refresh::UnderWay(arrived.after_ms(patience_ms));
+                    let was_idle = refresh == Refresh::NotRequested && age_ms >= IDLE_MS;
+                    let timeout_ms = if was_idle { REFRESH_TIMEOUT_MS } else { 0 };
+                    known.refresh = Refresh::UnderWay(arrived.after_ms(timeout_ms));
                     Next::LookUp
                 }
             }
@@ -177,7 +177,7 @@ impl Groups {
         let known = User {
             caller: Rc::new(caller),
             looked_up: now,
-            refresh: Refresh::Unasked,
+            refresh: Refresh::NotRequested,
         };
         self.earlier.borrow_mut().remove(&user);
         self.remember(user, known);
@@ -186,9 +186,9 @@ impl Groups {
 }
 
 /// A guard that occupies one of the slots for waiting calls.
-struct Place<'a>(&'a Cell<usize>);
+struct WaitSlot<'a>(&'a Cell<usize>);
 
-impl<'a> Place<'a> {
+impl<'a> WaitSlot<'a> {
     fn take(waiting: &'a Cell<usize>) -> Option<Self> {
         let taken = waiting.get();
         (taken < WAITING_MAX).then(|| {
@@ -198,7 +198,7 @@ impl<'a> Place<'a> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for WaitSlot<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }
@@ -207,7 +207,7 @@ impl Drop for Place<'_> {
 /// Resolves once the user's cached groups are recent enough for a call that `arrived` at the given
 /// time, which is usually immediately. Also resolves if too many calls are already waiting.
 pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &str, arrived: Tick) {
-    let mut place = None;
+    let mut slot = None;
     loop {
         match groups.next(user, arrived) {
             Next::Use => return,
@@ -224,9 +224,9 @@ pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &st
             }
             Next::Wait => {}
         }
-        if place.is_none() {
-            place = Place::take(&groups.waiting);
-            if place.is_none() {
+        if slot.is_none() {
+            slot = WaitSlot::take(&groups.waiting);
+            if slot.is_none() {
                 return;
             }
         }
@@ -267,13 +267,13 @@ mod tests {
         User {
             caller: Rc::new(caller),
             looked_up: Tick(0),
-            refresh: Refresh::Unasked,
+            refresh: Refresh::NotRequested,
         }
     }
 
     /// Hadoop clients assert their own identity, so they can make up any number of names.
     #[test]
-    fn invented_users_do_not_displace_those_who_call() {
+    fn made_up_users_do_not_evict_active_users() {
         let groups = Groups::with_lookup(Arc::new(|_| Vec::new()), "hdfs", "supergroup");
         for name in ["ann", "gone"] {
             groups.remember(name.to_owned(), user(name));
@@ -296,10 +296,10 @@ mod tests {
     }
 
     #[test]
-    fn the_first_call_after_a_pause_waits_for_new_groups() {
+    fn first_call_after_idle_period_waits_for_fresh_groups() {
         let groups = knowing("ann");
         let later = Tick::from_ms(IDLE_MS);
-        let deadline = later.after_ms(PATIENCE_MS);
+        let deadline = later.after_ms(REFRESH_TIMEOUT_MS);
         assert_eq!(groups.next("ann", later), Next::LookUp);
         assert_eq!(groups.next("ann", later), Next::WaitUntil(deadline));
         assert_eq!(groups.next("ann", deadline), Next::Use, "but not for ever");
@@ -312,7 +312,7 @@ mod tests {
     /// An active user waits neither for their own lookup nor when other users' lookups occupy all
     /// threads.
     #[test]
-    fn who_calls_all_the_time_does_not_wait_for_a_slow_directory_service() {
+    fn active_user_does_not_wait_for_a_slow_directory_service() {
         for under_way in [0, LOOKUPS_MAX] {
             let groups = knowing("ann");
             groups.under_way.set(under_way);
@@ -325,12 +325,12 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_calls_wait() {
+    fn number_of_waiting_calls_is_bounded() {
         let waiting = Cell::new(0);
-        let places: Vec<_> = (0..WAITING_MAX).map(|_| Place::take(&waiting)).collect();
-        assert!(places.iter().all(Option::is_some));
-        assert!(Place::take(&waiting).is_none());
-        drop(places);
-        assert!(Place::take(&waiting).is_some());
+        let slots: Vec<_> = (0..WAITING_MAX).map(|_| WaitSlot::take(&waiting)).collect();
+        assert!(slots.iter().all(Option::is_some));
+        assert!(WaitSlot::take(&waiting).is_none());
+        drop(slots);
+        assert!(WaitSlot::take(&waiting).is_some());
     }
 }

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_calls_that_there_were_are_reported() {
+    fn report_omits_calls_that_never_occurred() {
         let times = CallTimes::default();
         let (tag, began) = (Request::Msync.tag(), Tick::from_ms(5));
         times.answered(tag, began, Tick::from_ms(6));

@@ -1,7 +1,7 @@
 //! Metrics and logging for client calls.
 
 use super::latency::CallTimes;
-use crate::audit::{Asker, AuditEvent, AuditLog, Origin};
+use crate::audit::{AuditEvent, AuditLog, AuditUser, Origin};
 use hadal_env::Clock;
 use hadal_namesystem::Namesystem;
 use hadal_proto::client::{ClientCall, ProxiedUser, Reply, Request};
@@ -17,7 +17,7 @@ use tracing::field::Empty;
 pub struct ClientPeer {
     principal: Principal,
     /// `None` if the peer is a node.
-    user: Option<Asker>,
+    user: Option<AuditUser>,
 }
 
 impl ClientPeer {
@@ -25,7 +25,7 @@ impl ClientPeer {
     #[must_use]
     pub fn new(principal: Principal, address: IpAddr) -> Self {
         let is_user = matches!(principal.role, Role::Client | Role::Admin);
-        let user = is_user.then(|| Asker::new(&principal.name, Origin::Certificate(address)));
+        let user = is_user.then(|| AuditUser::new(&principal.name, Origin::Certificate(address)));
         Self { principal, user }
     }
 
@@ -43,14 +43,14 @@ impl ClientPeer {
 
     /// Returns the user making a call, which is either the peer itself or the user that a node is
     /// acting for.
-    fn asker(&self, proxied: Option<&ProxiedUser>) -> Result<Cow<'_, Asker>, Fault> {
+    fn audit_user(&self, proxied: Option<&ProxiedUser>) -> Result<Cow<'_, AuditUser>, Fault> {
         let peer = &self.principal;
         let forbidden = |message| Err(Fault::new(FaultClass::Forbidden, message));
         match (&self.user, proxied) {
             (Some(user), None) => Ok(Cow::Borrowed(user)),
             (None, Some(user)) => {
                 let origin = user.client.as_ref().map_or(Origin::Node, Origin::Proxied);
-                Ok(Cow::Owned(Asker::new(&user.name, origin)))
+                Ok(Cow::Owned(AuditUser::new(&user.name, origin)))
             }
             (None, None) => forbidden(format!(
                 "{peer} is a node, not a user: present the certificate of a user"
@@ -84,7 +84,7 @@ impl CallNotes {
     /// Fails if the peer may not act for the user it names, or if the peer is a node and names no
     /// user.
     pub fn new(clock: &impl Clock, peer: &ClientPeer, call: &ClientCall) -> Result<Self, Fault> {
-        let asker = peer.asker(call.proxied.as_ref())?;
+        let audit_user = peer.audit_user(call.proxied.as_ref())?;
         let span = match call.request {
             // Health checks would drown out all other traces.
             Request::GetServiceState if call.trace.is_none() => Span::none(),
@@ -98,7 +98,7 @@ impl CallNotes {
             ),
         };
         Ok(Self {
-            event: AuditEvent::new(&asker, &call.request),
+            event: AuditEvent::new(&audit_user, &call.request),
             client: call.client,
             number: call.call,
             tag: call.request.tag(),

@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The responses queued for one sending thread.
 pub(crate) struct Outbox<A> {
-    state: Mutex<State<A>>,
+    state: Mutex<OutboxState<A>>,
     /// Wakes the sending thread.
     filled: Notify,
 }
 
-struct State<A> {
+struct OutboxState<A> {
     /// The last edit known to be on a majority of JournalNodes. Such an edit survives any failover,
     /// so this never decreases.
     committed: TxId,
@@ -30,7 +30,7 @@ struct State<A> {
 impl<A> Default for Outbox<A> {
     fn default() -> Self {
         Self {
-            state: Mutex::new(State {
+            state: Mutex::new(OutboxState {
                 committed: TxId(0),
                 held: VecDeque::new(),
                 ready: Vec::new(),
@@ -42,12 +42,12 @@ impl<A> Default for Outbox<A> {
 }
 
 impl<A> Outbox<A> {
-    fn lock(&self) -> MutexGuard<'_, State<A>> {
+    fn lock(&self) -> MutexGuard<'_, OutboxState<A>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Modifies the state and wakes the sending thread if more responses became ready.
-    fn change(&self, change: impl FnOnce(&mut State<A>)) {
+    fn change(&self, change: impl FnOnce(&mut OutboxState<A>)) {
         let mut state = self.lock();
         let before = state.ready.len();
         change(&mut state);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn no_answer_leaves_before_the_edits_it_could_have_seen() {
+    fn responses_wait_for_observed_edits_to_commit() {
         let (outboxes, outbox) = (Outboxes::default(), Arc::new(Outbox::default()));
         outboxes.add(Arc::clone(&outbox));
         outbox.put([
@@ -199,7 +199,7 @@ mod tests {
     /// A thread that gets its first client late does not wait for a commit that was already
     /// announced.
     #[test]
-    fn an_outbox_learns_of_earlier_commits() {
+    fn new_outbox_sees_earlier_commits() {
         let (outboxes, outbox) = (Outboxes::default(), Arc::new(Outbox::default()));
         outboxes.commit(TxId(9));
         outboxes.add(Arc::clone(&outbox));
@@ -210,7 +210,7 @@ mod tests {
     /// After the active role is lost, txids are reused for other edits. Committing those must not
     /// release the responses for the lost edits.
     #[test]
-    fn answers_of_lost_edits_leave_as_faults() {
+    fn responses_for_lost_edits_become_faults() {
         let outbox = Outbox::default();
         outbox.put([(TxId(5), "made")]);
         outbox.give_up(|_| "lost");
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sender_ends_with_its_thread() {
+    fn take_returns_false_after_end() {
         let outbox = Outbox::<&str>::default();
         outbox.end();
         assert_eq!(outbox.take(&mut Vec::new()).now_or_never(), Some(false));

@@ -15,7 +15,7 @@ use std::sync::{PoisonError, RwLock};
 pub(crate) struct Tokens(Option<RwLock<Signer>>);
 
 /// A token to be signed.
-struct Place<'a> {
+struct PendingToken<'a> {
     block: BlockId,
     right: Right<'a>,
     token: &'a mut BlockToken,
@@ -29,8 +29,8 @@ enum Right<'a> {
     Create(GenerationStamp, &'a [ReplicaTarget]),
 }
 
-fn to_read(block: &mut LocatedBlock) -> Place<'_> {
-    Place {
+fn to_read(block: &mut LocatedBlock) -> PendingToken<'_> {
+    PendingToken {
         block: block.block.id,
         right: Right::Use(Access::Read),
         token: &mut block.token,
@@ -38,16 +38,16 @@ fn to_read(block: &mut LocatedBlock) -> Place<'_> {
 }
 
 /// The writer gets a new token with each new generation stamp.
-fn to_append(block: &mut LocatedBlock) -> Place<'_> {
-    Place {
+fn to_append(block: &mut LocatedBlock) -> PendingToken<'_> {
+    PendingToken {
         block: block.block.id,
         right: Right::Use(Access::Write(block.block.generation_stamp)),
         token: &mut block.token,
     }
 }
 
-fn to_create(block: &mut LocatedBlock) -> Place<'_> {
-    Place {
+fn to_create(block: &mut LocatedBlock) -> PendingToken<'_> {
+    PendingToken {
         block: block.block.id,
         right: Right::Create(block.block.generation_stamp, &block.locations),
         token: &mut block.token,
@@ -63,35 +63,35 @@ impl Tokens {
     fn with_signer<E: Clock + Random, T>(
         &self,
         env: &E,
-        ask: impl FnOnce(Tick, &Signer) -> T,
+        f: impl FnOnce(Tick, &Signer) -> T,
     ) -> Option<T> {
         let signer = self.0.as_ref()?;
         let now = env.now();
         {
             let signer = signer.read().unwrap_or_else(PoisonError::into_inner);
             if now < signer.rotates_at() {
-                return Some(ask(now, &signer));
+                return Some(f(now, &signer));
             }
         }
         let mut signer = signer.write().unwrap_or_else(PoisonError::into_inner);
         signer.rotate(now, || env.random_u64());
-        Some(ask(now, &signer))
+        Some(f(now, &signer))
     }
 
     /// Signs the tokens in a response for this user. Writers get write tokens and readers get read
-    /// tokens. `asked` is the block if the call requested a new generation stamp or an additional
+    /// tokens. `requested_block` is the block if the call requested a new generation stamp or an additional
     /// DataNode, and zero otherwise.
     pub(crate) fn sign<E: Clock + Random>(
         &self,
         env: &E,
         user: &str,
-        asked: BlockId,
+        requested_block: BlockId,
         reply: &mut Reply,
     ) {
         if self.0.is_none() {
             return;
         }
-        let places: Vec<Place<'_>> = match &mut reply.response {
+        let to_sign: Vec<PendingToken<'_>> = match &mut reply.response {
             Response::Locations { locations } => locations.all_mut().map(to_read).collect(),
             Response::FileInfo {
                 status:
@@ -102,7 +102,7 @@ impl Tokens {
             } if locations.is_readable => locations.all_mut().map(to_read).collect(),
             // This is a response to `GetAdditionalDatanode`. The caller chose most of these
             // DataNodes, and the new one gets its replica from one of the others.
-            Response::LocatedBlock { block } if asked != BlockId::default() => {
+            Response::LocatedBlock { block } if requested_block != BlockId::default() => {
                 block.iter_mut().map(to_append).collect()
             }
             Response::LocatedBlock { block } | Response::Created { block, .. } => {
@@ -113,20 +113,20 @@ impl Tokens {
                 generation_stamp,
                 token,
                 creates_on,
-            } => vec![Place {
-                block: asked,
+            } => vec![PendingToken {
+                block: requested_block,
                 right: Right::Create(*generation_stamp, creates_on),
                 token,
             }],
             _ => return,
         };
         self.with_signer(env, |now, signer| {
-            for place in places {
-                *place.token = match place.right {
-                    Right::Use(access) => signer.sign(now, user, place.block, access),
+            for pending in to_sign {
+                *pending.token = match pending.right {
+                    Right::Use(access) => signer.sign(now, user, pending.block, access),
                     Right::Create(stamp, targets) => {
                         let names = targets.iter().map(|target| &*target.name);
-                        signer.sign_new(now, user, (place.block, stamp), names)
+                        signer.sign_new(now, user, (pending.block, stamp), names)
                     }
                 };
             }

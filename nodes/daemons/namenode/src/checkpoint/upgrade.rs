@@ -23,11 +23,11 @@ use std::rc::Rc;
 use store_fsimage::{ImageWriter, list_rollback, retain_rollback, rollback_ckpt_name};
 
 /// How often the upgrade state is compared with what is on disk.
-const LOOK_MS: u64 = 1_000;
+const POLL_MS: u64 = 1_000;
 /// The delay before retrying an image that could not be written.
 const RETRY_MS: u64 = 30_000;
 /// The timeout for responses from the other NameNodes.
-const ANSWER_MS: u64 = 2_000;
+const RESPONSE_TIMEOUT_MS: u64 = 2_000;
 
 /// Runs forever, writing the rollback image for each upgrade and removing it when the upgrade is
 /// finalized.
@@ -42,7 +42,7 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
             tracing::error!("the files of a rolling upgrade: {error}; trying again");
         }
         let has_failed = node.upgrade.snapshot.borrow().is_some();
-        let pause_ms = if has_failed { RETRY_MS } else { LOOK_MS };
+        let pause_ms = if has_failed { RETRY_MS } else { POLL_MS };
         let next = node.env.now().after_ms(pause_ms);
         let woken = pin!(node.upgrade.wake.changed(mark));
         select(woken, pin!(node.env.sleep_until(next))).await;
@@ -234,7 +234,8 @@ async fn common_version<E: Env>(node: &Rc<Node<E>>) -> FormatVersion {
 /// Returns the descriptions of the other NameNodes that respond.
 async fn others<E: Env>(node: &Rc<Node<E>>) -> Vec<Description> {
     let peers = node.config.peers.iter();
-    let asked = peers.map(|peer| within(&node.env, ANSWER_MS, describe(&node.env, peer)));
-    let answers = join_all(asked).await.into_iter();
+    let queries =
+        peers.map(|peer| within(&node.env, RESPONSE_TIMEOUT_MS, describe(&node.env, peer)));
+    let answers = join_all(queries).await.into_iter();
     answers.flatten().flatten().collect()
 }

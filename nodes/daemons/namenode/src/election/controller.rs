@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// command only after the previous one has completed, unless the new command cancels it.
 pub(crate) const ORDERS_MAX: usize = 8;
 
-struct State {
+struct ControllerState {
     controller: Controller,
     /// Calls to JournalNodes and peers, for the lease keeper to make.
     calls: VecDeque<Output>,
@@ -28,7 +28,7 @@ struct State {
 /// A handle to the failover controller. Clones share the controller.
 #[derive(Clone)]
 pub(crate) struct SharedController {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<ControllerState>>,
     /// Wakes the lease keeper.
     pub(crate) keeper: Notify,
     /// Wakes the serving shard.
@@ -37,7 +37,7 @@ pub(crate) struct SharedController {
 
 impl SharedController {
     pub(crate) fn new(controller: Controller, server: Notify) -> Self {
-        let state = State {
+        let state = ControllerState {
             controller,
             calls: VecDeque::new(),
             orders: VecDeque::new(),
@@ -49,23 +49,23 @@ impl SharedController {
             server,
         };
         // Queue the controller's initial outputs.
-        drop(shared.tell());
+        drop(shared.update());
         shared
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ControllerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks the controller for reading. The mutex is not reentrant, so drop the guard before the
-    /// next `read` or `tell`.
+    /// next `read` or `update`.
     pub(crate) fn read(&self) -> impl Deref<Target = Controller> {
         ReadGuard(self.lock())
     }
 
     /// Locks the controller for modification. Dropping the guard queues the controller's outputs
     /// and wakes the threads that execute them.
-    pub(crate) fn tell(&self) -> WriteGuard<'_> {
+    pub(crate) fn update(&self) -> WriteGuard<'_> {
         WriteGuard {
             state: Some(self.lock()),
             shared: self,
@@ -86,7 +86,7 @@ impl SharedController {
     }
 }
 
-struct ReadGuard<'a>(MutexGuard<'a, State>);
+struct ReadGuard<'a>(MutexGuard<'a, ControllerState>);
 
 impl Deref for ReadGuard<'_> {
     type Target = Controller;
@@ -96,10 +96,10 @@ impl Deref for ReadGuard<'_> {
     }
 }
 
-/// A guard for the locked controller. See [`SharedController::tell`].
+/// A guard for the locked controller. See [`SharedController::update`].
 pub(crate) struct WriteGuard<'a> {
     /// `None` only during `drop`.
-    state: Option<MutexGuard<'a, State>>,
+    state: Option<MutexGuard<'a, ControllerState>>,
     shared: &'a SharedController,
 }
 
@@ -132,12 +132,13 @@ impl Drop for WriteGuard<'_> {
         // Client calls wait while this NameNode is a candidate, so the serving shard has to be
         // notified of changes.
         let is_candidate = state.controller.is_candidate();
-        let is_news = std::mem::replace(&mut state.was_candidate, is_candidate) != is_candidate;
+        let candidacy_changed =
+            std::mem::replace(&mut state.was_candidate, is_candidate) != is_candidate;
         let has_orders = !state.orders.is_empty();
         drop(guard);
         // The controller's next timer may have changed.
         self.shared.keeper.notify();
-        if has_orders || is_news {
+        if has_orders || candidacy_changed {
             self.shared.server.notify();
         }
     }

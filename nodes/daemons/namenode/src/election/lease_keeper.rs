@@ -93,7 +93,7 @@ impl LeaseKeeper {
         loop {
             let now = env.now();
             if controller.read().poll_timeout() <= now {
-                controller.tell().handle_timeout(now);
+                controller.update().handle_timeout(now);
             }
             let mark = controller.keeper.mark();
             while let Some(call) = controller.next_call() {
@@ -104,8 +104,8 @@ impl LeaseKeeper {
             }
             let due = controller.read().poll_timeout();
             let due = due.min(now.after_ms(SLEEP_MS));
-            let told = pin!(controller.keeper.changed(mark));
-            select(told, pin!(env.sleep_until(due))).await;
+            let woken = pin!(controller.keeper.changed(mark));
+            select(woken, pin!(env.sleep_until(due))).await;
         }
     }
 }
@@ -117,7 +117,7 @@ async fn make_call<E: Env>(keeper: Rc<Keeper<E>>, call: Output) {
         Output::CallPeer { peer, id, request } => {
             let outcome = peers::ask(&keeper.peers, &peer, &request).await;
             let now = keeper.env.now();
-            let mut controller = keeper.controller.tell();
+            let mut controller = keeper.controller.update();
             match outcome {
                 Ok(outcome) => controller.handle_peer_reply(now, &peer, id, outcome),
                 Err(reason) => controller.handle_peer_failed(now, &peer, id, &reason),
@@ -130,7 +130,7 @@ async fn make_call<E: Env>(keeper: Rc<Keeper<E>>, call: Output) {
 async fn ask_journalnode<E: Env>(keeper: &Keeper<E>, jn: Jn, id: CallTag, request: &Request) {
     let outcome = ask(keeper, jn, request).await;
     let now = keeper.env.now();
-    let mut controller = keeper.controller.tell();
+    let mut controller = keeper.controller.update();
     match outcome {
         Ok(outcome) => controller.handle_reply(now, jn, id, outcome),
         Err(reason) => controller.handle_call_failed(now, jn, id, &reason),

@@ -62,15 +62,15 @@ async fn check_identity<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
     let Ok(description) = describe(env, member).await else {
         return;
     };
-    let its = &description.info;
-    let same = (own.namespace_id, &own.cluster_id) == (its.namespace_id, &its.cluster_id);
+    let theirs = &description.info;
+    let same = (own.namespace_id, &own.cluster_id) == (theirs.namespace_id, &theirs.cluster_id);
     let reason = (!same).then(|| {
         format!(
             "{} at {} is of cluster {}, namespace {}; this is {}, {}: the configuration names NameNodes of two clusters",
             member.name,
             member.address,
-            its.cluster_id,
-            its.namespace_id,
+            theirs.cluster_id,
+            theirs.namespace_id,
             own.cluster_id,
             own.namespace_id
         )

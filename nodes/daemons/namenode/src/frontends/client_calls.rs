@@ -69,7 +69,7 @@ impl<C: Conn> ClientStream<C> {
             }
             reads.count(&call);
             node.client_call(0, call, open);
-            reads.give_way(&node.env).await;
+            reads.yield_if_needed(&node.env).await;
         }
     }
 }
@@ -84,13 +84,13 @@ impl Reads {
         self.0 = if is_read { self.0 + 1 } else { 0 };
     }
 
-    fn are_enough(self) -> bool {
+    fn at_limit(self) -> bool {
         self.0 == READS_IN_A_ROW
     }
 
     /// Yields to other tasks after [`READS_IN_A_ROW`] consecutive reads.
-    async fn give_way(&mut self, env: &impl Env) {
-        if self.are_enough() {
+    async fn yield_if_needed(&mut self, env: &impl Env) {
+        if self.at_limit() {
             self.0 = 0;
             env.yield_now().await;
         }
@@ -143,9 +143,10 @@ pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches:
                 backlog.push_back(posted);
                 continue;
             }
-            if reads.are_enough() || !has_turn(&node, &posted.call.1) {
+            if reads.at_limit() || !has_turn(&node, &posted.call.1) {
                 backlogs.borrow_mut().insert(stream, [posted].into());
-                let task = work_off(Rc::clone(&node), shard, Rc::clone(&backlogs), stream, reads);
+                let task =
+                    drain_backlog(Rc::clone(&node), shard, Rc::clone(&backlogs), stream, reads);
                 node.env.spawn("namenode calls that wait", task);
                 continue;
             }
@@ -162,7 +163,7 @@ pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches:
 
 /// Serves a stream's backlog until it is empty, waiting for each call's turn. `reads` counts the
 /// consecutive reads that the stream has just made.
-async fn work_off<E: Env>(
+async fn drain_backlog<E: Env>(
     node: Rc<Node<E>>,
     shard: u16,
     backlogs: Backlogs,
@@ -172,7 +173,7 @@ async fn work_off<E: Env>(
     let next = || backlogs.borrow_mut().get_mut(&stream)?.pop_front();
     while let Some(Posted { call, receipt, .. }) = next() {
         let (call, open) = call;
-        reads.give_way(&node.env).await;
+        reads.yield_if_needed(&node.env).await;
         wait_for_turn(&node, &open).await;
         reads.count(&call);
         node.client_call(shard, call, open);

@@ -180,7 +180,7 @@ mod tests {
     use std::pin::pin;
 
     #[test]
-    fn calls_that_arrive_together_are_handed_over_together_and_in_order() {
+    fn concurrent_calls_are_batched_in_order() {
         let (mailbox, batches, carrying) = Mailbox::new();
         let mut carrying = pin!(carrying);
         let mut posters = [mailbox.poster(), mailbox.poster()];
@@ -196,7 +196,7 @@ mod tests {
     /// The namespace stops draining for a while, and far more streams have a call than the mailbox
     /// can hold.
     #[test]
-    fn a_full_mailbox_holds_streams_back_and_loses_no_call() {
+    fn full_mailbox_applies_backpressure_without_losing_calls() {
         const STREAMS: usize = 3 * BATCH * BATCHES_MAX;
         for namespace_ends in [false, true] {
             let (mailbox, batches, carrying) = Mailbox::new();
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_whose_large_calls_wait_reads_no_more_and_holds_up_no_other() {
+    fn large_waiting_calls_block_only_their_own_stream() {
         let (mailbox, batches, carrying) = Mailbox::new();
         let mut carrying = pin!(carrying);
         let (mut large, mut small) = (mailbox.poster(), mailbox.poster());

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_leads_to_the_log_directory_only() {
+    fn name_cannot_escape_the_log_directory() {
         let dir = Path::new("/logs");
         assert_eq!(path_of(dir, "a.txt").unwrap(), Path::new("/logs/a.txt"));
         for name in [

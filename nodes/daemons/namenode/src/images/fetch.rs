@@ -82,31 +82,31 @@ async fn choose<E: Env>(
     images: &Images<E>,
     header: Result<GetImage, DecodeError>,
 ) -> Result<Chosen<E>, Fault> {
-    let asked = header.map_err(|error| Fault::new(FaultClass::BadRequest, error.to_string()))?;
+    let request = header.map_err(|error| Fault::new(FaultClass::BadRequest, error.to_string()))?;
     if !images.ready.get() {
         let reason = "the NameNode is starting; try again";
         return Err(Fault::new(FaultClass::Retry, reason));
     }
     let namespace_id = images.info.namespace_id;
-    if asked.namespace_id != 0 && asked.namespace_id != namespace_id {
+    if request.namespace_id != 0 && request.namespace_id != namespace_id {
         return Err(Fault::new(
             FaultClass::IdentityMismatch,
             format!(
                 "this is namespace {namespace_id}, not {}",
-                asked.namespace_id
+                request.namespace_id
             ),
         ));
     }
     let disk = images.env.disk();
     let unreadable =
         |error: store_fsimage::ImageError| Fault::new(FaultClass::Corrupt, error.to_string());
-    let image = if asked.txid == TxId(0) {
+    let image = if request.txid == TxId(0) {
         newest(disk, &images.dir, namespace_id)
             .await
             .map_err(unreadable)?
             .map(|found| found.image)
     } else {
-        let (dir, txid) = (&images.dir, asked.txid);
+        let (dir, txid) = (&images.dir, request.txid);
         let ordinary = store_fsimage::list(disk, dir).await.map_err(unreadable)?;
         let for_rollback = list_rollback(disk, dir).await.map_err(unreadable)?;
         let opened = if ordinary.iter().any(|image| image.txid == txid) {
@@ -122,18 +122,18 @@ async fn choose<E: Env>(
         Some(image)
     };
     let Some(image) = image else { return Ok(None) };
-    if asked.offset > image.info().length {
+    if request.offset > image.info().length {
         return Err(Fault::new(
             FaultClass::InvalidArgument,
             format!(
                 "image {} has {} bytes, not {}",
                 image.info().txid,
                 image.info().length,
-                asked.offset
+                request.offset
             ),
         ));
     }
-    Ok(Some((image, asked.offset)))
+    Ok(Some((image, request.offset)))
 }
 
 /// A NameNode's description of itself.
@@ -295,13 +295,13 @@ async fn attempt_fetch<E: Env>(
     let expect = Expect::node(Role::Namenode, from.name.clone());
     let conn = env.net().connect(from.address, &expect).await?;
     let begun = partial.as_ref();
-    let asked = GetImage {
+    let request = GetImage {
         namespace_id,
         txid: begun.map_or(txid, |(offer, _)| offer.txid),
         offset: begun.map_or(0, |(_, copy)| copy.offset()),
     };
     let protocol = ImageProtocol::ID;
-    let opened = open_read::<_, _, ImageReply>(&conn, protocol, &asked).await;
+    let opened = open_read::<_, _, ImageReply>(&conn, protocol, &request).await;
     let (reply, mut frames) = match opened {
         // The source deleted the partially fetched image after saving a newer one, so start over
         // with the newest.

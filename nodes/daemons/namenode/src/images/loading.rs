@@ -13,7 +13,7 @@ use hadal_namesystem::{
 };
 
 /// The number of work items in flight per core: one running and one queued.
-const UNDER_WAY: usize = 2;
+const IN_FLIGHT_PER_CORE: usize = 2;
 
 /// An [`ImageLoader`] whose work runs on other cores.
 pub struct ImageLoading<C> {
@@ -21,7 +21,7 @@ pub struct ImageLoading<C> {
     loader: ImageLoader,
     /// The section that the previous chunk belonged to.
     section: Section,
-    under_way: FuturesOrdered<LocalBoxFuture<'static, ChunkDone>>,
+    in_flight: FuturesOrdered<LocalBoxFuture<'static, ChunkDone>>,
 }
 
 impl<C: Compute> ImageLoading<C> {
@@ -32,7 +32,7 @@ impl<C: Compute> ImageLoading<C> {
             compute,
             loader: ImageLoader::new(config),
             section: Section::Header,
-            under_way: FuturesOrdered::new(),
+            in_flight: FuturesOrdered::new(),
         }
     }
 
@@ -67,15 +67,15 @@ impl<C: Compute> ImageLoading<C> {
 
     async fn push(&mut self, work: ChunkWork) -> Result<(), ImageError> {
         let done = self.compute.compute(move || work.run());
-        self.under_way.push_back(Box::pin(done));
-        self.take_until(UNDER_WAY * self.compute.parallelism())
+        self.in_flight.push_back(Box::pin(done));
+        self.take_until(IN_FLIGHT_PER_CORE * self.compute.parallelism())
             .await
     }
 
-    /// Collects results until at most `most` work items are in flight.
-    async fn take_until(&mut self, most: usize) -> Result<(), ImageError> {
-        while self.under_way.len() > most {
-            let done = self.under_way.next().await.expect("some are under way");
+    /// Collects results until at most `limit` work items are in flight.
+    async fn take_until(&mut self, limit: usize) -> Result<(), ImageError> {
+        while self.in_flight.len() > limit {
+            let done = self.in_flight.next().await.expect("some are under way");
             self.loader.take(done)?;
         }
         Ok(())
@@ -91,15 +91,15 @@ pub async fn namesystem_of<C: Compute>(
     image: Loaded,
 ) -> Namesystem {
     let mut namesystem = Namesystem::load(config, blocks, seed, image);
-    let mut under_way = FuturesOrdered::new();
+    let mut in_flight = FuturesOrdered::new();
     for sorting in namesystem.take_sorting() {
-        under_way.push_back(compute.compute(move || sorting.run()));
-        if under_way.len() >= UNDER_WAY * compute.parallelism() {
-            let sorted = under_way.next().await.expect("one was begun");
+        in_flight.push_back(compute.compute(move || sorting.run()));
+        if in_flight.len() >= IN_FLIGHT_PER_CORE * compute.parallelism() {
+            let sorted = in_flight.next().await.expect("one was begun");
             namesystem.handle_sorted(sorted);
         }
     }
-    while let Some(sorted) = under_way.next().await {
+    while let Some(sorted) = in_flight.next().await {
         namesystem.handle_sorted(sorted);
     }
     namesystem

@@ -8,20 +8,20 @@ use hadal_env::Compute;
 use hadal_namesystem::{ImagePiece, ImageSource, Section};
 
 /// The number of pieces in flight per core: one running and one queued.
-const UNDER_WAY: usize = 2;
+const IN_FLIGHT_PER_CORE: usize = 2;
 /// The maximum number of chunks encoded from a piece before they are consumed. This bounds memory
 /// use, since a single directory can be larger than all the others.
-const AT_ONCE: usize = 8;
+const CHUNKS_PER_STEP: usize = 8;
 
 /// The next chunks from a piece, and the remainder of the piece, if any.
-type Made = (Vec<(Section, Bytes)>, Option<ImagePiece>);
+type Encoded = (Vec<(Section, Bytes)>, Option<ImagePiece>);
 
 /// Yields the chunks of an [`ImageSource`] in order, encoding them on all cores.
 pub struct ImageSaving<C> {
     compute: C,
     source: ImageSource,
-    under_way: FuturesOrdered<LocalBoxFuture<'static, Made>>,
-    made: std::vec::IntoIter<(Section, Bytes)>,
+    in_flight: FuturesOrdered<LocalBoxFuture<'static, Encoded>>,
+    encoded: std::vec::IntoIter<(Section, Bytes)>,
 }
 
 impl<C: Compute> ImageSaving<C> {
@@ -30,38 +30,38 @@ impl<C: Compute> ImageSaving<C> {
         Self {
             compute,
             source,
-            under_way: FuturesOrdered::new(),
-            made: Vec::new().into_iter(),
+            in_flight: FuturesOrdered::new(),
+            encoded: Vec::new().into_iter(),
         }
     }
 
     /// Returns the next chunk, or `None` after the last one.
     pub async fn next(&mut self) -> Option<(Section, Bytes)> {
         loop {
-            if let Some(chunk) = self.made.next() {
+            if let Some(chunk) = self.encoded.next() {
                 return Some(chunk);
             }
-            while self.under_way.len() < UNDER_WAY * self.compute.parallelism() {
+            while self.in_flight.len() < IN_FLIGHT_PER_CORE * self.compute.parallelism() {
                 let Some(piece) = self.source.next_piece() else {
                     break;
                 };
                 let begun = self.begin(piece);
-                self.under_way.push_back(begun);
+                self.in_flight.push_back(begun);
             }
-            let (made, rest) = self.under_way.next().await?;
-            self.made = made.into_iter();
+            let (encoded, rest) = self.in_flight.next().await?;
+            self.encoded = encoded.into_iter();
             if let Some(rest) = rest {
                 let begun = self.begin(rest);
-                self.under_way.push_front(begun);
+                self.in_flight.push_front(begun);
             }
         }
     }
 
-    fn begin(&self, mut piece: ImagePiece) -> LocalBoxFuture<'static, Made> {
+    fn begin(&self, mut piece: ImagePiece) -> LocalBoxFuture<'static, Encoded> {
         Box::pin(self.compute.compute(move || {
-            let made: Vec<_> = piece.by_ref().take(AT_ONCE).collect();
-            let is_rest = made.len() == AT_ONCE;
-            (made, is_rest.then_some(piece))
+            let encoded: Vec<_> = piece.by_ref().take(CHUNKS_PER_STEP).collect();
+            let is_rest = encoded.len() == CHUNKS_PER_STEP;
+            (encoded, is_rest.then_some(piece))
         }))
     }
 }
@@ -79,9 +79,9 @@ mod tests {
 
     /// Simulates three cores that complete work immediately.
     #[derive(Clone, Default)]
-    struct Three(Rc<Cell<usize>>);
+    struct ThreeCores(Rc<Cell<usize>>);
 
-    impl Compute for Three {
+    impl Compute for ThreeCores {
         fn parallelism(&self) -> usize {
             3
         }
@@ -97,7 +97,7 @@ mod tests {
 
     /// One directory is too large to encode in a single step.
     #[test]
-    fn the_image_is_that_of_one_core() {
+    fn parallel_encoding_matches_sequential_encoding() {
         let mut namesystem =
             Namesystem::format(NamesystemConfig::default(), BlockConfig::default(), 1);
         for number in 0..150_000 {
@@ -124,16 +124,16 @@ mod tests {
             let txid = namesystem.applied().next();
             namesystem.replay(Tick(0), txid, &edit);
         }
-        let cores = Three::default();
+        let cores = ThreeCores::default();
         let source = ImageSource::new(namesystem.view());
         let mut saving = ImageSaving::new(cores.clone(), source);
-        let mut made = Vec::new();
+        let mut encoded = Vec::new();
         while let Some(chunk) = futures_util::FutureExt::now_or_never(saving.next()).expect("ready")
         {
-            made.push(chunk);
+            encoded.push(chunk);
         }
         let expected: Vec<_> = ImageSource::new(namesystem.view()).collect();
-        assert!(made == expected, "other chunks, or in another order");
+        assert!(encoded == expected, "other chunks, or in another order");
         assert!(cores.0.get() > 20, "{} pieces", cores.0.get());
     }
 }

@@ -231,7 +231,7 @@ impl Pair {
 /// An uploaded image is published unchanged and survives a power failure. A receiver declines the
 /// upload if it already has the image or recently received another one.
 #[test]
-fn an_upload_is_published() {
+fn upload_is_published() {
     let pair = Pair::new(1, 0);
     pair.make(pair.here, 12, 7);
     assert_eq!(pair.upload(12), UploadOutcome::Published);
@@ -249,7 +249,7 @@ fn an_upload_is_published() {
 /// Checkpoints are not urgent, so a small image is sent, and read back on both sides, at less than
 /// the configured rate. This avoids delaying the active NameNode's clients.
 #[test]
-fn a_small_image_is_sent_slowly() {
+fn small_image_is_sent_slowly() {
     let pair = Pair::new(8, 64 << 20);
     pair.make(pair.here, 12, 7);
     let before = pair.world.now();
@@ -263,7 +263,7 @@ fn a_small_image_is_sent_slowly() {
 /// An unwanted image is rejected before any of it is sent. At this rate, sending it would take an
 /// hour.
 #[test]
-fn an_unwanted_image_is_refused_before_it_is_sent() {
+fn unwanted_image_is_rejected_before_it_is_sent() {
     let pair = Pair::new(2, 1_000);
     pair.make(pair.there, 30, 7);
     pair.restart(pair.there, Crash::Process);
@@ -298,15 +298,15 @@ fn an_unwanted_image_is_refused_before_it_is_sent() {
 
 /// A throttled upload (100 B/s) stops immediately when the role changes.
 #[test]
-fn a_throttled_upload_is_cancelled_at_once() {
+fn throttled_upload_is_canceled_immediately() {
     let pair = Pair::new(3, 100);
     pair.make(pair.here, 12, 7);
     let images = pair.images();
     let stop = Rc::new(Cell::new(false));
     let outcome = Rc::new(Cell::new(None));
-    let (told, result) = (Rc::clone(&stop), Rc::clone(&outcome));
+    let (cancel, result) = (Rc::clone(&stop), Rc::clone(&outcome));
     pair.world.spawn_on(pair.here, "upload", async move {
-        let ended = upload(&images, &peer(2), TxId(12), &|| told.get()).await;
+        let ended = upload(&images, &peer(2), TxId(12), &|| cancel.get()).await;
         result.set(Some(ended));
     });
     pair.world.run_for(Duration::from_secs(60));
@@ -321,7 +321,7 @@ fn a_throttled_upload_is_cancelled_at_once() {
 /// visible, and the next attempt succeeds. After a sender crash, that attempt resumes where the
 /// first one stopped.
 #[test]
-fn a_crash_during_an_upload_leaves_no_partial_image() {
+fn crash_during_upload_leaves_no_partial_image() {
     // At 1 MiB/s, the upload takes three seconds.
     for (seed, ms) in (10..).zip([0, 5, 300, 1_500, 2_900, 3_010, 3_060, 3_100, 3_150]) {
         for sender in [true, false] {
@@ -355,7 +355,7 @@ fn a_crash_during_an_upload_leaves_no_partial_image() {
 /// An image that was corrupted in transit, or that does not match its announced digest, is rejected
 /// and removed.
 #[test]
-fn a_damaged_image_is_refused() {
+fn corrupt_image_is_rejected() {
     for damage in ["digest", "byte", "frame"] {
         let pair = Pair::new(4, 0);
         pair.make(pair.here, 12, 7);
@@ -411,7 +411,7 @@ fn crc32c_of(bytes: &[u8]) -> u32 {
 
 /// An operator may fetch images, but not upload them.
 #[test]
-fn an_operator_does_not_upload() {
+fn operators_cannot_upload_images() {
     let pair = Pair::new(5, 0);
     let world = &pair.world;
     let admin = world.add_node("admin", Role::Admin, address(9), |_| {
@@ -439,7 +439,7 @@ fn an_operator_does_not_upload() {
 /// A fetch resumes after its server crashes. It also reports when there is no image or the server
 /// is unreachable.
 #[test]
-fn a_fetch_survives_a_crash_of_its_server() {
+fn fetch_survives_a_server_crash() {
     let pair = Pair::new(6, 1 << 20);
     let fetched = |pair: &Pair| {
         let env = pair.world.env_of(pair.here);
@@ -470,7 +470,7 @@ fn a_fetch_survives_a_crash_of_its_server() {
 
 /// Clients that stay connected but stop reading do not prevent others from fetching images.
 #[test]
-fn fetches_that_stall_give_way_to_others() {
+fn stalled_fetches_do_not_block_others() {
     let pair = Pair::new(9, 0);
     pair.make(pair.there, 12, 7);
     pair.restart(pair.there, Crash::Process);
@@ -481,12 +481,12 @@ fn fetches_that_stall_give_way_to_others() {
         for _ in 0..fetch::SERVING_MAX {
             let expect = Expect::node(Role::Namenode, "nn2");
             let conn = env.net().connect(address(2), &expect).await.unwrap();
-            let asked = GetImage {
+            let request = GetImage {
                 namespace_id: 7,
                 txid: TxId(0),
                 offset: 0,
             };
-            let opened = open_read::<_, _, ImageReply>(&conn, ImageProtocol::ID, &asked).await;
+            let opened = open_read::<_, _, ImageReply>(&conn, ImageProtocol::ID, &request).await;
             let (reply, frames) = opened.unwrap();
             assert_eq!(reply.offer.unwrap().txid, TxId(12));
             stalled.push((conn, frames));
@@ -558,7 +558,7 @@ fn bootstrap_copies_identity_and_image_or_changes_nothing() {
 /// Any section that is truncated but has valid checksums is reported as `BrokenImage`. A flipped
 /// bit in the file is reported as corruption, so that startup falls back to an older image.
 #[test]
-fn damage_in_any_section_is_reported() {
+fn corruption_in_any_section_is_reported() {
     let pair = Pair::new(3, 0);
     let mut made = Namesystem::format(config(1, 0).namesystem, BlockConfig::default(), 1);
     let op = EditOp::Mkdir {

@@ -71,13 +71,13 @@ pub(crate) async fn unless<T>(
     }
 }
 
-/// Returns the rate in bytes per second for a checkpoint image of `length` bytes, capped at `most`.
+/// Returns the rate in bytes per second for a checkpoint image of `length` bytes, capped at `limit`.
 /// The work is spread over a small fraction of the checkpoint period, so that it does not slow down
 /// the active NameNode's clients or other processes on the standby's host. 0 means no limit.
-pub(crate) fn gentle_rate(length: u64, period_ms: u64, most: u64) -> u64 {
+pub(crate) fn gentle_rate(length: u64, period_ms: u64, limit: u64) -> u64 {
     let spread_ms = (period_ms / SPREAD).max(1);
     let even = length.saturating_mul(1_000) / spread_ms;
-    even.max(GENTLE_BYTES_PER_SECOND).min(most)
+    even.max(GENTLE_BYTES_PER_SECOND).min(limit)
 }
 
 /// Rate-limits an image transfer or a standby's image write.
@@ -319,7 +319,7 @@ mod tests {
     /// The rate is low for a small image with a long period, and as high as allowed for a large
     /// image or a short period.
     #[test]
-    fn a_checkpoint_goes_as_fast_as_it_must() {
+    fn checkpoint_rate_scales_with_image_size_and_period() {
         const MIB: u64 = 1 << 20;
         const HOUR_MS: u64 = 3_600_000;
         let rate = |length| gentle_rate(length, HOUR_MS, 64 * MIB);

@@ -17,7 +17,7 @@ use store_fsimage::{Image, ImageCopy, ImageError, retain};
 type DiskOf<E> = <E as Env>::Disk;
 
 /// The timeout for the receiver's first ack, which gives the offset to start from.
-const ANSWER_WAIT_MS: u64 = 30_000;
+const RESPONSE_TIMEOUT_MS: u64 = 30_000;
 /// The timeout for the receiver's last ack, which is sent after it has read back and synced the
 /// image.
 const PUBLISH_WAIT_MS: u64 = 600_000;
@@ -97,7 +97,7 @@ async fn try_upload<E: Env>(
         }
     };
     // The receiver may reject the image, so do not read or send anything until it has responded.
-    let start = next_ack(ANSWER_WAIT_MS).await?;
+    let start = next_ack(RESPONSE_TIMEOUT_MS).await?;
     if start.sequence.is_some() || start.offset > length {
         return Err(broken(
             "it answered with something else than where to start",
@@ -120,7 +120,7 @@ async fn try_upload<E: Env>(
         Err(SendError::Image(error)) => return Err(broken(error)),
         // A receiver that stops the stream sends the reason in an ack.
         Err(SendError::Net(error)) => {
-            return Err(match next_ack(ANSWER_WAIT_MS).await {
+            return Err(match next_ack(RESPONSE_TIMEOUT_MS).await {
                 Err(refused @ Failure::Refused(_)) => refused,
                 _ => broken(error),
             });
@@ -212,7 +212,10 @@ async fn admit<E: Env>(
     }
     let offer = &header.offer;
     transfer::check_offer(offer)?;
-    let judged = images.policy.borrow().judge(images.env.now(), offer.txid);
+    let judged = images
+        .policy
+        .borrow()
+        .check_offer(images.env.now(), offer.txid);
     match judged {
         Ok(()) => {}
         Err(Unwanted::HasOne(txid)) => {

@@ -108,17 +108,17 @@ impl<E: Env> EditLog<E> {
     /// are rejected before they are applied, because a read that sees an uncommitted edit waits for
     /// it to commit and would now wait forever.
     pub(crate) fn majority_lost(&self) -> Option<Fault> {
-        let away = || {
+        let disconnected = || {
             let members = self.names.iter().zip(&self.members);
             members.filter(|(_, member)| !member.is_connected())
         };
         let spare = (self.members.len() - 1) / 2;
         // This runs for every mutation, so only collect the names when they are needed.
-        if away().count() <= spare {
+        if disconnected().count() <= spare {
             return None;
         }
-        let away: Vec<&str> = away().map(|(name, _)| name.as_str()).collect();
-        Some(no_majority(&away.join(", ")))
+        let disconnected: Vec<&str> = disconnected().map(|(name, _)| name.as_str()).collect();
+        Some(no_majority(&disconnected.join(", ")))
     }
 
     /// Records the number of committed edits that have not been applied yet.

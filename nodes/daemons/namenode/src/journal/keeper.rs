@@ -83,11 +83,11 @@ impl JournalKeeper {
                 .read(Writer::poll_timeout)
                 .is_some_and(|at| at <= now)
             {
-                journal.tell(|writer| writer.handle_timeout(now));
+                journal.update(|writer| writer.handle_timeout(now));
             }
             journal.send_edits(now);
             while let Some(output) = journal.next_output() {
-                carry_out(&keeper, output);
+                execute(&keeper, output);
             }
             env.queue_length(
                 "events of the journal writer",
@@ -96,19 +96,19 @@ impl JournalKeeper {
             );
             let latest = now.after_ms(SLEEP_MS);
             let due = journal.read(Writer::poll_timeout).unwrap_or(latest);
-            let told = pin!(journal.keeper.changed(mark));
-            select(told, pin!(env.sleep_until(due.min(latest)))).await;
+            let woken = pin!(journal.keeper.changed(mark));
+            select(woken, pin!(env.sleep_until(due.min(latest)))).await;
         }
     }
 }
 
-fn carry_out<E: Env>(keeper: &Rc<Running<E>>, output: Output) {
+fn execute<E: Env>(keeper: &Rc<Running<E>>, output: Output) {
     match output {
         Output::Call { jn, id, request } => {
             if let Call::NewEpoch { epoch, .. } = &request.call {
                 // Starting with the first claim message, lease renewals must carry the proposed
                 // epoch, because a JournalNode rejects renewals below its promised epoch.
-                let mut controller = keeper.controller.tell();
+                let mut controller = keeper.controller.update();
                 controller.handle_claiming(keeper.env.now(), *epoch);
             }
             let call = call(Rc::clone(keeper), jn, id, request);
@@ -154,12 +154,12 @@ async fn connect<E: Env>(keeper: Rc<Running<E>>, jn: Jn) {
     let Running { env, journal, .. } = &*keeper;
     let link = &keeper.links[jn];
     let on_change = |change| match change {
-        Change::Connected(()) => journal.tell(|writer| writer.handle_connected(env.now(), jn)),
+        Change::Connected(()) => journal.update(|writer| writer.handle_connected(env.now(), jn)),
         Change::Lost(_) => {
             if let Some((_, batches)) = link.stream.borrow_mut().take() {
                 batches.close();
             }
-            journal.tell(|writer| writer.handle_disconnected(env.now(), jn));
+            journal.update(|writer| writer.handle_disconnected(env.now(), jn));
         }
         Change::Unreachable(_) => {}
     };
@@ -171,7 +171,7 @@ async fn call<E: Env>(keeper: Rc<Running<E>>, jn: Jn, id: RequestId, request: Re
     let outcome = keeper.links[jn].member.call(&request).await;
     let now = keeper.env.now();
     let journal = &keeper.journal;
-    journal.tell(|writer| writer.handle_reply(now, jn, id, outcome));
+    journal.update(|writer| writer.handle_reply(now, jn, id, outcome));
 }
 
 /// Opens the writer's append stream and sends batches on it until it ends.
@@ -187,13 +187,13 @@ fn open_stream<E: Env>(keeper: &Rc<Running<E>>, jn: Jn, stream: StreamId, header
         let (link, journal) = (&keeper.links[jn], &keeper.journal);
         let acknowledged = |ack: &Ack| {
             let now = keeper.env.now();
-            journal.tell(|writer| writer.handle_ack(now, jn, stream, ack));
+            journal.update(|writer| writer.handle_ack(now, jn, stream, ack));
         };
         let reason = link.member.write(&header, &batches, acknowledged).await;
         if !batches.is_closed() {
             tracing::debug!("stream to {}: {reason}", link.name);
         }
         let now = keeper.env.now();
-        journal.tell(|writer| writer.handle_stream_closed(now, jn, stream));
+        journal.update(|writer| writer.handle_stream_closed(now, jn, stream));
     });
 }

@@ -24,7 +24,7 @@ pub(crate) const EVENTS_MAX: usize = 64;
 /// edits were evicted is not traced.
 const TRACES_MAX: usize = 256;
 
-struct State {
+struct WriterState {
     writer: Writer,
     /// Encoded edits that are waiting for an in-flight batch slot.
     edits: VecDeque<(TxId, Bytes)>,
@@ -38,7 +38,7 @@ struct State {
 }
 
 /// The state that the namespace thread accesses on every turn. It has separate locks, so that
-/// thread never waits while edits are being framed. Code that needs both must lock [`State`] first.
+/// thread never waits while edits are being framed. Code that needs both must lock [`WriterState`] first.
 #[derive(Default)]
 struct Front {
     /// Submitted groups of encoded edits, each with its first txid.
@@ -61,7 +61,7 @@ struct Inbox {
 
 /// The notifications to send after a change.
 #[derive(Default)]
-struct News {
+struct Wakeups {
     /// Whether to wake the role loop.
     server: bool,
     /// A new commit point for the outboxes, which hold responses until their edits are committed.
@@ -71,7 +71,7 @@ struct News {
 /// A handle to the journal writer. Clones share the writer.
 #[derive(Clone)]
 pub(crate) struct SharedWriter {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<WriterState>>,
     front: Arc<Front>,
     /// Wakes the keeper.
     pub(crate) keeper: Notify,
@@ -84,7 +84,7 @@ pub(crate) struct SharedWriter {
 impl SharedWriter {
     pub(crate) fn new(writer: Writer, batches_max: usize, server: Notify) -> Self {
         Self {
-            state: Arc::new(Mutex::new(State {
+            state: Arc::new(Mutex::new(WriterState {
                 writer,
                 edits: VecDeque::new(),
                 in_flight: VecDeque::new(),
@@ -99,36 +99,36 @@ impl SharedWriter {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, WriterState> {
         lock(&self.state)
     }
 
     /// Modifies the state, routes the writer's outputs to the threads that execute them, and wakes
     /// those threads.
-    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut WriterState) -> T) -> T {
         let mut state = self.lock();
         let result = change(&mut state);
-        let news = state.sort_outputs(&self.front);
+        let wakeups = state.sort_outputs(&self.front);
         drop(state);
         // Always wake the keeper, because the writer's next timer may have changed.
         self.keeper.notify();
-        if let Some(committed) = news.committed {
+        if let Some(committed) = wakeups.committed {
             self.outboxes.commit(committed);
         }
-        if news.server {
+        if wakeups.server {
             self.server.notify();
         }
         result
     }
 
     /// Runs a closure with read access to the writer.
-    pub(crate) fn read<T>(&self, ask: impl FnOnce(&Writer) -> T) -> T {
-        ask(&self.lock().writer)
+    pub(crate) fn read<T>(&self, query: impl FnOnce(&Writer) -> T) -> T {
+        query(&self.lock().writer)
     }
 
     /// Runs a closure that modifies the writer, then dispatches its outputs.
-    pub(crate) fn tell<T>(&self, tell: impl FnOnce(&mut Writer) -> T) -> T {
-        self.change(|state| tell(&mut state.writer))
+    pub(crate) fn update<T>(&self, update: impl FnOnce(&mut Writer) -> T) -> T {
+        self.change(|state| update(&mut state.writer))
     }
 
     /// Starts claiming the journal with an epoch greater than `above`.
@@ -253,7 +253,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl State {
+impl WriterState {
     /// Moves the submitted edits into the send queue.
     fn take_in(&mut self, front: &Front) {
         for (first, records) in lock(&front.edits).drain(..) {
@@ -302,8 +302,8 @@ impl State {
     }
 
     /// Drains the writer's outputs and routes each one to its consumer.
-    fn sort_outputs(&mut self, front: &Front) -> News {
-        let mut news = News::default();
+    fn sort_outputs(&mut self, front: &Front) -> Wakeups {
+        let mut wakeups = Wakeups::default();
         while let Some(output) = self.writer.poll_output() {
             match output {
                 Output::Event(Event::Committed { mark }) => {
@@ -316,16 +316,16 @@ impl State {
                     }
                     let mut inbox = lock(&front.inbox);
                     inbox.committed = inbox.committed.max(Some(mark.txid));
-                    news.committed = inbox.committed;
-                    news.server |= inbox.is_awaited;
+                    wakeups.committed = inbox.committed;
+                    wakeups.server |= inbox.is_awaited;
                 }
                 Output::Event(event) => {
                     lock(&front.inbox).events.push_back(event);
-                    news.server = true;
+                    wakeups.server = true;
                 }
                 output => self.outputs.push_back(output),
             }
         }
-        news
+        wakeups
     }
 }

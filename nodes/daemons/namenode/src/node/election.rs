@@ -29,7 +29,7 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
         match order {
             Output::StartClaim => match report_barred(node) {
                 Some(reason) => {
-                    let mut controller = node.role.controller.tell();
+                    let mut controller = node.role.controller.update();
                     controller.handle_claim_failed(node.env.now(), &reason);
                 }
                 None => {
@@ -54,7 +54,7 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
 /// the reason.
 fn report_barred<E: Env>(node: &Rc<Node<E>>) -> Option<String> {
     let reason = node.barred();
-    let mut controller = node.role.controller.tell();
+    let mut controller = node.role.controller.update();
     controller.handle_barred(node.env.now(), reason.clone());
     reason
 }
@@ -74,7 +74,7 @@ pub(crate) fn command<E: Env>(node: &Rc<Node<E>>, command: Command, requester: R
     report_barred(node);
     node.role
         .controller
-        .tell()
+        .update()
         .handle_command(node.env.now(), id, command);
     node.kick();
 }
@@ -111,7 +111,7 @@ pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
         } else {
             Err(health.reason)
         };
-        node.role.controller.tell().handle_health(now, outcome);
+        node.role.controller.update().handle_health(now, outcome);
         report_barred(&node);
         node.kick();
         node.env.sleep_until(now.after_ms(PROBE_INTERVAL_MS)).await;
@@ -134,7 +134,7 @@ pub(crate) fn peer_call<E: Env>(
             let stood = node
                 .role
                 .controller
-                .tell()
+                .update()
                 .handle_stand(node.env.now(), &from);
             node.kick();
             responder.answer(stood.map(|()| ha::Response::Done));

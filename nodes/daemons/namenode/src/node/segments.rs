@@ -40,7 +40,7 @@ impl<E: Env> Node<E> {
             let _ = self
                 .edit_log
                 .writer
-                .tell(|writer| writer.purge(TxId(below)));
+                .update(|writer| writer.purge(TxId(below)));
         }
     }
 }

@@ -22,10 +22,10 @@ const PASSES_MAX: u32 = 40;
 const PASS_WAIT_MS: u64 = 250;
 /// How long to wait for a response before trying the next JournalNode. A hung JournalNode must not
 /// delay a promotion.
-const ANSWER_MS: u64 = 1_000;
+const RESPONSE_TIMEOUT_MS: u64 = 1_000;
 /// The maximum number of times the timeout doubles. It doubles after each pass without a new edit,
 /// because the response may be large and the network slow.
-const ANSWER_DOUBLINGS: u32 = 3;
+const TIMEOUT_DOUBLINGS: u32 = 3;
 
 /// Applies all edits after the last applied one, up to `end`.
 pub(crate) async fn catch_up<E: Env>(
@@ -42,7 +42,7 @@ pub(crate) async fn catch_up<E: Env>(
                 end: end.txid.0,
             });
         }
-        let limit_ms = ANSWER_MS << passes.min(ANSWER_DOUBLINGS);
+        let limit_ms = RESPONSE_TIMEOUT_MS << passes.min(TIMEOUT_DOUBLINGS);
         let asked = match pass(node, digest, end, limit_ms).await? {
             Ok(()) => return Ok(()),
             Err(ReadError::Missing { asked, .. } | ReadError::NoMajority { reasons: asked }) => {

@@ -39,7 +39,7 @@ pub(crate) async fn run_roles<E: Env>(node: &Rc<Node<E>>) -> Result<(), RunError
     loop {
         // Do not run for election while loading.
         let ready = |ready| {
-            let mut controller = node.role.controller.tell();
+            let mut controller = node.role.controller.update();
             controller.handle_ready(node.env.now(), ready);
         };
         ready(false);
@@ -148,7 +148,7 @@ async fn follow_until_claim<E: Env>(
             // This NameNode was not serving, so there is nothing to finish, but the controller
             // still expects a confirmation.
             Order::StepDown(_) | Order::HandOver { .. } => {
-                let mut controller = node.role.controller.tell();
+                let mut controller = node.role.controller.update();
                 controller.handle_resigned(node.env.now());
             }
             Order::Follow(state) => {
@@ -189,7 +189,7 @@ pub(crate) async fn claim<E: Env>(node: &Rc<Node<E>>) -> Option<(Epoch, CommitMa
     };
     match outcome {
         Ok(Ok((epoch, end))) => {
-            let mut controller = node.role.controller.tell();
+            let mut controller = node.role.controller.update();
             controller.handle_claimed(node.env.now(), epoch);
             Some((epoch, end))
         }
@@ -208,26 +208,26 @@ pub(crate) async fn claim<E: Env>(node: &Rc<Node<E>>) -> Option<(Epoch, CommitMa
 
 fn claim_failed<E: Env>(node: &Rc<Node<E>>, reason: &str) {
     node.edit_log.resign();
-    let mut controller = node.role.controller.tell();
+    let mut controller = node.role.controller.update();
     controller.handle_claim_failed(node.env.now(), reason);
 }
 
 fn give_up_claim<E: Env>(node: &Rc<Node<E>>) {
     node.edit_log.resign();
-    let mut controller = node.role.controller.tell();
+    let mut controller = node.role.controller.update();
     controller.handle_resigned(node.env.now());
 }
 
 /// Becomes active. Returns `false` if the lease has already expired.
 fn start_serving<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, end: CommitMark) -> bool {
     let now = node.env.now();
-    if !node.role.controller.tell().handle_serving(now, epoch) {
+    if !node.role.controller.update().handle_serving(now, epoch) {
         return false;
     }
     node.edit_log.writer.start_log(end.digest);
     node.edit_log
         .writer
-        .tell(|writer| writer.begin(now))
+        .update(|writer| writer.begin(now))
         .expect("the claim just held");
     let mut slot = node.namesystem.borrow_mut();
     let namesystem = slot.as_mut().expect("loaded before it serves");
@@ -278,7 +278,7 @@ enum LeaveReason {
 async fn serve_until_left<E: Env>(node: &Rc<Node<E>>) -> Tree {
     node.kick();
     let end = serve_until_ordered(node).await;
-    let leaves_in_order = match &end {
+    let is_graceful = match &end {
         LeaveReason::HandOver { to, reason } => {
             tracing::info!("handing the active role over to {to}: {reason}");
             let until = node.env.now().after_ms(HINT_MS);
@@ -294,7 +294,7 @@ async fn serve_until_left<E: Env>(node: &Rc<Node<E>>) -> Tree {
             false
         }
     };
-    if leaves_in_order {
+    if is_graceful {
         node.role.set_handing_over(true);
         let cut_short = {
             let finished = pin!(finish(node));
@@ -373,7 +373,7 @@ fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
             );
             node.edit_log.set_silent(Some(silent));
             node.fail_waiting_calls();
-            let mut controller = node.role.controller.tell();
+            let mut controller = node.role.controller.update();
             controller.handle_journal_stalled(node.env.now());
             None
         }
@@ -404,7 +404,7 @@ pub(crate) async fn finish<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
         }
     }
     let now = node.env.now();
-    let finishing = node.edit_log.writer.tell(|writer| writer.finish(now));
+    let finishing = node.edit_log.writer.update(|writer| writer.finish(now));
     finishing.map_err(|error| error.to_string())?;
     next_event(node, |event| match event {
         Event::Finished { .. } => Some(Ok(())),
@@ -442,7 +442,7 @@ fn leave<E: Env>(node: &Rc<Node<E>>) -> Tree {
         .as_mut()
         .is_some_and(|namesystem| namesystem.become_standby(node.env.now()));
     let now = node.env.now();
-    let mut controller = node.role.controller.tell();
+    let mut controller = node.role.controller.update();
     controller.handle_ready(now, !dirty);
     controller.handle_resigned(now);
     drop(controller);

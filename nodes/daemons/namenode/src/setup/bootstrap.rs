@@ -15,7 +15,7 @@ use hadal_types::{NamespaceInfo, Role, Tick, TxId};
 use std::collections::BTreeMap;
 
 /// The timeout for a response from a NameNode or JournalNode.
-const ANSWER_WAIT_MS: u64 = 15_000;
+const RESPONSE_TIMEOUT_MS: u64 = 15_000;
 
 /// The interval between requests to a NameNode that is still starting.
 const RETRY_MS: u64 = 100;
@@ -91,7 +91,7 @@ async fn find_peer<'a, E: Env>(
     env: &E,
     config: &'a NamenodeConfig,
 ) -> Result<(&'a NamenodePeer, Description), BootstrapError> {
-    let deadline = env.now().after_ms(ANSWER_WAIT_MS);
+    let deadline = env.now().after_ms(RESPONSE_TIMEOUT_MS);
     let mut asked: FuturesUnordered<_> = (config.peers.iter().enumerate())
         .map(|(at, peer)| async move { (at, describe_when_started(env, peer, deadline).await) })
         .collect();
@@ -167,7 +167,7 @@ async fn check_edits<E: Env>(
     }
     for journalnode in &config.journalnodes {
         let manifest = manifest(env, journalnode, namespace_id, next);
-        let reason = match within(env, ANSWER_WAIT_MS, manifest).await {
+        let reason = match within(env, RESPONSE_TIMEOUT_MS, manifest).await {
             Some(Ok(manifest)) => {
                 let held = manifest.segments.iter();
                 runs.extend(held.map(|segment| (segment.first, segment.last)));
@@ -179,12 +179,12 @@ async fn check_edits<E: Env>(
         asked.push(format!("{}: {reason}", journalnode.name));
     }
     while next <= committed {
-        let behind = runs
+        let furthest = runs
             .iter()
             .filter(|(first, _)| *first <= next)
             .map(|(_, last)| *last)
             .max();
-        match behind.filter(|last| *last >= next) {
+        match furthest.filter(|last| *last >= next) {
             Some(last) => next = last.next(),
             None => {
                 return Err(BootstrapError::MissingEdits {

@@ -27,7 +27,7 @@ pub(crate) async fn next<E: Env>(
         namespace_id: 0,
         call: Call::GetState,
     };
-    let asked = config.journalnodes.iter().map(|journalnode| async move {
+    let queries = config.journalnodes.iter().map(|journalnode| async move {
         let name = &journalnode.name;
         match ask(env, journalnode, request).await {
             Ok(Response::State { state }) => Ok(state.info.map(|info| (info, state.last))),
@@ -35,7 +35,7 @@ pub(crate) async fn next<E: Env>(
             Err(reason) => Err(format!("{name}: {reason}")),
         }
     });
-    let mut held = majority(env, asked.collect(), STRAGGLER_WAIT_MS).await?;
+    let mut held = majority(env, queries.collect(), STRAGGLER_WAIT_MS).await?;
     if let Some(dir) = &config.shared_edits_dir {
         let found = shared_dir::held(env.disk(), dir).await;
         held.push(found.map_err(|fault| FormatError::Shared {

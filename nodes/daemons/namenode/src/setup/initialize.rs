@@ -81,7 +81,7 @@ pub(crate) async fn begin_journal<E: Env>(
     let known = known.unwrap_or_default();
     node.edit_log
         .writer
-        .tell(|writer| writer.claim_above(Epoch(known.0 + claims_since)));
+        .update(|writer| writer.claim_above(Epoch(known.0 + claims_since)));
     let Some((epoch, end)) = claim(&node).await else {
         return Err(failed("it could not be claimed; the log says why"));
     };
@@ -102,7 +102,7 @@ pub(crate) async fn begin_journal<E: Env>(
         };
         let now = env.now();
         node.edit_log.writer.start_log(digest);
-        node.edit_log.writer.tell(|writer| {
+        node.edit_log.writer.update(|writer| {
             writer.begin_after(mark).expect("it is claimed and empty");
             writer.begin(now).expect("just recovered");
         });

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use store_fsimage::{ImageError, image_name, list, list_rollback, rollback_image_name};
 
 /// The timeout for responses from the other NameNodes.
-const ANSWER_MS: u64 = 2_000;
+const RESPONSE_TIMEOUT_MS: u64 = 2_000;
 
 /// How far above the image's epoch to claim the new journal. An operator may have started new
 /// journals since the image was saved, and each one jumped far above the previous epoch.
@@ -86,14 +86,14 @@ async fn require_others_stopped<E: Env>(
     env: &E,
     config: &NamenodeConfig,
 ) -> Result<(), RollbackError> {
-    let asked = config.peers.iter().map(|peer| async move {
-        let answer = within(env, ANSWER_MS, describe(env, peer)).await;
+    let probes = config.peers.iter().map(|peer| async move {
+        let answer = within(env, RESPONSE_TIMEOUT_MS, describe(env, peer)).await;
         // Any response means that the peer is running. A peer that is still starting responds with
         // a fault.
         let is_down = matches!(answer, None | Some(Err(CallError::Net(_))));
         (!is_down).then(|| peer.name.clone())
     });
-    let mut running = join_all(asked).await.into_iter().flatten();
+    let mut running = join_all(probes).await.into_iter().flatten();
     match running.next() {
         Some(name) => Err(RollbackError::Running { name }),
         None => Ok(()),
@@ -121,9 +121,9 @@ async fn find<E: Env>(
     let path = images.join(name);
     let contents = read_image(disk, env, &path).await?;
     let (txid, upgrade) = (contents.view.txid(), contents.view.open_upgrade());
-    let is_it = contents.namespace.namespace_id == info.namespace_id
+    let is_rollback_image = contents.namespace.namespace_id == info.namespace_id
         && upgrade.is_some_and(|upgrade| upgrade.txid == txid);
-    if is_it {
+    if is_rollback_image {
         Ok((path, txid))
     } else {
         Err(no_image(images))

@@ -218,7 +218,7 @@ async fn fetch(snapshot: Snapshot, path: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn the_page_and_all_that_it_needs_are_there() {
+async fn web_ui_and_its_assets_are_served() {
     let (status, page) = fetch(snapshot(HaState::Active), "/").await;
     assert_eq!(status, 200);
     let links = page.split('"').filter(|part| part.starts_with("/assets/"));
@@ -239,13 +239,13 @@ async fn the_page_and_all_that_it_needs_are_there() {
 }
 
 #[tokio::test]
-async fn only_the_active_one_says_that_it_is() {
+async fn is_active_succeeds_only_on_the_active_namenode() {
     assert_eq!(fetch(snapshot(HaState::Active), "/isActive").await.0, 200);
     assert_eq!(fetch(snapshot(HaState::Standby), "/isActive").await.0, 405);
 }
 
 #[tokio::test]
-async fn a_namenode_is_well_while_it_starts_and_not_when_it_is_silent() {
+async fn healthz_passes_while_starting_and_fails_when_unresponsive() {
     let absent = |absent| Snapshot {
         own: Err(absent),
         ..snapshot(HaState::Active)
@@ -260,7 +260,7 @@ async fn a_namenode_is_well_while_it_starts_and_not_when_it_is_silent() {
 }
 
 #[tokio::test]
-async fn metrics_are_in_the_form_that_prometheus_reads() {
+async fn metrics_use_the_prometheus_format() {
     let (_, text) = fetch(snapshot(HaState::Active), "/metrics").await;
     for line in [
         "hadal_namenode_state{state=\"active\"} 1.0",
@@ -369,7 +369,7 @@ fn alerts_and_dashboard_use_metrics_that_exist() {
 }
 
 #[tokio::test]
-async fn beans_have_hadoops_names() {
+async fn beans_use_hadoop_names() {
     let query = "/jmx?qry=Hadoop:service=NameNode,name=FSNamesystemState";
     let (_, text) = fetch(snapshot(HaState::Active), query).await;
     let answer: Value = serde_json::from_str(&text).unwrap();
@@ -387,7 +387,7 @@ async fn beans_have_hadoops_names() {
 }
 
 #[tokio::test]
-async fn open_files_are_for_who_may_ask_for_them() {
+async fn listing_open_files_requires_permission() {
     let snapshot = || snapshot(HaState::Active);
     assert_eq!(fetch(snapshot(), "/api/open-files").await.0, 403);
     let (status, text) = fetch(snapshot(), "/api/open-files?user.name=hdfs").await;
@@ -398,7 +398,7 @@ async fn open_files_are_for_who_may_ask_for_them() {
 }
 
 #[tokio::test]
-async fn a_web_site_whose_name_points_here_sees_nothing() {
+async fn dns_rebinding_is_rejected() {
     for (host, status) in [
         ("example.org:9870", 403),
         ("localhost:9870", 200),
@@ -413,7 +413,7 @@ async fn a_web_site_whose_name_points_here_sees_nothing() {
 }
 
 #[tokio::test]
-async fn each_thread_has_its_load_and_its_requests() {
+async fn threads_report_load_and_request_rate() {
     let (_, text) = fetch(snapshot(HaState::Active), "/api/threads").await;
     let answer: Value = serde_json::from_str(&text).unwrap();
     let expected = serde_json::json!([
@@ -425,7 +425,7 @@ async fn each_thread_has_its_load_and_its_requests() {
 }
 
 #[tokio::test]
-async fn the_log_is_an_answer_in_json() {
+async fn log_is_served_as_json() {
     let path = "/api/log?level=warn&search=none%20such";
     let (status, text) = fetch(snapshot(HaState::Active), path).await;
     assert_eq!((status, &*text), (200, "[]"));
@@ -434,7 +434,7 @@ async fn the_log_is_an_answer_in_json() {
 }
 
 #[tokio::test]
-async fn refused_clients_see_nothing() {
+async fn disallowed_clients_are_rejected_on_every_route() {
     let access = Access {
         networks: vec!["10.0.0.0/8".parse().unwrap()],
         ..Access::default()
@@ -448,7 +448,7 @@ async fn refused_clients_see_nothing() {
 /// A client that is rejected repeatedly appears in the log but does not flood it.
 #[tokio::test]
 async fn rejections_do_not_flood_the_log() {
-    const KNOCKS: usize = 1_000;
+    const ATTEMPTS: usize = 1_000;
     init_logging("info", "test");
     // Another test may have hit the log statement before logging was set up for all threads, in
     // which case `tracing` has cached it as disabled.
@@ -459,16 +459,16 @@ async fn rejections_do_not_flood_the_log() {
     };
     let mut server = server(snapshot(HaState::Active), access);
     let stranger = Origin::of([192, 0, 2, 7].into(), [10, 0, 0, 1].into());
-    for _ in 0..KNOCKS {
+    for _ in 0..ATTEMPTS {
         let mut request = Request::get("/").body(Body::empty()).unwrap();
         request.extensions_mut().insert(Peer(stranger));
         let response = server.call(request).await.unwrap();
         assert_eq!(response.status(), StatusCode::FORBIDDEN);
     }
-    let lines = recent_log(KNOCKS, |line| {
+    let lines = recent_log(ATTEMPTS, |line| {
         line.text.contains("from 192.0.2.7 is refused")
     });
-    assert!((1..KNOCKS / 2).contains(&lines.len()), "{}", lines.len());
+    assert!((1..ATTEMPTS / 2).contains(&lines.len()), "{}", lines.len());
 }
 
 fn transport() -> metrics::TransportMetrics {

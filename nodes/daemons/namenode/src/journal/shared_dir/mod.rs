@@ -40,7 +40,7 @@ use store_journal::Follower;
 use writing::Writing;
 
 /// How often a standby polls for new edits.
-const LOOK_MS: u64 = 20;
+const POLL_MS: u64 = 20;
 
 /// A NameNode's view of the directory.
 pub(crate) struct SharedDirectory<E: Env> {
@@ -176,7 +176,7 @@ impl<E: Env> SharedDirectory<E> {
         let wait_ms = u64::from(wait_ms.min(AWAIT_CAP_MS));
         let until = self.env.now().after_ms(wait_ms);
         loop {
-            let read = self.committed_behind(after).await;
+            let read = self.committed_after(after).await;
             *self.trouble.borrow_mut() = read
                 .as_ref()
                 .err()
@@ -197,11 +197,11 @@ impl<E: Env> SharedDirectory<E> {
                     held: committed.txid,
                 });
             }
-            self.env.sleep_until(now.after_ms(LOOK_MS).min(until)).await;
+            self.env.sleep_until(now.after_ms(POLL_MS).min(until)).await;
         }
     }
 
-    async fn committed_behind(&self, after: TxId) -> Result<(Option<Edits>, CommitMark), Fault> {
+    async fn committed_after(&self, after: TxId) -> Result<(Option<Edits>, CommitMark), Fault> {
         let committed = mark(self.env.disk(), &self.dir).await?;
         if committed.txid <= after {
             return Ok((None, committed));

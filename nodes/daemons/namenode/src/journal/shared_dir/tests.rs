@@ -22,25 +22,25 @@ fn info() -> NamespaceInfo {
     }
 }
 
-struct Scene {
+struct Fixture {
     world: World,
     node: NodeId,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let world = World::new(11);
         let address = SocketAddr::from(([10, 0, 1, 1], 8020));
         let node = world.add_node("nn1", Role::Namenode, address, |_| {
             Box::pin(std::future::pending())
         });
-        let scene = Self { world, node };
-        scene.run(|env| async move {
+        let fixture = Self { world, node };
+        fixture.run(|env| async move {
             format(&env, Path::new(DIR), BOOT, &info(), "nn1", false)
                 .await
                 .expect("formats");
         });
-        scene
+        fixture
     }
 
     fn run<T: 'static, F: Future<Output = T> + 'static>(
@@ -166,8 +166,8 @@ impl Namenode {
 
 /// A standby reads committed edits from an in-progress segment and across a segment boundary.
 #[test]
-fn a_standby_reads_what_is_committed_while_it_is_written() {
-    Scene::new().run(|env| async move {
+fn standby_reads_committed_edits_from_in_progress_segment() {
+    Fixture::new().run(|env| async move {
         let (mut active, standby) = (Namenode::new(&env, "nn1"), Namenode::new(&env, "nn2"));
         assert_eq!(standby.sees(0).await.0, 0, "nothing yet");
         assert_eq!(active.claim().await.expect("free").txid, TxId(0));
@@ -202,8 +202,8 @@ fn a_standby_reads_what_is_committed_while_it_is_written() {
 /// a file server when a host dies. If the old writer was only paused, it commits nothing further
 /// and learns that it was fenced.
 #[test]
-fn a_deposed_writer_of_a_shared_directory_commits_nothing() {
-    Scene::new().run(|env| async move {
+fn deposed_shared_directory_writer_commits_nothing() {
+    Fixture::new().run(|env| async move {
         let mut first = Namenode::new(&env, "nn1");
         first.claim().await.expect("free");
         first.begin().await;
@@ -228,8 +228,8 @@ fn a_deposed_writer_of_a_shared_directory_commits_nothing() {
 
 /// A second writer on the same host is rejected before anything is written.
 #[test]
-fn a_second_writer_on_the_same_host_is_refused_by_the_lock() {
-    Scene::new().run(|env| async move {
+fn lock_rejects_second_writer_on_the_same_host() {
+    Fixture::new().run(|env| async move {
         let mut first = Namenode::new(&env, "nn1");
         first.claim().await.expect("free");
         first.begin().await;
@@ -258,26 +258,26 @@ fn a_second_writer_on_the_same_host_is_refused_by_the_lock() {
 
 /// After a power failure, the next writer finds every acknowledged edit.
 #[test]
-fn acknowledged_edits_outlive_a_power_failure() {
-    outlive_a_power_failure(&Scene::new(), 20, 5);
+fn acknowledged_edits_survive_a_power_failure() {
+    check_power_failure(&Fixture::new(), 20, 5);
 }
 
 /// The same holds on a file system that cannot reserve space, such as NFS before version 4.2. The
 /// test writes enough edits to make the segment grow.
 #[test]
-fn edits_are_kept_where_space_cannot_be_reserved() {
-    let scene = Scene::new();
-    scene.world.disk_of(scene.node).refuse_reservations();
-    scene.run(|env| async move {
+fn edits_are_durable_without_space_reservation() {
+    let fixture = Fixture::new();
+    fixture.world.disk_of(fixture.node).refuse_reservations();
+    fixture.run(|env| async move {
         let again = format(&env, Path::new(DIR), BOOT, &info(), "nn1", true).await;
         again.expect("formats");
     });
-    outlive_a_power_failure(&scene, 20, 3_000);
+    check_power_failure(&fixture, 20, 3_000);
 }
 
 /// Writes `batches` batches of `count` edits each, and checks that they survive a power failure.
-fn outlive_a_power_failure(scene: &Scene, batches: u64, count: u64) {
-    scene.run(move |env| async move {
+fn check_power_failure(fixture: &Fixture, batches: u64, count: u64) {
+    fixture.run(move |env| async move {
         let mut active = Namenode::new(&env, "nn1");
         active.claim().await.expect("free");
         active.begin().await;
@@ -285,10 +285,10 @@ fn outlive_a_power_failure(scene: &Scene, batches: u64, count: u64) {
             active.write(count).await.expect("committed");
         }
     });
-    scene.world.crash(scene.node, Crash::Power);
-    scene.world.restart(scene.node);
+    fixture.world.crash(fixture.node, Crash::Power);
+    fixture.world.restart(fixture.node);
     let all = batches * count;
-    scene.run(move |env| async move {
+    fixture.run(move |env| async move {
         let mut next = Namenode::new(&env, "nn2");
         let end = next.claim().await.expect("free after the crash");
         assert_eq!(end.txid, TxId(all));
@@ -302,7 +302,7 @@ fn outlive_a_power_failure(scene: &Scene, batches: u64, count: u64) {
 /// There is only one copy of the log. Corruption at or below the commit mark is an error that
 /// includes the txid. A torn record above the mark is truncated.
 #[test]
-fn rot_below_the_commit_mark_ends_the_claim_and_a_torn_tail_does_not() {
+fn claim_fails_on_corrupt_committed_edit_but_not_on_torn_tail() {
     let damage = |at: u64| {
         move |env: SimEnv| async move {
             let listed = store_journal::list(env.disk(), &edits_dir(Path::new(DIR))).await;
@@ -321,28 +321,28 @@ fn rot_below_the_commit_mark_ends_the_claim_and_a_torn_tail_does_not() {
         }
     };
     let written = || {
-        let scene = Scene::new();
-        scene.run(|env| async move {
+        let fixture = Fixture::new();
+        fixture.run(|env| async move {
             let mut active = Namenode::new(&env, "nn1");
             active.claim().await.expect("free");
             active.begin().await;
             assert_eq!(active.write(3).await, Some(TxId(3)));
         });
-        scene
+        fixture
     };
     // Corrupt the space past the last record, where the next one would go.
-    let scene = written();
-    scene.run(damage(4096 + 3 * (24 + 6) + 8));
-    scene.run(|env| async move {
+    let fixture = written();
+    fixture.run(damage(4096 + 3 * (24 + 6) + 8));
+    fixture.run(|env| async move {
         let mut next = Namenode::new(&env, "nn2");
         assert_eq!(next.claim().await.expect("cut").txid, TxId(3));
         next.begin().await;
         assert_eq!(next.write(1).await, Some(TxId(4)));
     });
     // Corrupt the second record.
-    let scene = written();
-    scene.run(damage(4096 + (24 + 6) + 26));
-    scene.run(|env| async move {
+    let fixture = written();
+    fixture.run(damage(4096 + (24 + 6) + 26));
+    fixture.run(|env| async move {
         let refused = Namenode::new(&env, "nn2").claim().await;
         let refused = refused.expect_err("committed edits are lost");
         assert!(refused.contains("damaged from txid 2 on"), "{refused}");
@@ -352,9 +352,9 @@ fn rot_below_the_commit_mark_ends_the_claim_and_a_torn_tail_does_not() {
 /// After a failed write, every later call and batch also fails.
 #[test]
 fn after_a_failed_write_all_later_calls_fail() {
-    let scene = Scene::new();
-    let disk = scene.world.disk_of(scene.node);
-    scene.run(move |env| async move {
+    let fixture = Fixture::new();
+    let disk = fixture.world.disk_of(fixture.node);
+    fixture.run(move |env| async move {
         let lock = lock_path(Path::new(DIR), BOOT);
         let writing = Writing::open(&env, Path::new(DIR), &lock).await;
         let writing = writing.expect("free");
