@@ -128,7 +128,7 @@ const DAEMON_OPTIONS: [&str; 9] = [
 impl NodeOptions {
     /// Reports an unknown or unsupported option and returns the exit code, or `None` if all options
     /// are valid.
-    fn refusal(&self, console: &Console, command: &str) -> Option<i32> {
+    fn reject_unknown_option(&self, console: &Console, command: &str) -> Option<i32> {
         let word = self.rest.first()?;
         let bare = word.trim_start_matches('-');
         if DAEMON_OPTIONS.contains(&bare) {
@@ -243,12 +243,12 @@ pub(crate) struct DevArgs {
     #[arg(long)]
     detach: bool,
     #[command(subcommand)]
-    verb: Option<DevVerb>,
+    verb: Option<DevCommand>,
 }
 
 /// Commands for managing a development cluster.
 #[derive(Subcommand, Debug)]
-pub(crate) enum DevVerb {
+pub(crate) enum DevCommand {
     /// Show the cluster's processes
     Status,
     /// Kill one node with SIGKILL
@@ -319,11 +319,11 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
             keep: args.keep,
         }),
         Command::Namenode(args) => run_namenode(&global, &console, args),
-        Command::Journalnode(args) => match args.refusal(&console, "journalnode") {
+        Command::Journalnode(args) => match args.reject_unknown_option(&console, "journalnode") {
             Some(code) => Ok(code),
             None => hadal_launcher::journalnode(&global.daemon(args.id)?),
         },
-        Command::Datanode(args) => match args.node.refusal(&console, "datanode") {
+        Command::Datanode(args) => match args.node.reject_unknown_option(&console, "datanode") {
             Some(code) => Ok(code),
             None if !args.accept_volume.is_empty() => {
                 hadal_launcher::accept_volumes(&global.daemon(args.node.id)?, &args.accept_volume)
@@ -345,7 +345,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
 }
 
 fn run_namenode(global: &Global, console: &Console, args: NamenodeArgs) -> Result<i32> {
-    if let Some(code) = args.node.refusal(console, "namenode") {
+    if let Some(code) = args.node.reject_unknown_option(console, "namenode") {
         return Ok(code);
     }
     let daemon = global.daemon(args.node.id)?;
@@ -389,11 +389,11 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
             fresh: args.fresh,
             detach: args.detach,
         }),
-        Some(DevVerb::Status) => dev::status(dir, global.json),
-        Some(DevVerb::Kill { id }) => dev::kill(dir, &id),
-        Some(DevVerb::Stop { id }) => dev::stop(dir, &id),
-        Some(DevVerb::Start { id }) => dev::start(dir, &id),
-        Some(DevVerb::Down) => dev::down(dir),
+        Some(DevCommand::Status) => dev::status(dir, global.json),
+        Some(DevCommand::Kill { id }) => dev::kill(dir, &id),
+        Some(DevCommand::Stop { id }) => dev::stop(dir, &id),
+        Some(DevCommand::Start { id }) => dev::start(dir, &id),
+        Some(DevCommand::Down) => dev::down(dir),
     }
 }
 
@@ -421,7 +421,7 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_command_tree_is_sound() {
+    fn command_tree_is_valid() {
         Cli::command().debug_assert();
     }
 }

@@ -11,9 +11,9 @@ use clap::Command;
 pub(crate) struct Refusal(pub(crate) String);
 
 /// Commands whose first argument is a subcommand, with or without a leading dash.
-const VERB_GROUPS: [&str; 3] = ["dfsadmin", "haadmin", "debug"];
+const SUBCOMMAND_GROUPS: [&str; 3] = ["dfsadmin", "haadmin", "debug"];
 /// Commands whose long options take a single dash in Hadoop.
-const WORD_GROUPS: [&str; 7] = [
+const SINGLE_DASH_COMMANDS: [&str; 7] = [
     "fsck",
     "getconf",
     "namenode",
@@ -23,7 +23,7 @@ const WORD_GROUPS: [&str; 7] = [
     "oev",
 ];
 /// Global `hadal` options that take a value.
-const VALUED: [&str; 3] = ["--config", "--fs", "-D"];
+const OPTIONS_WITH_VALUE: [&str; 3] = ["--config", "--fs", "-D"];
 
 /// Converts Hadoop's generic options, `-conf FILE` and `-fs URI`, which precede the subcommand.
 fn generic(arg: String) -> String {
@@ -36,7 +36,7 @@ fn generic(arg: String) -> String {
 
 /// Rewrites a command line, not including the program name. `root` is the top-level clap command,
 /// used to look up subcommands.
-pub(crate) fn normalise(args: Vec<String>, root: &Command) -> Result<Vec<String>, Refusal> {
+pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>, Refusal> {
     let mut rest = args.into_iter();
     let mut out = Vec::new();
     // Leave the options before the command to clap.
@@ -48,9 +48,9 @@ pub(crate) fn normalise(args: Vec<String>, root: &Command) -> Result<Vec<String>
             break if arg == "fs" { "dfs".into() } else { arg };
         }
         let arg = generic(arg);
-        let valued = VALUED.contains(&arg.as_str());
+        let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
         out.push(arg);
-        if valued {
+        if takes_value {
             out.extend(rest.next());
         }
     };
@@ -58,14 +58,14 @@ pub(crate) fn normalise(args: Vec<String>, root: &Command) -> Result<Vec<String>
     let rest: Vec<String> = rest.collect();
     match command.as_str() {
         "dfs" => dfs(&mut out, rest)?,
-        name if VERB_GROUPS.contains(&name) => {
+        name if SUBCOMMAND_GROUPS.contains(&name) => {
             let group = root
                 .find_subcommand(name)
                 .expect("every group is a command");
             group_verb(&mut out, rest, group)?;
         }
         "balancer" => out.extend(lists(rest).map(generic).map(word)),
-        name if WORD_GROUPS.contains(&name) => {
+        name if SINGLE_DASH_COMMANDS.contains(&name) => {
             out.extend(rest.into_iter().map(generic).map(word));
         }
         _ => out.extend(rest),
@@ -113,9 +113,9 @@ fn group_verb(out: &mut Vec<String>, rest: Vec<String>, group: &Command) -> Resu
             continue;
         }
         let arg = generic(arg);
-        let valued = VALUED.contains(&arg.as_str());
+        let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
         out.push(arg);
-        if valued {
+        if takes_value {
             out.extend(rest.next());
         }
     }
@@ -153,9 +153,9 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             break arg;
         }
         let arg = generic(arg);
-        let valued = VALUED.contains(&arg.as_str());
+        let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
         out.push(arg);
-        if valued {
+        if takes_value {
             out.extend(rest.next());
         }
     };
@@ -195,9 +195,9 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             operands.extend(&mut rest);
         } else if arg.starts_with("--") || is_option && arg.starts_with("-D") {
             // Hadal's own options, such as `--json`, can appear anywhere.
-            let valued = VALUED.contains(&arg.as_str());
+            let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
             out.push(arg);
-            if valued {
+            if takes_value {
                 out.extend(rest.next());
             }
         } else if !is_option {
@@ -260,7 +260,7 @@ mod tests {
 
     fn run(line: &str) -> Result<String, String> {
         let args = line.split(' ').map(str::to_owned).collect();
-        normalise(args, &crate::cli::Cli::command())
+        normalize(args, &crate::cli::Cli::command())
             .map(|args| args.join(" "))
             .map_err(|refusal| refusal.0)
     }
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_verbs_and_options_are_refused_as_fsshell_does() {
+    fn unknown_commands_and_options_are_rejected_like_fsshell() {
         for (line, text) in [
             ("dfs -bogus /", "-bogus: Unknown command\n"),
             ("dfs bogus", "bogus: Unknown command\n"),

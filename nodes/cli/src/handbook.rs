@@ -134,7 +134,7 @@ fn every_configuration_in_the_handbook_can_be_loaded() {
 }
 
 #[test]
-fn the_handbook_shows_the_example_of_the_client_library() {
+fn handbook_matches_client_library_example() {
     let example = read("../../wire/client/examples/hello.rs");
     let (blocks, _) = split(&read("../handbook/library.md"));
     let shown = blocks.iter().filter(|(language, _)| language == "rust");
@@ -146,7 +146,7 @@ fn the_handbook_shows_the_example_of_the_client_library() {
 /// The example configurations for a three-host cluster are consistent, and the handbook shows the
 /// first one.
 #[test]
-fn the_example_configurations_make_a_cluster() {
+fn example_configurations_are_consistent() {
     let hosts = ["host1", "host2", "host3"].map(|host| {
         let text = read(&format!("../packaging/examples/{host}.toml"));
         load(&text).unwrap_or_else(|error| panic!("{host}: {error}"))
@@ -208,7 +208,7 @@ fn about(command: &Command) -> String {
 /// Formats a subcommand as users type it, preferring Hadoop's spelling if there is one.
 fn words(command: &Command, verb: &Command) -> String {
     let mut aliases = verb.get_all_aliases();
-    let hadoops = aliases.find(|name| name.contains(char::is_uppercase));
+    let hadoop_name = aliases.find(|name| name.contains(char::is_uppercase));
     let dash = match command.get_name() {
         "dfsadmin" | "haadmin" => "-",
         _ => "",
@@ -221,7 +221,7 @@ fn words(command: &Command, verb: &Command) -> String {
             format!(" [{}]", value(place))
         }
     });
-    let name = hadoops.unwrap_or(verb.get_name());
+    let name = hadoop_name.unwrap_or(verb.get_name());
     format!("{dash}{name}{}", places.collect::<String>())
 }
 

@@ -16,7 +16,7 @@ mod shell;
 mod viewers;
 
 use clap::{CommandFactory, Parser};
-use common::exit::{FAILED, USAGE, told};
+use common::exit::{FAILED, USAGE, error_report};
 use std::ffi::OsString;
 
 /// Runs the command that the process's arguments name, and returns its exit code.
@@ -26,7 +26,7 @@ pub fn run() -> i32 {
         Ok(cli) => match cli::run(cli) {
             Ok(code) => code,
             Err(error) => {
-                common::console::complain(&format!("hadal: {}", told(&error)));
+                common::console::print_error(&format!("hadal: {}", error_report(&error)));
                 FAILED
             }
         },
@@ -50,7 +50,7 @@ fn parse(args: impl Iterator<Item = OsString>) -> Result<cli::Cli, i32> {
             }
         }
     }
-    let words = dialect::normalise(words, &cli::Cli::command()).map_err(|refusal| {
+    let words = dialect::normalize(words, &cli::Cli::command()).map_err(|refusal| {
         eprintln!("{}", refusal.0);
         USAGE
     })?;

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 #[test]
-fn every_file_of_the_package_is_there() {
+fn every_packaged_file_exists() {
     let manifest: toml::Table = toml::from_str(&read("Cargo.toml")).expect("the manifest");
     let package = &manifest["package"]["metadata"]["deb"];
     let assets = package["assets"].as_array().expect("a list");
@@ -27,18 +27,18 @@ fn every_file_of_the_package_is_there() {
         }
         let path = source.split('*').next().unwrap_or_default();
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
-        let is_there = match std::fs::read_dir(&path) {
+        let exists = match std::fs::read_dir(&path) {
             Ok(mut files) => files.next().is_some(),
             Err(_) => path.is_file(),
         };
-        assert!(is_there, "{source} is in Cargo.toml, and not in the tree");
+        assert!(exists, "{source} is in Cargo.toml, and not in the tree");
     }
 }
 
 /// A node that refuses to start because its data belongs to another cluster would fail again, so
 /// systemd must not restart it.
 #[test]
-fn units_start_their_node_but_not_after_a_refusal() {
+fn units_start_nodes_and_do_not_restart_after_refusal() {
     let template = read("../packaging/hadal-ROLE@.service");
     for role in ["namenode", "journalnode", "datanode"] {
         let unit = template.replace("ROLE", role).replace("%i", "node1");

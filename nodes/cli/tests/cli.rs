@@ -9,7 +9,7 @@ struct Shell {
 }
 
 /// A command's exit code and output.
-struct Answer {
+struct CommandOutput {
     code: i32,
     out: String,
     err: String,
@@ -26,11 +26,11 @@ impl Shell {
         self.dir.path().join(name).to_str().unwrap().to_owned()
     }
 
-    fn run(&self, args: &[&str]) -> Answer {
+    fn run(&self, args: &[&str]) -> CommandOutput {
         self.run_as(assert_cmd::cargo::cargo_bin!("hadal"), args)
     }
 
-    fn run_as(&self, program: &Path, args: &[&str]) -> Answer {
+    fn run_as(&self, program: &Path, args: &[&str]) -> CommandOutput {
         let output = Command::new(program)
             .args(args)
             .current_dir(self.dir.path())
@@ -38,7 +38,7 @@ impl Shell {
             .env("HOME", self.dir.path())
             .output()
             .unwrap();
-        Answer {
+        CommandOutput {
             code: output.status.code().expect("no signal"),
             out: String::from_utf8(output.stdout).unwrap(),
             err: String::from_utf8(output.stderr).unwrap(),
@@ -47,7 +47,7 @@ impl Shell {
 
     /// Runs `hadal dfs` with the local disk as the default file system. `line` is split into
     /// arguments at spaces.
-    fn local(&self, line: &str) -> Answer {
+    fn local(&self, line: &str) -> CommandOutput {
         let args = ["dfs", "-fs", "file:///"]
             .into_iter()
             .chain(line.split(' '));
@@ -62,7 +62,7 @@ impl Shell {
 }
 
 #[test]
-fn usage_errors_exit_with_255_in_fsshell_s_words() {
+fn usage_errors_exit_with_255_and_match_fsshell() {
     let shell = Shell::new();
     for (args, first) in [
         (&["dfs", "-bogus"][..], "-bogus: Unknown command"),
@@ -118,10 +118,10 @@ fn usage_errors_exit_with_255_in_fsshell_s_words() {
         (&["haadmin", "-bogus"], "bogus: Unknown command"),
         (&["namenode", "-bogus"], "namenode: Illegal option --bogus"),
     ] {
-        let answer = shell.run(args);
-        assert_eq!(answer.code, 255, "{args:?}");
-        assert_eq!(answer.err.lines().next(), Some(first), "{args:?}");
-        assert_eq!(answer.out, "", "{args:?}");
+        let result = shell.run(args);
+        assert_eq!(result.code, 255, "{args:?}");
+        assert_eq!(result.err.lines().next(), Some(first), "{args:?}");
+        assert_eq!(result.out, "", "{args:?}");
     }
     for args in [
         &["bogus"][..],
@@ -137,9 +137,9 @@ fn usage_errors_exit_with_255_in_fsshell_s_words() {
         &["tls", "issue", "--role", "king", "--name", "a", "dir"],
         &[],
     ] {
-        let answer = shell.run(args);
-        assert_eq!(answer.code, 255, "{args:?}: {}", answer.err);
-        assert_eq!(answer.out, "", "{args:?}");
+        let result = shell.run(args);
+        assert_eq!(result.code, 255, "{args:?}: {}", result.err);
+        assert_eq!(result.out, "", "{args:?}");
     }
     let usage = shell.run(&["dfs", "-mkdir"]);
     assert!(
@@ -150,7 +150,7 @@ fn usage_errors_exit_with_255_in_fsshell_s_words() {
 }
 
 #[test]
-fn verbs_work_on_local_files_without_a_cluster() {
+fn commands_work_on_local_files_without_a_cluster() {
     let shell = Shell::new();
     std::fs::write(shell.path("one"), "one\n").unwrap();
     std::fs::write(shell.path("two"), "two\n").unwrap();
@@ -190,9 +190,9 @@ fn verbs_work_on_local_files_without_a_cluster() {
         ("-rm -r new/", "Deleted new\n"),
         ("-rm -f new new*", ""),
     ] {
-        let answer = shell.local(line);
+        let result = shell.local(line);
         assert_eq!(
-            (answer.code, &*answer.out, &*answer.err),
+            (result.code, &*result.out, &*result.err),
             (0, out, ""),
             "{line}"
         );
@@ -246,10 +246,10 @@ fn verbs_work_on_local_files_without_a_cluster() {
             "chown: changing ownership of 'one': `one': invalid user: 'no-such-user'",
         ),
     ] {
-        let answer = shell.local(line);
-        assert_eq!(answer.code, 1, "{line}: {}", answer.err);
+        let result = shell.local(line);
+        assert_eq!(result.code, 1, "{line}: {}", result.err);
         assert_eq!(
-            answer.err.lines().last(),
+            result.err.lines().last(),
             Some(&*error.replace("HERE", here)),
             "{line}"
         );
@@ -258,7 +258,7 @@ fn verbs_work_on_local_files_without_a_cluster() {
 }
 
 #[test]
-fn recursive_verbs_stay_inside_a_local_tree() {
+fn recursive_commands_stay_inside_a_local_tree() {
     use std::os::unix::fs::symlink;
     let shell = Shell::new();
     for line in [
@@ -294,7 +294,7 @@ fn recursive_verbs_stay_inside_a_local_tree() {
 }
 
 #[test]
-fn what_is_not_there_says_so_by_name() {
+fn unsupported_features_are_reported_by_name() {
     let shell = Shell::new();
     for (args, name) in [
         (&["dfs", "-expunge"][..], "dfs -expunge"),
@@ -312,22 +312,22 @@ fn what_is_not_there_says_so_by_name() {
         (&["balancer", "-asService"], "balancer -asService"),
         (&["oiv", "-i", "f", "-p", "Web"], "oiv -p Web"),
     ] {
-        let answer = shell.run(args);
-        assert_eq!(answer.code, 1, "{args:?}: {}", answer.err);
+        let result = shell.run(args);
+        assert_eq!(result.code, 1, "{args:?}: {}", result.err);
         assert!(
-            answer.err.contains("UnsupportedOperation") && answer.err.contains(name),
+            result.err.contains("UnsupportedOperation") && result.err.contains(name),
             "{args:?}: {}",
-            answer.err
+            result.err
         );
     }
 }
 
 /// `computeMeta` and `verifyMeta` need no cluster and use the same exit codes as HDFS.
 #[test]
-fn files_of_a_data_directory_are_looked_at_without_a_cluster() {
+fn replica_files_can_be_inspected_without_a_cluster() {
     let shell = Shell::new();
     std::fs::write(shell.path("text"), "no replica").unwrap();
-    for (args, code, told) in [
+    for (args, code, expected) in [
         (&["debug", "verifyMeta"][..], 1, "You must specify a file"),
         (
             &["debug", "verifyMeta", "-meta", "text"],
@@ -352,15 +352,15 @@ fn files_of_a_data_directory_are_looked_at_without_a_cluster() {
             "already exists",
         ),
     ] {
-        let answer = shell.run(args);
-        assert_eq!(answer.code, code, "{args:?}: {}", answer.err);
-        let all = answer.out + &answer.err;
-        assert!(all.contains(told), "{args:?}: {all}");
+        let result = shell.run(args);
+        assert_eq!(result.code, code, "{args:?}: {}", result.err);
+        let all = result.out + &result.err;
+        assert!(all.contains(expected), "{args:?}: {all}");
     }
 }
 
 #[test]
-fn help_is_given_on_standard_output() {
+fn help_goes_to_standard_output() {
     let shell = Shell::new();
     for (args, part) in [
         (&["--help"][..], "hadal dfs -ls /"),
@@ -384,10 +384,10 @@ fn help_is_given_on_standard_output() {
         (&["version"], "Hadal "),
         (&["man"], ".TH hadal 1"),
     ] {
-        let answer = shell.run(args);
-        assert_eq!(answer.code, 0, "{args:?}: {}", answer.err);
-        assert!(answer.out.contains(part), "{args:?}: {}", answer.out);
-        assert_eq!(answer.err, "", "{args:?}");
+        let result = shell.run(args);
+        assert_eq!(result.code, 0, "{args:?}: {}", result.err);
+        assert!(result.out.contains(part), "{args:?}: {}", result.out);
+        assert_eq!(result.err, "", "{args:?}");
     }
     assert_eq!(shell.run(&["dfs", "-help", "bogus"]).code, 255);
 }
@@ -395,16 +395,16 @@ fn help_is_given_on_standard_output() {
 /// As with Hadoop's HAAdmin, `-help COMMAND` succeeds, while `-help` alone is a usage error. So is
 /// an unknown node, which `tests/harness/tests/clusters/journal.rs` tests against a cluster.
 #[test]
-fn haadmin_helps_with_a_command() {
+fn haadmin_help_requires_a_command() {
     let shell = Shell::new();
-    let answer = shell.run(&["haadmin", "-help"]);
-    assert_eq!((answer.code, &*answer.out), (255, ""));
-    assert!(answer.err.contains("failover"), "{}", answer.err);
-    let answer = shell.run(&["haadmin", "-help", "failover"]);
-    assert_eq!((answer.code, &*answer.err), (0, ""));
-    assert!(answer.out.contains("--forcefence"), "{}", answer.out);
-    let answer = shell.run(&["haadmin", "-help", "transitionToActive"]);
-    assert_eq!(answer.code, 0, "{}", answer.err);
+    let result = shell.run(&["haadmin", "-help"]);
+    assert_eq!((result.code, &*result.out), (255, ""));
+    assert!(result.err.contains("failover"), "{}", result.err);
+    let result = shell.run(&["haadmin", "-help", "failover"]);
+    assert_eq!((result.code, &*result.err), (0, ""));
+    assert!(result.out.contains("--forcefence"), "{}", result.out);
+    let result = shell.run(&["haadmin", "-help", "transitionToActive"]);
+    assert_eq!(result.code, 0, "{}", result.err);
     // `-failover` takes exactly two arguments.
     for args in [
         &["haadmin", "-failover", "nn1"][..],
@@ -416,13 +416,13 @@ fn haadmin_helps_with_a_command() {
 }
 
 #[test]
-fn the_program_may_be_called_hdfs() {
+fn binary_can_be_invoked_as_hdfs() {
     let shell = Shell::new();
     let link = shell.dir.path().join("hdfs");
     std::os::unix::fs::symlink(assert_cmd::cargo::cargo_bin!("hadal"), &link).unwrap();
-    let answer = shell.run_as(&link, &["dfs", "-usage", "ls"]);
-    assert_eq!(answer.code, 0);
-    assert!(answer.out.contains("-ls [-C]"));
+    let result = shell.run_as(&link, &["dfs", "-usage", "ls"]);
+    assert_eq!(result.code, 0);
+    assert!(result.out.contains("-ls [-C]"));
 }
 
 #[test]
@@ -436,57 +436,57 @@ fn manual_pages_are_written_for_every_command() {
 }
 
 #[test]
-fn a_client_without_configuration_is_told_where_to_put_it() {
+fn missing_configuration_error_lists_search_paths() {
     let shell = Shell::new();
-    let answer = shell.run(&["dfs", "-ls", "/"]);
-    assert_eq!(answer.code, 1);
+    let result = shell.run(&["dfs", "-ls", "/"]);
+    assert_eq!(result.code, 1);
     assert!(
-        answer.err.contains("no NameNode is configured")
-            && answer.err.contains("hadal-dev/client.toml"),
+        result.err.contains("no NameNode is configured")
+            && result.err.contains("hadal-dev/client.toml"),
         "{}",
-        answer.err
+        result.err
     );
 }
 
 #[test]
-fn a_client_without_a_certificate_is_told_which_is_missing() {
+fn missing_certificate_error_names_the_file() {
     let shell = Shell::new();
     shell.configure(
         "[cluster]\nnamenodes = [{ id = \"nn1\", address = \"127.0.0.1:9\" }]\n[tls]\ndir = \"keys\"\nname = \"me\"\n",
     );
-    let answer = shell.run(&["dfs", "-ls", "/"]);
-    assert_eq!(answer.code, 1);
+    let result = shell.run(&["dfs", "-ls", "/"]);
+    assert_eq!(result.code, 1);
     assert!(
-        answer.err.contains("tls.name = me") && answer.err.contains("keys/"),
+        result.err.contains("tls.name = me") && result.err.contains("keys/"),
         "{}",
-        answer.err
+        result.err
     );
 }
 
 #[test]
-fn configuration_errors_name_the_key_and_the_nearest() {
+fn unknown_key_error_suggests_closest_match() {
     let shell = Shell::new();
     shell.configure("[client]\nreplicaton = 2\n");
-    let answer = shell.run(&["getconf", "-confKey", "client.replication"]);
-    assert_eq!(answer.code, 1);
+    let result = shell.run(&["getconf", "-confKey", "client.replication"]);
+    assert_eq!(result.code, 1);
     assert!(
-        answer
+        result
             .err
             .contains("unknown key `client.replicaton' in hadal-dev/client.toml; did you mean `client.replication'?"),
         "{}",
-        answer.err
+        result.err
     );
-    let answer = shell.run(&["getconf", "--config", "nowhere.toml"]);
-    assert_eq!(answer.code, 1);
-    assert!(answer.err.contains("nowhere.toml"), "{}", answer.err);
-    let answer = shell.run(&["-D", "client.umsk=1", "dfs", "-ls", "/"]);
-    assert_eq!(answer.code, 1);
+    let result = shell.run(&["getconf", "--config", "nowhere.toml"]);
+    assert_eq!(result.code, 1);
+    assert!(result.err.contains("nowhere.toml"), "{}", result.err);
+    let result = shell.run(&["-D", "client.umsk=1", "dfs", "-ls", "/"]);
+    assert_eq!(result.code, 1);
 }
 
 /// Host names are not resolved, so a JournalNode that is configured by name instead of by address
 /// is rejected immediately.
 #[test]
-fn a_journalnode_without_an_address_is_refused_by_name() {
+fn journalnode_configured_by_host_name_is_rejected() {
     let shell = Shell::new();
     std::fs::write(
         shell.path("nn.toml"),
@@ -494,25 +494,25 @@ fn a_journalnode_without_an_address_is_refused_by_name() {
          [[cluster.journalnodes]]\nid = \"jn1\"\naddress = \"no-such-host.invalid:8485\"\n",
     )
     .unwrap();
-    let answer = shell.run(&["namenode", "--config", "nn.toml", "--id", "nn1"]);
-    assert_eq!(answer.code, 1);
+    let result = shell.run(&["namenode", "--config", "nn.toml", "--id", "nn1"]);
+    assert_eq!(result.code, 1);
     for text in ["cluster.journalnodes", "no-such-host.invalid:8485"] {
-        assert!(answer.err.contains(text), "{text}: {}", answer.err);
+        assert!(result.err.contains(text), "{text}: {}", result.err);
     }
 }
 
 #[test]
-fn getconf_tells_values_and_where_they_came_from() {
+fn getconf_prints_values_and_their_sources() {
     let shell = Shell::new();
     shell.configure(
         "[client]\nreplication = 2\n[cluster]\nnamenodes = [{ id = \"nn1\", address = \"127.0.0.1:8020\" }]\n",
     );
-    let answer = shell.run(&["getconf", "-confKey", "client.replication"]);
-    assert_eq!((answer.code, answer.out.as_str()), (0, "2\n"));
-    assert!(answer.err.contains("hadal-dev/client.toml"));
-    let answer = shell.run(&["getconf", "--quiet", "-confKey", "dfs.blocksize"]);
-    assert_eq!((answer.out.as_str(), answer.err.as_str()), ("128MiB\n", ""));
-    let answer = shell.run(&[
+    let result = shell.run(&["getconf", "-confKey", "client.replication"]);
+    assert_eq!((result.code, result.out.as_str()), (0, "2\n"));
+    assert!(result.err.contains("hadal-dev/client.toml"));
+    let result = shell.run(&["getconf", "--quiet", "-confKey", "dfs.blocksize"]);
+    assert_eq!((result.out.as_str(), result.err.as_str()), ("128MiB\n", ""));
+    let result = shell.run(&[
         "-D",
         "client.replication=5",
         "getconf",
@@ -521,9 +521,9 @@ fn getconf_tells_values_and_where_they_came_from() {
         "client.replication",
     ]);
     assert!(
-        answer.out.contains("\"value\": \"5\"") && answer.out.contains("command line"),
+        result.out.contains("\"value\": \"5\"") && result.out.contains("command line"),
         "{}",
-        answer.out
+        result.out
     );
     assert_eq!(
         shell.run(&["getconf", "-namenodes"]).out,
@@ -532,28 +532,28 @@ fn getconf_tells_values_and_where_they_came_from() {
     let all = shell.run(&["getconf"]).out;
     assert!(all.contains("client.replication = 2  # hadal-dev/client.toml\n"));
     assert!(all.contains("datanode.heartbeat_interval = 3s  # default\n"));
-    let answer = shell.run(&["getconf", "-confKey", "client.replicaton"]);
-    assert_eq!(answer.code, 1);
+    let result = shell.run(&["getconf", "-confKey", "client.replicaton"]);
+    assert_eq!(result.code, 1);
     assert!(
-        answer.err.contains("is missing") && answer.err.contains("client.replication"),
+        result.err.contains("is missing") && result.err.contains("client.replication"),
         "{}",
-        answer.err
+        result.err
     );
 }
 
 /// A different cluster is rejected based on its name alone, without contacting any node.
 #[test]
-fn the_file_system_is_the_configured_cluster_or_none() {
+fn only_the_configured_file_system_is_accepted() {
     let shell = Shell::new();
     shell.configure(
         "[cluster]\nnameservice = \"lake\"\nnamenodes = [{ id = \"nn1\", address = \"127.0.0.1:8020\" }]\n",
     );
     for key in ["fs.defaultFS", "fs.default.name"] {
-        let answer = shell.run(&["getconf", "--quiet", "-confKey", key]);
-        assert_eq!((answer.code, &*answer.out), (0, "hdfs://lake\n"), "{key}");
+        let result = shell.run(&["getconf", "--quiet", "-confKey", key]);
+        assert_eq!((result.code, &*result.out), (0, "hdfs://lake\n"), "{key}");
     }
     let other = "hdfs://sea.invalid:8020";
-    let told = "is not the cluster of this configuration, which is hdfs://lake";
+    let expected = "is not the cluster of this configuration, which is hdfs://lake";
     for args in [
         &["dfs", "-fs", other, "-rm", "-r", "/"][..],
         &[
@@ -567,17 +567,17 @@ fn the_file_system_is_the_configured_cluster_or_none() {
         &["fsck", "-fs", other, "/"],
         &["balancer", "-fs", other],
     ] {
-        let answer = shell.run(args);
-        assert_eq!(answer.code, 1, "{args:?}");
-        assert!(answer.err.contains(told), "{args:?}: {}", answer.err);
+        let result = shell.run(args);
+        assert_eq!(result.code, 1, "{args:?}");
+        assert!(result.err.contains(expected), "{args:?}: {}", result.err);
     }
-    let answer = shell.run(&["haadmin", "-ns", "sea", "-getAllServiceState"]);
-    assert_eq!(answer.code, 255);
-    assert!(answer.err.contains(told), "{}", answer.err);
+    let result = shell.run(&["haadmin", "-ns", "sea", "-getAllServiceState"]);
+    assert_eq!(result.code, 255);
+    assert!(result.err.contains(expected), "{}", result.err);
 }
 
 #[test]
-fn certificates_are_made_and_never_overwritten() {
+fn certificates_are_created_but_never_overwritten() {
     use std::os::unix::fs::PermissionsExt;
     let shell = Shell::new();
     let early = shell.run(&["tls", "issue", "--role", "client", "--name", "me", "keys"]);
@@ -587,9 +587,9 @@ fn certificates_are_made_and_never_overwritten() {
     let issue = [
         "tls", "issue", "--role", "datanode", "--name", "dn1", "keys", "--days", "30",
     ];
-    let answer = shell.run(&issue);
-    assert_eq!(answer.code, 0, "{}", answer.err);
-    assert_eq!(answer.out, "keys/dn1.pem\nkeys/dn1-key.pem\n");
+    let result = shell.run(&issue);
+    assert_eq!(result.code, 0, "{}", result.err);
+    assert_eq!(result.out, "keys/dn1.pem\nkeys/dn1-key.pem\n");
     for key in ["keys/ca-key.pem", "keys/dn1-key.pem"] {
         let mode = std::fs::metadata(shell.path(key))
             .unwrap()
@@ -599,9 +599,9 @@ fn certificates_are_made_and_never_overwritten() {
     }
     let before = std::fs::read(shell.path("keys/dn1.pem")).unwrap();
     for again in [&issue[..], &["tls", "init-ca", "keys"]] {
-        let answer = shell.run(again);
-        assert_eq!(answer.code, 1);
-        assert!(answer.err.contains("exists"), "{}", answer.err);
+        let result = shell.run(again);
+        assert_eq!(result.code, 1);
+        assert!(result.err.contains("exists"), "{}", result.err);
     }
     assert_eq!(std::fs::read(shell.path("keys/dn1.pem")).unwrap(), before);
     let elsewhere = shell.run(&[
@@ -614,9 +614,9 @@ fn certificates_are_made_and_never_overwritten() {
 fn certificates_are_renewed_in_place_unless_they_were_revoked() {
     let shell = Shell::new();
     let run = |args: &[&str]| {
-        let answer = shell.run(args);
-        assert_eq!(answer.code, 0, "{args:?}: {}", answer.err);
-        answer.out
+        let result = shell.run(args);
+        assert_eq!(result.code, 0, "{args:?}: {}", result.err);
+        result.out
     };
     run(&["tls", "init-ca", "ca"]);
     for name in ["dn1", "dn2"] {
@@ -634,11 +634,11 @@ fn certificates_are_renewed_in_place_unless_they_were_revoked() {
 }
 
 #[test]
-fn the_doctor_says_what_is_wrong_and_how_to_mend_it() {
+fn doctor_reports_problems_and_suggests_fixes() {
     let shell = Shell::new();
-    let answer = shell.run(&["doctor", "--json", "--dir", "nowhere"]);
-    assert_eq!(answer.code, 1);
-    let found: serde_json::Value = serde_json::from_str(&answer.out).unwrap();
+    let result = shell.run(&["doctor", "--json", "--dir", "nowhere"]);
+    assert_eq!(result.code, 1);
+    let found: serde_json::Value = serde_json::from_str(&result.out).unwrap();
     assert_eq!(found["healthy"], false);
     let findings = found["findings"].as_array().unwrap();
     let finding = |start: &str| {
@@ -666,7 +666,7 @@ fn the_doctor_says_what_is_wrong_and_how_to_mend_it() {
 }
 
 #[test]
-fn arguments_that_are_not_text_are_refused() {
+fn non_utf8_arguments_are_rejected() {
     use std::os::unix::ffi::OsStrExt;
     let output = Command::new(assert_cmd::cargo::cargo_bin!("hadal"))
         .args(["dfs", "-ls"])

@@ -15,9 +15,9 @@ impl Cluster {
     /// there is only one nameservice and it is unnamed.
     #[must_use]
     pub fn nameservice_names(&self) -> Vec<&str> {
-        let further = self.nameservices.iter().map(|further| &*further.name);
+        let additional = self.nameservices.iter().map(|additional| &*additional.name);
         let first = Some(&*self.nameservice).filter(|name| !name.is_empty());
-        first.into_iter().chain(further).collect()
+        first.into_iter().chain(additional).collect()
     }
 
     /// Returns each nameservice's view of the cluster, starting with the primary one. In each view,
@@ -25,7 +25,7 @@ impl Cluster {
     /// lists the others.
     #[must_use]
     pub fn of_each_nameservice(&self) -> Vec<Self> {
-        let further = (0..self.nameservices.len()).map(|index| {
+        let additional = (0..self.nameservices.len()).map(|index| {
             let mut seen = self.clone();
             let other = &mut seen.nameservices[index];
             swap(&mut seen.nameservice, &mut other.name);
@@ -35,7 +35,7 @@ impl Cluster {
             seen.shared_edits_dir = PathBuf::new();
             seen
         });
-        std::iter::once(self.clone()).chain(further).collect()
+        std::iter::once(self.clone()).chain(additional).collect()
     }
 
     /// Returns the directory for a nameservice's data within the node directory `dir`. The primary
@@ -56,25 +56,25 @@ impl Cluster {
         let entries = std::fs::read_dir(dir.join(SUBDIR));
         let dirs = entries.into_iter().flatten().flatten();
         let is_known = |dir: &Path| {
-            let mut further = self.nameservices.iter();
-            further.any(|it| dir.ends_with(&it.name))
+            let mut additional = self.nameservices.iter();
+            additional.any(|it| dir.ends_with(&it.name))
         };
-        let mut strangers: Vec<PathBuf> = dirs.map(|entry| entry.path()).collect();
-        strangers.retain(|dir| !is_known(dir));
-        strangers
+        let mut unknown: Vec<PathBuf> = dirs.map(|entry| entry.path()).collect();
+        unknown.retain(|dir| !is_known(dir));
+        unknown
     }
 
     /// The NameNodes of all nameservices.
     pub fn all_namenodes(&self) -> impl Iterator<Item = &Member> {
-        let further = self.nameservices.iter().flat_map(|it| &it.namenodes);
-        self.namenodes.iter().chain(further)
+        let additional = self.nameservices.iter().flat_map(|it| &it.namenodes);
+        self.namenodes.iter().chain(additional)
     }
 
     /// The JournalNodes of all nameservices. A JournalNode appears once per journal that it hosts,
     /// each time with a different address.
     pub fn all_journalnodes(&self) -> impl Iterator<Item = &Member> {
-        let further = self.nameservices.iter().flat_map(|it| &it.journalnodes);
-        self.journalnodes.iter().chain(further)
+        let additional = self.nameservices.iter().flat_map(|it| &it.journalnodes);
+        self.journalnodes.iter().chain(additional)
     }
 
     /// Rejects nameservices that could be confused with each other.
@@ -116,8 +116,8 @@ impl Cluster {
         let mut addresses: BTreeSet<(bool, SocketAddr)> = BTreeSet::new();
         for member in self.all_journalnodes() {
             let page = member.http.map(|http| (true, http));
-            for (is_page, address) in std::iter::once((false, member.address)).chain(page) {
-                if !addresses.insert((is_page, address)) {
+            for (is_http, address) in std::iter::once((false, member.address)).chain(page) {
+                if !addresses.insert((is_http, address)) {
                     return Err(format!(
                         "{address} of JournalNode {} stands twice in cluster.journalnodes and cluster.nameservices: a JournalNode has a port of its own for each journal",
                         member.id
@@ -217,18 +217,18 @@ mod tests {
     }
 
     #[test]
-    fn data_of_a_nameservice_that_was_renamed_are_noticed() {
+    fn data_of_renamed_nameservice_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         assert!(cluster().strangers_in(dir.path()).is_empty());
         for name in ["pond", "puddle"] {
             std::fs::create_dir_all(dir.path().join(SUBDIR).join(name)).unwrap();
         }
-        let strangers = cluster().strangers_in(dir.path());
-        assert_eq!(strangers, [dir.path().join("nameservices/puddle")]);
+        let unknown = cluster().strangers_in(dir.path());
+        assert_eq!(unknown, [dir.path().join("nameservices/puddle")]);
     }
 
     #[test]
-    fn nameservices_that_could_be_taken_for_each_other_are_refused() {
+    fn ambiguous_nameservices_are_rejected() {
         type Change = fn(&mut Cluster);
         let cases: [(Change, &str); 5] = [
             (|it| it.nameservice.clear(), "set cluster.nameservice"),

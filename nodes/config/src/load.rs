@@ -213,19 +213,19 @@ fn check_keys(table: &Table, origin: &Origin) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Returns the candidate most similar to `key`, if its similarity (0 to 1) is at least `likeness`.
+/// Returns the candidate most similar to `key`, if its similarity (0 to 1) is at least `min_similarity`.
 #[must_use]
 pub fn nearest<'a>(
     key: &str,
     candidates: impl Iterator<Item = &'a str>,
-    likeness: f64,
+    min_similarity: f64,
 ) -> Option<&'a str> {
     let compared = candidates.map(|candidate| {
-        let alike = strsim::normalized_damerau_levenshtein(key, candidate);
-        (alike, candidate)
+        let similarity = strsim::normalized_damerau_levenshtein(key, candidate);
+        (similarity, candidate)
     });
-    let (alike, found) = compared.max_by(|a, b| a.0.total_cmp(&b.0))?;
-    (alike >= likeness).then_some(found)
+    let (similarity, found) = compared.max_by(|a, b| a.0.total_cmp(&b.0))?;
+    (similarity >= min_similarity).then_some(found)
 }
 
 fn unknown<'a>(key: &str, known: impl Iterator<Item = &'a str>, origin: &Origin) -> ConfigError {
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_down_is_read_again() {
+    fn default_config_round_trips() {
         let text = toml::to_string(&Config::default()).unwrap();
         assert_eq!(load_text(&text).unwrap().config, Config::default());
     }
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_names_the_nearest() {
+    fn unknown_key_error_suggests_closest_match() {
         let error = load_text("[datanode]\nheartbeat_intervall = \"3s\"\n")
             .unwrap_err()
             .to_string();
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_value_names_key_and_form() {
+    fn bad_value_error_names_key_and_format() {
         let error = load_text("[namenode]\nreplication = 3\nblock_size = \"many\"\n")
             .unwrap_err()
             .to_string();
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_and_bad_syntax_are_told_apart() {
+    fn missing_file_and_bad_syntax_are_distinct_errors() {
         let error = load(Some(Path::new("/nowhere/hadal.toml")), [], &[]).unwrap_err();
         assert!(matches!(error, ConfigError::Read { .. }));
         assert!(matches!(

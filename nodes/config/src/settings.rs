@@ -132,7 +132,7 @@ mod tests {
     use expect_test::expect_file;
 
     #[test]
-    fn what_was_set_is_told_from_defaults_and_commands_are_not_shown() {
+    fn settings_mark_defaults_and_hide_commands() {
         let mut config = Config::default();
         config.namenode.replication = 2;
         config.fence.command = "fence --password x".into();

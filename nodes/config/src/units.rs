@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_read_as_written() {
+    fn parses_and_formats_units() {
         for (text, ms) in [
             ("3s", 3000),
             ("250ms", 250),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_with_the_right_form() {
+    fn invalid_values_are_rejected_with_an_example() {
         for text in [
             "",
             "3",

@@ -99,7 +99,7 @@ impl Console {
     /// Prints an error, flushing any buffered results first.
     pub(crate) fn error(&self, text: impl AsRef<str>) {
         self.flush();
-        complain(text.as_ref());
+        print_error(text.as_ref());
     }
 
     /// Prints an informational message unless `--quiet` is set.
@@ -122,7 +122,7 @@ impl Console {
 }
 
 /// Prints a message to standard error, masking characters that could disrupt a terminal.
-pub(crate) fn complain(text: &str) {
+pub(crate) fn print_error(text: &str) {
     let text = if stderr().is_terminal() {
         masked(text, &['\n', '\t'])
     } else {
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_printed_is_a_question_mark() {
+    fn unprintable_characters_become_question_marks() {
         assert_eq!(printable("/a\u{1b}]0;x\u{7}\n\tb"), "/a?]0;x???b");
         assert_eq!(printable("\u{9b}31m \u{202e}txt"), "?31m ?txt");
         assert_eq!(printable("/dé/日本 🦀"), "/dé/日本 🦀");

@@ -7,7 +7,7 @@ pub(crate) const USAGE: i32 = 255;
 pub(crate) const FAILED: i32 = 1;
 
 /// Formats an error with its chain of causes, omitting any cause that the text already contains.
-pub(crate) fn told(error: &anyhow::Error) -> String {
+pub(crate) fn error_report(error: &anyhow::Error) -> String {
     error
         .chain()
         .map(ToString::to_string)
@@ -24,13 +24,13 @@ mod tests {
     use anyhow::{Context, anyhow};
 
     #[test]
-    fn causes_are_told_once() {
+    fn duplicate_causes_are_omitted() {
         let error = Err::<(), _>(anyhow!("no such file"))
             .context("cannot read x: no such file")
             .context("no configuration")
             .unwrap_err();
         assert_eq!(
-            told(&error),
+            error_report(&error),
             "no configuration: cannot read x: no such file"
         );
     }

@@ -63,7 +63,7 @@ impl Global {
             loaded.config.cluster = chosen;
         }
         settings.check_file_systems(&loaded.config.cluster)?;
-        settings.tell(console);
+        settings.warn_about_ignored(console);
         Ok(loaded)
     }
 
@@ -74,7 +74,7 @@ impl Global {
     pub(crate) fn daemon(&self, id: Option<String>) -> Result<NodeArgs> {
         let config = session::daemon_config_path(self.config.as_deref());
         let settings = self.settings()?;
-        settings.tell(&self.console());
+        settings.warn_about_ignored(&self.console());
         Ok(NodeArgs {
             config,
             id,

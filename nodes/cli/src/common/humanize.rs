@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_carry_binary_prefixes_as_hadoop_s_do() {
+    fn binary_prefixes_match_hadoop() {
         for (number, text) in [
             (0, "0"),
             (1023, "1023"),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn percentages_of_nothing_are_zero() {
+    fn percentage_of_zero_total_is_zero() {
         assert_eq!(percent(1, 0), "0.00%");
         assert_eq!(percent(1, 3), "33.33%");
     }

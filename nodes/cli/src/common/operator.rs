@@ -50,7 +50,7 @@ where
     W: FnOnce(Arc<Operator>) -> F,
 {
     let mut config = global.load(&console)?.config;
-    if let Some(named) = uri::elsewhere(path, &config.cluster) {
+    if let Some(named) = uri::other_nameservice(path, &config.cluster) {
         config.cluster = named;
     }
     let runtime = session::runtime()?;
@@ -151,16 +151,16 @@ impl Operator {
         }
         let mut answers: FuturesUnordered<_> =
             members.iter().map(|member| self.status(member)).collect();
-        let mut told = Vec::new();
+        let mut states = Vec::new();
         while let Some((member, status)) = answers.next().await {
             match status {
                 Ok(status) if status.state == HaState::Active => return Ok(member),
-                Ok(status) => told.push(format!("{} is {}", member.id, status.state)),
-                Err(error) => told.push(format!("{}: {error}", member.id)),
+                Ok(status) => states.push(format!("{} is {}", member.id, status.state)),
+                Err(error) => states.push(format!("{}: {error}", member.id)),
             }
         }
-        told.sort();
-        bail!("no NameNode is active: {}", told.join("; "))
+        states.sort();
+        bail!("no NameNode is active: {}", states.join("; "))
     }
 
     /// Sends a request to the active NameNode.
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_ids_name_the_known_ones() {
+    fn unknown_id_error_lists_known_ids() {
         let members = [Member {
             id: "nn1".into(),
             address: ([127, 0, 0, 1], 1).into(),

@@ -16,14 +16,14 @@ const HOST_CONFIG: &str = "/etc/hadal/hadal.toml";
 
 /// Returns the paths that a client searches for its configuration when neither `--config` nor
 /// `HADAL_CONFIG` is set. The first file found wins.
-fn places() -> Vec<PathBuf> {
-    let mut places = vec![PathBuf::from("hadal-dev/client.toml")];
+fn search_paths() -> Vec<PathBuf> {
+    let mut search_paths = vec![PathBuf::from("hadal-dev/client.toml")];
     if let Some(home) = std::env::home_dir() {
-        places.push(home.join(".config/hadal/client.toml"));
+        search_paths.push(home.join(".config/hadal/client.toml"));
     }
-    places.push("/etc/hadal/client.toml".into());
-    places.push(HOST_CONFIG.into());
-    places
+    search_paths.push("/etc/hadal/client.toml".into());
+    search_paths.push(HOST_CONFIG.into());
+    search_paths
 }
 
 /// Returns a daemon's configuration file. Tries `explicit`, then `HADAL_CONFIG`, and then the
@@ -42,7 +42,7 @@ fn named(explicit: Option<&Path>) -> Option<PathBuf> {
 /// Returns a client's configuration file. Tries `explicit`, then `HADAL_CONFIG`, and then the
 /// default search paths.
 pub(crate) fn config_path(explicit: Option<&Path>) -> Option<PathBuf> {
-    named(explicit).or_else(|| places().into_iter().find(|place| place.is_file()))
+    named(explicit).or_else(|| search_paths().into_iter().find(|place| place.is_file()))
 }
 
 /// Loads the configuration file and applies overrides from the environment.
@@ -105,13 +105,13 @@ pub(crate) fn connect_as(config: &Config) -> Result<(Dfs, String)> {
 
 fn options(config: &Config) -> Result<ClientOptions> {
     if config.cluster.namenodes.is_empty() {
-        let places: Vec<String> = places()
+        let search_paths: Vec<String> = search_paths()
             .iter()
             .map(|place| place.display().to_string())
             .collect();
         bail!(
             "no NameNode is configured (cluster.namenodes is empty): give --config FILE, set HADAL_CONFIG, or put the configuration at {}",
-            places.join(" or ")
+            search_paths.join(" or ")
         );
     }
     hadal_launcher::client_options(config)
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_namenodes_the_places_looked_at_are_named() {
+    fn missing_namenodes_error_lists_search_paths() {
         let error = options(&Config::default()).unwrap_err().to_string();
         assert!(
             error.contains("hadal-dev/client.toml") && error.contains("HADAL_CONFIG"),

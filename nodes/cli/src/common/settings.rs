@@ -50,7 +50,7 @@ const HADOOP_PREFIXES: [&str; 24] = [
     "yarn.",
 ];
 /// Minimum similarity (0 to 1) at which an unknown key is treated as a misspelling of a known one.
-const MISSPELT: f64 = 0.9;
+const MISSPELLING_THRESHOLD: f64 = 0.9;
 
 /// Translates a Hadoop key to its Hadal name. Other keys are returned unchanged.
 pub(crate) fn own_key(key: &str) -> &str {
@@ -71,7 +71,7 @@ pub(crate) struct Settings {
     /// The file system URIs given on the command line. They must refer to the configured cluster.
     file_systems: Vec<String>,
     /// Hadoop keys that have no effect in Hadal.
-    without_meaning: Vec<String>,
+    ignored: Vec<String>,
 }
 
 impl Settings {
@@ -88,7 +88,7 @@ impl Settings {
                 check(key, value)?;
                 read.own.push((own_key(key).to_owned(), value.to_owned()));
             } else if HADOOP_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
-                read.without_meaning.push(key.to_owned());
+                read.ignored.push(key.to_owned());
             } else {
                 read.own.push((key.to_owned(), value.to_owned()));
             }
@@ -98,7 +98,7 @@ impl Settings {
     }
 
     /// Prints a single line that lists the ignored settings.
-    pub(crate) fn tell(&self, console: &Console) {
+    pub(crate) fn warn_about_ignored(&self, console: &Console) {
         if let Some(line) = self.remark() {
             console.remark(line);
         }
@@ -107,12 +107,12 @@ impl Settings {
     fn remark(&self) -> Option<String> {
         let named = |key: &String| {
             let known = HADOOP_KEYS.iter().map(|(hadoop, _)| *hadoop);
-            match hadal_config::nearest(key, known, MISSPELT) {
+            match hadal_config::nearest(key, known, MISSPELLING_THRESHOLD) {
                 Some(nearest) => format!("{key} (did you mean {nearest}?)"),
                 None => key.clone(),
             }
         };
-        let keys: Vec<String> = self.without_meaning.iter().map(named).collect();
+        let keys: Vec<String> = self.ignored.iter().map(named).collect();
         (!keys.is_empty())
             .then(|| format!("ignored, without meaning in Hadal: {}", keys.join(", ")))
     }
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn hadoop_s_keys_are_translated_or_named_as_ignored() {
+    fn hadoop_keys_are_translated_or_reported_as_ignored() {
         let settings = read(&[
             "dfs.replication=2",
             "tls.name=a=b",
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn misspelt_keys_of_hadal_s_own_are_left_to_be_refused() {
+    fn misspelled_hadal_keys_are_rejected_by_config_loader() {
         for key in ["client.replicaton", "clinet.replication", "ha.automatc"] {
             let settings = read(&[&format!("{key}=1")]).unwrap();
             assert_eq!(settings.own, [(key.to_owned(), "1".to_owned())]);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn no_replicas_and_no_bytes_are_refused() {
+    fn zero_replication_and_block_size_are_rejected() {
         for setting in ["dfs.replication=0", "dfs.blocksize=0"] {
             let error = read(&[setting]).unwrap_err().to_string();
             assert!(error.contains(setting), "{error}");
@@ -206,20 +206,20 @@ mod tests {
     }
 
     #[test]
-    fn only_the_configured_cluster_is_worked_on() {
+    fn only_the_configured_cluster_is_accepted() {
         let cluster = Cluster {
             nameservice: "lake".into(),
             ..Cluster::default()
         };
-        let judged = |setting: &str| {
+        let is_accepted = |setting: &str| {
             let settings = read(&[setting]).unwrap();
             settings.check_file_systems(&cluster).is_ok()
         };
-        assert!(judged("fs.defaultFS=hdfs://lake"));
-        assert!(judged("fs.default.name=hdfs://lake/"));
-        assert!(!judged("fs.defaultFS=hdfs://sea.invalid"));
-        assert!(!judged("fs.defaultFS=file:///"));
-        assert!(!judged("fs.defaultFS=lake"));
+        assert!(is_accepted("fs.defaultFS=hdfs://lake"));
+        assert!(is_accepted("fs.default.name=hdfs://lake/"));
+        assert!(!is_accepted("fs.defaultFS=hdfs://sea.invalid"));
+        assert!(!is_accepted("fs.defaultFS=file:///"));
+        assert!(!is_accepted("fs.defaultFS=lake"));
         let by_option = Settings::read(&[], Some("hdfs://sea.invalid")).unwrap();
         assert!(by_option.check_file_systems(&cluster).is_err());
     }

@@ -5,7 +5,7 @@ use futures_util::future::select_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// After a signal, the exit code is this value plus the signal number, as in a shell.
-const SIGNALLED: i32 = 128;
+const SIGNAL_EXIT_BASE: i32 = 128;
 
 /// A set of installed signal handlers. While it exists, these signals do not terminate the process
 /// on their own. A hangup is ignored if the command was started with `nohup`.
@@ -31,7 +31,7 @@ impl Signals {
         let next = self.0.iter_mut().map(|(number, signal)| {
             Box::pin(async move {
                 signal.recv().await;
-                SIGNALLED + *number
+                SIGNAL_EXIT_BASE + *number
             })
         });
         select_all(next).await.0
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ignored_signals_are_read_from_the_process_s_status() {
+    fn ignored_signals_are_parsed_from_proc_status() {
         let status = "Name:\tx\nSigIgn:\t0000000000001001\n";
         assert!(is_ignored(status, SignalKind::hangup()));
         assert!(!is_ignored(status, SignalKind::interrupt()));

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_of_missing_verbs_are_sorted() {
+    fn unsupported_command_lists_are_sorted() {
         for verbs in [DFSADMIN_MISSING, DEBUG_MISSING] {
             assert!(verbs.is_sorted());
         }

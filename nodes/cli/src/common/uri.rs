@@ -154,7 +154,7 @@ pub(crate) fn nameservice_of(written: &str, cluster: &Cluster) -> Option<Cluster
 
 /// If the first URI among `arguments` refers to a different nameservice, returns the cluster
 /// configuration for that nameservice.
-pub(crate) fn elsewhere<'a>(
+pub(crate) fn other_nameservice<'a>(
     arguments: impl IntoIterator<Item = &'a str>,
     cluster: &Cluster,
 ) -> Option<Cluster> {
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn uris_of_the_configured_cluster_are_paths() {
+    fn uris_of_the_configured_cluster_resolve_to_paths() {
         for (written, path) in [
             ("/a", "/a"),
             ("a:b", "a:b"),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn another_cluster_is_refused_by_name() {
+    fn uri_of_another_cluster_is_rejected() {
         for other in [
             "another-cluster.invalid:8020",
             "127.0.0.1:8021",
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn local_uris_have_no_host_but_localhost() {
+    fn local_uris_allow_only_localhost() {
         for written in ["/a/b", "file:///a/b", "file:/a/b", "file://localhost/a/b"] {
             assert_eq!(local_path_of(written), Ok("/a/b"), "{written}");
         }
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_uri_chooses_among_several_nameservices() {
+    fn first_uri_selects_the_nameservice() {
         let cluster = Cluster {
             nameservices: vec![Nameservice {
                 name: "pond".into(),
@@ -315,7 +315,7 @@ mod tests {
             ..cluster()
         };
         let chosen = |arguments: &[&str]| {
-            let other = elsewhere(arguments.iter().copied(), &cluster);
+            let other = other_nameservice(arguments.iter().copied(), &cluster);
             other.map(|other| other.nameservice)
         };
         assert_eq!(chosen(&["/a", "a"]), None);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_file_system_is_the_nameservice_or_else_a_namenode() {
+    fn default_fs_is_nameservice_or_first_namenode() {
         assert_eq!(default_fs(&cluster()).unwrap(), "hdfs://lake");
         let nameless = Cluster {
             nameservice: String::new(),

@@ -1,6 +1,6 @@
 //! Node IDs, ports, configuration and certificates for the development cluster.
 
-use super::shape::{Shape, UpArgs, write_whole};
+use super::shape::{Shape, UpArgs, write_atomically};
 use anyhow::{Context, Result, bail};
 use hadal_config::config::{Config, Member, Nameservice};
 use hadal_config::{Duration, Size};
@@ -122,7 +122,7 @@ impl Layout {
             for file in files.iter().filter(|file| file.exists()) {
                 let text = std::fs::read_to_string(file)
                     .with_context(|| format!("cannot read {}", file.display()))?;
-                write_whole(file, &text.replace(&quoted(&was), &quoted(&self.dir)))?;
+                write_atomically(file, &text.replace(&quoted(&was), &quoted(&self.dir)))?;
             }
         }
         // Write the shape first, so that if we are interrupted, the files written on the next run
@@ -368,10 +368,10 @@ impl Layout {
                     config.datanode.http = self.http(&node.id);
                 }
             }
-            write_whole(&self.config(&node.id), &toml::to_string_pretty(&config)?)?;
+            write_atomically(&self.config(&node.id), &toml::to_string_pretty(&config)?)?;
         }
         if !self.client_config().exists() {
-            write_whole(&self.client_config(), &toml::to_string_pretty(&common)?)?;
+            write_atomically(&self.client_config(), &toml::to_string_pretty(&common)?)?;
         }
         Ok(())
     }

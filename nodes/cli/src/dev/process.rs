@@ -71,12 +71,12 @@ fn process_of(layout: &Layout, id: &str) -> Option<(Pid, ProcessState)> {
         let mut words = arguments.split(|byte| *byte == 0);
         words.any(|word| word == id.as_bytes())
     };
-    let is_it = match state {
+    let belongs_to_node = match state {
         ProcessState::Running => names_node(),
         ProcessState::Exiting => arguments.is_empty() || names_node(),
         ProcessState::Gone => false,
     };
-    is_it.then(|| (Pid::from_raw(pid), state))
+    belongs_to_node.then(|| (Pid::from_raw(pid), state))
 }
 
 /// Returns a node's PID. An exiting process is included until it can no longer interfere with its
@@ -90,7 +90,7 @@ pub(super) fn spawn(layout: &Layout, node: &NodeId) -> Result<Pid> {
     match process_of(layout, &node.id) {
         Some((pid, ProcessState::Running)) => return Ok(pid),
         // The previous process was just killed and has not released its port yet.
-        Some(_) => await_end(layout, &node.id)?,
+        Some(_) => wait_for_exit(layout, &node.id)?,
         None => {}
     }
     let path = layout.log(&node.id);
@@ -136,16 +136,16 @@ pub(super) fn signal_and_wait(layout: &Layout, id: &str, signal: Signal) -> Resu
             return Err(error).with_context(|| format!("cannot signal {id} (process {pid})"));
         }
     }
-    if signal != Signal::SIGKILL && !has_ended(layout, id, STOP_WAIT) {
+    if signal != Signal::SIGKILL && !exits_within(layout, id, STOP_WAIT) {
         kill(pid, Signal::SIGKILL).ok();
     }
-    await_end(layout, id)?;
+    wait_for_exit(layout, id)?;
     std::fs::remove_file(layout.pid_file(id)).ok();
     Ok(true)
 }
 
 /// Waits up to `limit` for a node's process to exit completely, and returns whether it did.
-fn has_ended(layout: &Layout, id: &str, limit: Duration) -> bool {
+fn exits_within(layout: &Layout, id: &str, limit: Duration) -> bool {
     let deadline = Instant::now() + limit;
     while pid_of(layout, id).is_some() {
         if Instant::now() > deadline {
@@ -157,8 +157,8 @@ fn has_ended(layout: &Layout, id: &str, limit: Duration) -> bool {
 }
 
 /// Waits for a killed process to exit.
-fn await_end(layout: &Layout, id: &str) -> Result<()> {
-    if has_ended(layout, id, KILL_WAIT) {
+fn wait_for_exit(layout: &Layout, id: &str) -> Result<()> {
+    if exits_within(layout, id, KILL_WAIT) {
         Ok(())
     } else {
         anyhow::bail!("{id} does not end after SIGKILL")
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_over_when_none_of_its_threads_is_left() {
+    fn process_is_gone_only_after_all_threads_exit() {
         let (none, sigkill) = ("0000000000000000", "0000000000000100");
         for state in ["R", "S", "D", "T"] {
             assert_eq!(
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_runs() {
+    fn current_process_is_running() {
         let read = |file| std::fs::read_to_string(format!("/proc/self/{file}")).unwrap();
         assert_eq!(
             ProcessState::read(&read("stat"), &read("status")),

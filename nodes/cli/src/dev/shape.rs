@@ -79,7 +79,7 @@ impl Shape {
     }
 
     pub(crate) fn write(&self, dir: &Path) -> Result<()> {
-        write_whole(&file(dir), &serde_json::to_string_pretty(self)?)
+        write_atomically(&file(dir), &serde_json::to_string_pretty(self)?)
     }
 
     /// Returns this shape with the given options applied. DataNodes can be added. Options that
@@ -134,7 +134,7 @@ fn file(dir: &Path) -> PathBuf {
 }
 
 /// Writes a file atomically, so that it is never left partially written.
-pub(crate) fn write_whole(path: &Path, text: &str) -> Result<()> {
+pub(crate) fn write_atomically(path: &Path, text: &str) -> Result<()> {
     let new = path.with_extension("new");
     std::fs::write(&new, text)
         .and_then(|()| std::fs::rename(&new, path))
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_comes_back_as_it_was_and_may_only_grow() {
+    fn existing_cluster_keeps_its_shape_and_can_only_grow() {
         let args = |datanodes| UpArgs {
             dir: "/c".into(),
             datanodes,

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// A node that does not respond within this time is shown as `up`, with no further state.
-const ANSWER_WAIT: Duration = Duration::from_millis(1500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 #[derive(Serialize)]
 struct Status {
@@ -94,14 +94,17 @@ pub(crate) fn status(dir: &Path, json: bool) -> Result<i32> {
     Ok(0)
 }
 
-async fn ask(dfs: &Dfs, layout: &Layout, node: &NodeId, request: &Request) -> Option<Response> {
+async fn query(dfs: &Dfs, layout: &Layout, node: &NodeId, request: &Request) -> Option<Response> {
     let expect = Expect::node(node.role, node.id.clone());
-    let asked = dfs.admin(layout.address(&node.id), &expect, request);
-    tokio::time::timeout(ANSWER_WAIT, asked).await.ok()?.ok()
+    let pending = dfs.admin(layout.address(&node.id), &expect, request);
+    tokio::time::timeout(RESPONSE_TIMEOUT, pending)
+        .await
+        .ok()?
+        .ok()
 }
 
 async fn state(dfs: &Dfs, layout: &Layout, node: &NodeId) -> String {
-    match ask(dfs, layout, node, &Request::GetStatus).await {
+    match query(dfs, layout, node, &Request::GetStatus).await {
         Some(Response::Status { status }) if node.role == Role::Namenode => match status.state {
             HaState::Initializing => "up".into(),
             state => state.to_string(),
@@ -122,15 +125,15 @@ pub(super) async fn readiness(dfs: &Dfs, layout: &Layout) -> Result<(), String> 
 
 /// Checks [`readiness`] for the nameservice that these NameNodes belong to.
 async fn is_ready(dfs: &Dfs, layout: &Layout, namenodes: &[NodeId]) -> Result<(), String> {
-    let answers = join_all(namenodes.iter().map(async |node| {
-        let answer = ask(dfs, layout, node, &Request::NamenodeStats).await;
-        (node, answer)
+    let responses = join_all(namenodes.iter().map(async |node| {
+        let response = query(dfs, layout, node, &Request::NamenodeStats).await;
+        (node, response)
     }))
     .await;
     let (mut active, mut states) = (None, Vec::new());
-    for (node, answer) in answers {
+    for (node, response) in responses {
         let id = &node.id;
-        let Some(Response::NamenodeStats { stats }) = answer else {
+        let Some(Response::NamenodeStats { stats }) = response else {
             return Err(format!("{id} does not answer"));
         };
         states.push(format!("{id} is {}", stats.state));
@@ -165,7 +168,7 @@ async fn is_ready(dfs: &Dfs, layout: &Layout, namenodes: &[NodeId]) -> Result<()
 
 /// Returns the DataNodes that the active NameNode does not list as live.
 async fn missing_datanodes(dfs: &Dfs, layout: &Layout, active: &NodeId) -> Vec<String> {
-    let known = match ask(dfs, layout, active, &Request::DatanodeReport).await {
+    let known = match query(dfs, layout, active, &Request::DatanodeReport).await {
         Some(Response::Datanodes { nodes, .. }) => nodes,
         _ => Vec::new(),
     };

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_of_namenodes_is_named_by_its_nameservice() {
+    fn ha_pair_is_addressed_by_nameservice() {
         let config = config("lake", 2);
         assert_eq!(core_site(&config).unwrap()[0].1, "hdfs://lake");
         let properties = hdfs_site(&config);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn all_nameservices_are_named() {
+    fn all_nameservices_are_listed() {
         let mut config = config("lake", 2);
         config.cluster.nameservices = vec![Nameservice {
             name: "pond".into(),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn several_namenodes_need_a_name() {
+    fn multiple_namenodes_require_a_nameservice() {
         assert!(core_site(&config("", 2)).is_err());
         assert_eq!(
             core_site(&config("", 1)).unwrap()[0].1,

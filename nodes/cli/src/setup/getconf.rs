@@ -29,7 +29,7 @@ pub(crate) struct GetconfArgs {
 
 /// Hadoop keys that refer to a client setting when set on the command line, but to the cluster
 /// default when queried here.
-const ASKED_OF_NAMENODE: [(&str, &str); 3] = [
+const NAMENODE_DEFAULT_KEYS: [(&str, &str); 3] = [
     ("dfs.replication", "namenode.replication"),
     ("dfs.blocksize", "namenode.block_size"),
     ("dfs.block.size", "namenode.block_size"),
@@ -57,7 +57,9 @@ fn one(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
     if settings::is_default_fs(asked) {
         return default_fs(console, loaded, asked);
     }
-    let hadoop = ASKED_OF_NAMENODE.iter().find(|(name, _)| *name == asked);
+    let hadoop = NAMENODE_DEFAULT_KEYS
+        .iter()
+        .find(|(name, _)| *name == asked);
     let key = hadoop.map_or_else(|| settings::own_key(asked), |(_, own)| own);
     let Some((value, origin)) = loaded.value(key) else {
         // Try to set the key, because the resulting error suggests the closest match.

@@ -62,7 +62,7 @@ impl Shell {
     }
 
     /// Prints an error and updates the exit code.
-    pub(crate) fn complain(&self, failure: &Failure) {
+    pub(crate) fn print_error(&self, failure: &Failure) {
         self.fail();
         // Print an error that affects all paths only once.
         if failure.is_fatal() && self.fatal.swap(true, Ordering::Relaxed) {
@@ -98,7 +98,7 @@ impl Shell {
 
     /// Fails if any of these options was given. They select Hadoop features that Hadal does not
     /// support.
-    pub(crate) fn refuse_options(&self, options: &[&str]) -> Result<(), Failure> {
+    pub(crate) fn reject_options(&self, options: &[&str]) -> Result<(), Failure> {
         match options.iter().find(|option| self.args.has(option)) {
             Some(option) => Err(Failure::unsupported(&format!(
                 "dfs -{} -{option}",
@@ -111,12 +111,12 @@ impl Shell {
     /// Prints the error if `outcome` is a failure.
     pub(crate) fn report_error(&self, outcome: Result<(), Failure>) {
         if let Err(failure) = outcome {
-            self.complain(&failure);
+            self.print_error(&failure);
         }
     }
 
     /// Returns whether the command should stop because of a fatal error or a signal.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn should_stop(&self) -> bool {
         self.fatal.load(Ordering::Relaxed) || self.interrupt.is_stopped()
     }
 
@@ -166,7 +166,7 @@ impl Shell {
     }
 
     /// Looks up a path exactly as written, treating pattern characters and backslashes literally.
-    pub(crate) async fn literally(&self, written: &str) -> Result<PathData, Failure> {
+    pub(crate) async fn lookup_literal(&self, written: &str) -> Result<PathData, Failure> {
         self.file_systems.resolve(written)?.refresh().await
     }
 
@@ -177,7 +177,7 @@ impl Shell {
         let (uri, path) = written.split_at(uri::path_start(written));
         if !glob::is_pattern(path) {
             let named = self
-                .literally(&format!("{uri}{}", glob::unescape(path)))
+                .lookup_literal(&format!("{uri}{}", glob::unescape(path)))
                 .await?;
             return Ok(vec![match named.status {
                 Some(_) => named.matched_by(written)?,
@@ -185,7 +185,7 @@ impl Shell {
             }]);
         }
         let mut found = Vec::new();
-        for pattern in glob::spell_out(path).map_err(illegal_pattern)? {
+        for pattern in glob::expand_braces(path).map_err(illegal_pattern)? {
             found.extend(self.expand_pattern(uri, &pattern).await?);
         }
         if found.is_empty() {
@@ -218,9 +218,9 @@ impl Shell {
             .sum();
         let (fixed, rest) = pattern.split_at(first);
         let start = match fixed {
-            "" => self.literally(".").await?,
+            "" => self.lookup_literal(".").await?,
             _ => {
-                self.literally(&format!("{uri}{}", glob::unescape(fixed)))
+                self.lookup_literal(&format!("{uri}{}", glob::unescape(fixed)))
                     .await?
             }
         };
@@ -242,7 +242,7 @@ impl Shell {
                         listing => listing?,
                     };
                     for name in listing.invalid.iter().filter(|name| compiled.matches(name)) {
-                        self.complain(&Failure::not_utf8(&directory.child(name).shown));
+                        self.print_error(&Failure::not_utf8(&directory.child(name).shown));
                     }
                     next.extend(listing.entries.into_iter().filter(|entry| {
                         compiled.matches(entry.name()) && (is_last || entry.is_dir())
@@ -267,7 +267,7 @@ impl Shell {
     pub(crate) async fn children(&self, directory: &PathData) -> Result<Vec<PathData>, Failure> {
         let listing = directory.list().await?;
         for name in &listing.invalid {
-            self.complain(&Failure::not_utf8(&directory.child(name).shown));
+            self.print_error(&Failure::not_utf8(&directory.child(name).shown));
         }
         Ok(listing.entries)
     }
@@ -276,12 +276,12 @@ impl Shell {
     pub(crate) async fn expand_all(&self, arguments: &[String]) -> Vec<PathData> {
         let mut all = Vec::new();
         for argument in arguments {
-            if self.is_over() {
+            if self.should_stop() {
                 break;
             }
             match self.expand(argument).await {
                 Ok(paths) => all.extend(paths),
-                Err(failure) => self.complain(&failure),
+                Err(failure) => self.print_error(&failure),
             }
         }
         all
@@ -293,7 +293,7 @@ impl Shell {
         all.retain(|path| match path.require() {
             Ok(_) => true,
             Err(failure) => {
-                self.complain(&failure);
+                self.print_error(&failure);
                 false
             }
         });
@@ -310,7 +310,7 @@ impl Walk {
     /// Returns the next path. A directory is listed before it is returned, and any listing error is
     /// printed.
     async fn next(&mut self, shell: &Shell) -> Option<PathData> {
-        if shell.is_over() {
+        if shell.should_stop() {
             return None;
         }
         let path = self.left.pop()?;
@@ -320,7 +320,7 @@ impl Walk {
         }
         match shell.children(&path).await {
             Ok(children) => self.left.extend(children.into_iter().rev()),
-            Err(failure) => shell.complain(&failure),
+            Err(failure) => shell.print_error(&failure),
         }
         Some(path)
     }
@@ -336,7 +336,7 @@ pub(crate) fn paths(
     stream::unfold(Walk { left }, move |mut walk| async move {
         let path = match recursive {
             true => walk.next(shell).await?,
-            false if shell.is_over() => return None,
+            false if shell.should_stop() => return None,
             false => walk.left.pop()?,
         };
         Some((path, walk))
@@ -344,5 +344,5 @@ pub(crate) fn paths(
 }
 
 fn illegal_pattern(problem: String) -> Failure {
-    Failure::Told(format!("Illegal file pattern: {problem}"))
+    Failure::Message(format!("Illegal file pattern: {problem}"))
 }

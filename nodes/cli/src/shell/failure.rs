@@ -13,7 +13,7 @@ pub(crate) enum Failure {
     /// No path can be processed, for example because there is no certificate.
     Fatal(String),
     /// A message to print verbatim.
-    Told(String),
+    Message(String),
     /// A signal interrupted the command. Nothing is printed.
     Stopped,
     NotFound(String),
@@ -30,11 +30,11 @@ fn about(path: &str, problem: &str) -> String {
 
 impl Failure {
     pub(crate) fn path(path: &str, problem: &str) -> Self {
-        Self::Told(about(path, problem))
+        Self::Message(about(path, problem))
     }
 
     pub(crate) fn between(source: &str, target: &str, problem: &str) -> Self {
-        Self::Told(format!("`{source}' to {}", about(target, problem)))
+        Self::Message(format!("`{source}' to {}", about(target, problem)))
     }
 
     pub(crate) fn not_found(path: &str) -> Self {
@@ -78,7 +78,7 @@ impl Failure {
 
     /// Builds the error for a Hadoop feature that Hadal does not support.
     pub(crate) fn unsupported(what: &str) -> Self {
-        Self::Told(format!(
+        Self::Message(format!(
             "UnsupportedOperationException: {what} is not supported in this version"
         ))
     }
@@ -98,7 +98,7 @@ impl Failure {
         if self.is_fatal() {
             return self;
         }
-        Self::Told(format!("{doing}: {}", self.message()))
+        Self::Message(format!("{doing}: {}", self.message()))
     }
 
     /// Replaces the temporary name in the message with the name that the user gave.
@@ -107,13 +107,13 @@ impl Failure {
             return self;
         }
         let text = self.message().replace(temporary, path);
-        Self::Told(text.replace(name_of(temporary), name_of(path)))
+        Self::Message(text.replace(name_of(temporary), name_of(path)))
     }
 
     /// Returns the message to print after the command's name.
     pub(crate) fn message(&self) -> String {
         match self {
-            Self::Usage(text) | Self::Fatal(text) | Self::Told(text) => text.clone(),
+            Self::Usage(text) | Self::Fatal(text) | Self::Message(text) => text.clone(),
             Self::Stopped => "Interrupted".into(),
             Self::NotFound(path) => about(path, "No such file or directory"),
             Self::Exists(path) => about(path, "File exists"),
@@ -162,7 +162,7 @@ mod tests {
     use hadal_client::Fault;
 
     #[test]
-    fn faults_read_as_fsshell_s_errors() {
+    fn faults_map_to_fsshell_messages() {
         for (class, text) in [
             (FaultClass::NotFound, "`/a': No such file or directory"),
             (FaultClass::AlreadyExists, "`/a': File exists"),
@@ -180,9 +180,9 @@ mod tests {
     }
 
     #[test]
-    fn temporary_names_are_not_spoken_of() {
-        let told = "quota of /d exceeded by /d/.a.1._COPYING_, .a.1._COPYING_";
-        let error: ClientError = Fault::new(FaultClass::AccessDenied, told).into();
+    fn errors_do_not_mention_temporary_names() {
+        let original = "quota of /d exceeded by /d/.a.1._COPYING_, .a.1._COPYING_";
+        let error: ClientError = Fault::new(FaultClass::AccessDenied, original).into();
         let failure = Err::<(), _>(error).at("/d/a").unwrap_err();
         assert_eq!(
             failure.renamed("/d/.a.1._COPYING_", "/d/a").message(),

@@ -32,7 +32,7 @@ pub(crate) fn unescape(path: &str) -> String {
 
 /// Expands the brace groups that contain a `/`. Groups within a single component are left to
 /// [`Pattern`], so that their matches come back in directory order.
-pub(crate) fn spell_out(path: &str) -> Result<Vec<String>, String> {
+pub(crate) fn expand_braces(path: &str) -> Result<Vec<String>, String> {
     let mut from = 0;
     while let Some((open, close)) = braces(path, from)? {
         let inside = &path[open + 1..close];
@@ -42,7 +42,7 @@ pub(crate) fn spell_out(path: &str) -> Result<Vec<String>, String> {
         }
         let mut all = Vec::new();
         for choice in choices(inside) {
-            all.extend(spell_out(&format!(
+            all.extend(expand_braces(&format!(
                 "{}{choice}{}",
                 &path[..open],
                 &path[close + 1..]
@@ -149,7 +149,9 @@ impl Pattern {
     /// Returns whether `name` matches the pattern.
     pub(crate) fn matches(&self, name: &str) -> bool {
         let name: Vec<char> = name.chars().collect();
-        self.alternatives.iter().any(|tokens| fits(tokens, &name))
+        self.alternatives
+            .iter()
+            .any(|tokens| match_tokens(tokens, &name))
     }
 }
 
@@ -191,7 +193,7 @@ fn tokens(pattern: &str) -> Result<Vec<Token>, String> {
 
 /// Matches greedily with a single backtrack point. This is linear in practice and never
 /// exponential.
-fn fits(tokens: &[Token], name: &[char]) -> bool {
+fn match_tokens(tokens: &[Token], name: &[char]) -> bool {
     let (mut t, mut n) = (0, 0);
     let mut back: Option<(usize, usize)> = None;
     while n < name.len() {
@@ -229,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_match_as_hadoop_s() {
+    fn patterns_match_like_hadoop() {
         for (pattern, yes, no) in [
             ("*", vec!["", "a", ".x"], vec![]),
             ("a*b*c", vec!["abc", "aXbYc", "abbcc"], vec!["ab", "abcd"]),
@@ -254,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn many_stars_end_in_time() {
+    fn many_stars_do_not_take_exponential_time() {
         let pattern = Pattern::new(&"*a".repeat(40)).unwrap();
         assert!(!pattern.matches(&"a".repeat(39)));
         assert!(!pattern.matches(&format!("{}b", "a".repeat(200))));
@@ -265,17 +267,17 @@ mod tests {
     fn unclosed_patterns_are_errors() {
         assert!(Pattern::new("[a").is_err());
         assert!(Pattern::new("{a,b").is_err());
-        assert!(spell_out("/x/{a/b").is_err());
+        assert!(expand_braces("/x/{a/b").is_err());
     }
 
     #[test]
-    fn braces_over_slashes_are_spelt_out() {
+    fn braces_containing_slashes_are_expanded() {
         assert_eq!(
-            spell_out("/{a/b,c}/{d,e}").unwrap(),
+            expand_braces("/{a/b,c}/{d,e}").unwrap(),
             ["/a/b/{d,e}", "/c/{d,e}"]
         );
         assert_eq!(
-            spell_out("/{d,e}/{f/g,h}").unwrap(),
+            expand_braces("/{d,e}/{f/g,h}").unwrap(),
             ["/{d,e}/f/g", "/{d,e}/h"]
         );
     }

@@ -6,7 +6,7 @@ use std::future::Future;
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, Default, Debug)]
-struct State {
+struct InterruptState {
     stopped: bool,
     /// Number of operations that still need to be finished or cleaned up.
     unfinished: usize,
@@ -15,12 +15,12 @@ struct State {
 /// Tracks whether a signal has interrupted the command, and what remains to be cleaned up. Clones
 /// share the same state.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Interrupt(watch::Sender<State>);
+pub(crate) struct Interrupt(watch::Sender<InterruptState>);
 
 /// A guard for something that must be finished or removed before the command exits, such as a
 /// temporary file or a file that is open for writing.
 #[derive(Debug)]
-pub(crate) struct Unfinished(watch::Sender<State>);
+pub(crate) struct Unfinished(watch::Sender<InterruptState>);
 
 impl Interrupt {
     /// Signals the command to stop.
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_at_work_stops_and_is_waited_for() {
+    async fn interrupt_stops_work_and_waits_for_cleanup() {
         let interrupt = Interrupt::default();
         interrupt.tidy().await;
         let unfinished = interrupt.begin().unwrap();

@@ -23,7 +23,7 @@ use std::time::Duration;
 use syntax::{DfsArgs, VerbArgs};
 
 /// How long a command may spend cleaning up after a signal.
-const TIDY_UP: Duration = Duration::from_secs(3);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs `hadal dfs`.
 pub(crate) fn run(global: &Global, console: Arc<Console>, args: DfsArgs) -> Result<i32> {
@@ -50,7 +50,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: DfsArgs) -> Resu
     let shell = Arc::new(Shell::new(FileSystems::new(config, default), console, args));
     let runtime = session::runtime()?;
     let code = runtime.block_on(async {
-        let code = until_signalled(&shell, Signals::listen()?).await;
+        let code = run_until_signal(&shell, Signals::listen()?).await;
         shell.file_systems.close().await;
         Ok(code)
     });
@@ -61,7 +61,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: DfsArgs) -> Resu
 
 /// Runs the command until it completes or a signal arrives. After a signal, removes unfinished
 /// files before returning. A second signal exits immediately.
-async fn until_signalled(shell: &Arc<Shell>, mut signals: Signals) -> i32 {
+async fn run_until_signal(shell: &Arc<Shell>, mut signals: Signals) -> i32 {
     let mut work = pin!(run_verb(shell));
     let code = tokio::select! {
         code = &mut work => return code,
@@ -79,7 +79,7 @@ async fn until_signalled(shell: &Arc<Shell>, mut signals: Signals) -> i32 {
     tokio::select! {
         () = tidy => {}
         code = signals.next() => std::process::exit(code),
-        () = tokio::time::sleep(TIDY_UP) => shell
+        () = tokio::time::sleep(CLEANUP_TIMEOUT) => shell
             .console
             .error("interrupted; temporary files may be left behind (.*._COPYING_)"),
     }
@@ -162,7 +162,7 @@ fn has_json(verb: &str) -> bool {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_supported_verb_is_run_by_its_own_name() {
+    fn every_supported_command_has_a_handler() {
         let source = include_str!("mod.rs");
         for verb in crate::shell::syntax::VERBS
             .iter()

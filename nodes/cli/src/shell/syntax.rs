@@ -291,13 +291,13 @@ mod tests {
     use clap::Args;
 
     #[test]
-    fn the_table_is_sorted_and_every_verb_makes_a_command() {
+    fn table_is_sorted_and_builds_valid_clap_commands() {
         assert!(VERBS.is_sorted_by(|a, b| a.name.to_lowercase() <= b.name.to_lowercase()));
         DfsArgs::augment_args(Command::new("dfs")).debug_assert();
     }
 
     #[test]
-    fn verbs_are_found_by_name() {
+    fn commands_are_found_by_name() {
         assert!(find("bogus").is_none());
         assert_eq!(
             find("mkdir").unwrap().usage_line(),

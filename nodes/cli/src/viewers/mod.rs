@@ -195,7 +195,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn escape_codes_are_masked_wherever_a_piece_ends() {
+    fn escape_codes_are_masked_across_write_boundaries() {
         let name = "日本\u{1b}[2J🦀\u{9b}é";
         for piece in 1..=name.len() {
             let mut shown = String::new();
@@ -208,7 +208,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_character_comes_back_from_xml() {
+    fn every_character_round_trips_through_xml() {
         let all: String = (0..0x1_1000).filter_map(char::from_u32).collect();
         let xml = format!("<a><name>{}</name></a>", escaped(&all));
         assert!(texts(&xml, "name") == [all]);

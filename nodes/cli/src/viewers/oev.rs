@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_is_a_record_with_its_data() {
+    fn edit_is_written_as_record_with_data() {
         let text = shown(EditOp::Close {
             inode: InodeId(7),
             last: Some(Block {
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_escaped_and_what_is_absent_is_left_out() {
+    fn names_are_escaped_and_absent_fields_are_omitted() {
         let text = shown(EditOp::Rename {
             inode: InodeId(7),
             to_parent: InodeId(1),

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_in_an_image_is_in_its_xml() {
+    fn xml_contains_the_entire_image() {
         let text = text(|out| Ok(xml(out, &image("d&"))?));
         let root = InodeId::ROOT.0;
         let (d, f, open) = (root + 1, root + 2, root + 3);
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_and_distributions_have_hdfs_s_form() {
+    fn table_and_distribution_match_hdfs_format() {
         let image = image("d&");
         let table = text(|out| table(out, &image.view, b'|'));
         let lines: Vec<&str> = table.lines().collect();
@@ -395,8 +395,8 @@ mod tests {
         let file = lines.iter().find(|line| line.starts_with("/d&/f|"));
         let cells: Vec<&str> = file.expect("the file").split('|').collect();
         assert_eq!(cells[1], "3");
-        let behind = ["1024", "1", "30", "0", "0", "-rw-r-----", "alice", "staff"];
-        assert_eq!(cells[4..], behind);
+        let remaining = ["1024", "1", "30", "0", "0", "-rw-r-----", "alice", "staff"];
+        assert_eq!(cells[4..], remaining);
         let directory = lines.iter().find(|line| line.starts_with("/d&|"));
         assert!(
             directory
@@ -422,7 +422,7 @@ mod tests {
     /// A name can contain anything except `/` and NUL. Each inode must still produce exactly one
     /// twelve-column row and one XML element.
     #[test]
-    fn no_name_breaks_the_table_or_the_xml() {
+    fn special_characters_do_not_break_table_or_xml() {
         let name = "a\tb,c\nd\"e\"\r\u{1}\u{1b}[31m\u{fffe}<&>\\\u{9b}|";
         let image = image(name);
         for delimiter in *b"\t,|" {

@@ -17,7 +17,7 @@ fn commands_on_the_same_names_leave_whole_files_and_nothing_else() {
     copies_over_each_other_stay_whole(&cluster);
     two_gets_of_one_name_stay_whole(&cluster);
     names_of_255_bytes_go_in_and_come_back(&cluster);
-    temporary_names_are_not_spoken_of(&cluster);
+    errors_do_not_mention_temporary_names(&cluster);
     a_signal_leaves_nothing_in_the_cluster(&cluster);
     a_signal_leaves_nothing_on_the_local_disk(&cluster);
 }
@@ -180,7 +180,7 @@ fn names_of_255_bytes_go_in_and_come_back(cluster: &TestCluster) {
     }
 }
 
-fn temporary_names_are_not_spoken_of(cluster: &TestCluster) {
+fn errors_do_not_mention_temporary_names(cluster: &TestCluster) {
     cluster.write_local("co:lon", "x");
     for (args, word) in [
         (&["-put", "co:lon", "/long/x:y"][..], "/long/x:y"),

@@ -185,7 +185,7 @@ impl<'a> Mover<'a> {
         if outcome.moves > 0 || outcome.failed > 0 || !outcome.saw_all {
             return Ok(None);
         }
-        if self.small_ones_could_move(plan).await? {
+        if self.smaller_blocks_could_move(plan).await? {
             let least = self.operator.config.balancer.min_block_size;
             return Ok(Some(format!(
                 "No block can be moved: all that would make the DataNodes more even are smaller than balancer.min_block_size, {least}. Exiting..."
@@ -198,7 +198,7 @@ impl<'a> Mover<'a> {
 
     /// Returns whether blocks smaller than `balancer.min_block_size` could be moved for a plan's
     /// tasks.
-    async fn small_ones_could_move(&self, plan: &Plan) -> Result<bool> {
+    async fn smaller_blocks_could_move(&self, plan: &Plan) -> Result<bool> {
         if self.operator.config.balancer.min_block_size.0 <= 1 {
             return Ok(false);
         }

@@ -135,7 +135,7 @@ impl Selection {
 
 /// Totals across all iterations.
 #[derive(Default)]
-struct Done {
+struct Totals {
     iterations: u64,
     moves: u64,
     failed: u64,
@@ -146,7 +146,7 @@ struct Done {
     moving: Duration,
 }
 
-impl Done {
+impl Totals {
     /// Adds an iteration's results and duration to the totals.
     fn add(&mut self, outcome: &Outcome, took: Duration) {
         self.iterations += 1;
@@ -270,7 +270,7 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
         2 * config.datanode.heartbeat_interval.0 + config.namenode.replication_interval.0,
     );
     let mut mover = Mover::new(operator);
-    let mut done = Done::default();
+    let mut totals = Totals::default();
     let mut idle = 0;
     print_row(
         console,
@@ -282,7 +282,7 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
             "Bytes Being Moved",
         ],
     );
-    let (code, words) = loop {
+    let (code, message) = loop {
         let (_, mut nodes) = operator.datanodes().await?;
         nodes.retain(|node| selection.allows(node));
         let sources = nodes.iter().filter(|node| selection.source.name(node));
@@ -304,8 +304,8 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
         };
         let usages: Vec<NodeUsage> = nodes.iter().map(usage_of).collect();
         let plan = plan(&usages, &options);
-        done.bytes_left = plan.bytes_left;
-        done.average_percent = plan.average_percent;
+        totals.bytes_left = plan.bytes_left;
+        totals.average_percent = plan.average_percent;
         if plan.bytes_left == 0 {
             break (BALANCED, "The cluster is balanced. Exiting...".to_owned());
         }
@@ -317,15 +317,15 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
             console,
             [
                 &report_time(now_ms()),
-                &done.iterations.to_string(),
-                &size(done.bytes_moved),
+                &totals.iterations.to_string(),
+                &size(totals.bytes_moved),
                 &size(plan.bytes_left),
                 &size(plan.bytes_planned()),
             ],
         );
         let began = Instant::now();
         let outcome = mover.iterate(&plan).await?;
-        done.add(&outcome, began.elapsed());
+        totals.add(&outcome, began.elapsed());
         if let Some(reason) = mover.why_stuck(&plan, &outcome).await? {
             break (NO_MOVE_BLOCK, reason);
         }
@@ -339,11 +339,11 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
         }
         wait_for_usage(operator, pause, &usages, &outcome).await?;
     };
-    report(console, code, &words, &done);
+    report(console, code, &message, &totals);
     Ok(code)
 }
 
-fn report(console: &Console, code: i32, words: &str, done: &Done) {
+fn report(console: &Console, code: i32, message: &str, totals: &Totals) {
     if console.json {
         let result = match code {
             BALANCED => "balanced",
@@ -352,24 +352,24 @@ fn report(console: &Console, code: i32, words: &str, done: &Done) {
         };
         console.json(&json!({
             "result": result,
-            "reason": words,
-            "iterations": done.iterations,
-            "moves": done.moves,
-            "failed_moves": done.failed,
-            "bytes_moved": done.bytes_moved,
-            "bytes_left": done.bytes_left,
-            "moving_ms": done.moving.as_millis() as u64,
-            "average_percent": done.average_percent,
+            "reason": message,
+            "iterations": totals.iterations,
+            "moves": totals.moves,
+            "failed_moves": totals.failed,
+            "bytes_moved": totals.bytes_moved,
+            "bytes_left": totals.bytes_left,
+            "moving_ms": totals.moving.as_millis() as u64,
+            "average_percent": totals.average_percent,
         }));
         return;
     }
-    console.line(words);
+    console.line(message);
     console.line(format!(
         "{} moved in {} blocks, {} moves failed, {} iterations",
-        binary(done.bytes_moved, "B", 2),
-        done.moves,
-        done.failed,
-        done.iterations
+        binary(totals.bytes_moved, "B", 2),
+        totals.moves,
+        totals.failed,
+        totals.iterations
     ));
 }
 
@@ -378,7 +378,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn datanodes_are_named_by_id_host_or_address() {
+    fn datanodes_match_by_id_host_or_address() {
         let node = |name: &str, address: &str| DatanodeStatus {
             uuid: Default::default(),
             name: name.into(),

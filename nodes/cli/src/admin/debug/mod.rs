@@ -131,13 +131,13 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Debug) -> Result
             }
             Debug::JnStats { id } => {
                 let member = operator.journalnode(&id)?;
-                let asked = operator.ask(
+                let pending = operator.ask(
                     Role::Journalnode,
                     &id,
                     member.address,
                     &Request::JournalStats,
                 );
-                match asked.await? {
+                match pending.await? {
                     Response::JournalStats { stats } => journal_json(&stats),
                     other => return Err(unexpected(&other)),
                 }
@@ -336,7 +336,7 @@ mod tests {
     use hadal_proto::admin::JournalLag;
 
     #[test]
-    fn a_journalnode_never_written_to_has_no_lag() {
+    fn lag_is_null_for_journalnode_never_written_to() {
         let stats = NamenodeStats {
             journal_lag: vec![
                 JournalLag {

@@ -33,7 +33,7 @@ pub(crate) fn verify(console: &Console, file: Option<PathBuf>) -> Result<i32> {
             ));
         }
         for replica in replicas.iter().filter(|it| !is_good(it)) {
-            console.line(complaint(replica));
+            console.line(describe_corruption(replica));
         }
         let count = replicas.len();
         match damaged {
@@ -108,7 +108,7 @@ fn name(replica: &StoredReplica) -> String {
     }
 }
 
-fn complaint(replica: &StoredReplica) -> String {
+fn describe_corruption(replica: &StoredReplica) -> String {
     let (name, at) = (name(replica), replica.offset);
     match replica.outcome {
         VerifyOutcome::Corrupt { chunk } if replica.bytes_per_checksum > 0 => {

@@ -12,18 +12,22 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// How long to wait for a DataNode to shut down.
-const ENDS_WITHIN: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// A node that does not respond for this long is assumed to have exited. A busy node may be
 /// unresponsive for a few seconds.
-const SILENCE: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks for whether the node has exited.
-const PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sends a DataNode a request whose expected response is `Done`.
-async fn order(operator: &Operator, id: &str, request: &Request) -> Result<(String, SocketAddr)> {
+async fn send_command(
+    operator: &Operator,
+    id: &str,
+    request: &Request,
+) -> Result<(String, SocketAddr)> {
     let (name, address) = operator.datanode(id).await?;
-    let answer = operator.ask(Role::Datanode, &name, address, request);
-    match answer.await? {
+    let response = operator.ask(Role::Datanode, &name, address, request);
+    match response.await? {
         Response::Done => Ok((name, address)),
         other => Err(unexpected(&other)),
     }
@@ -33,20 +37,20 @@ async fn order(operator: &Operator, id: &str, request: &Request) -> Result<(Stri
 /// does not.
 pub(crate) async fn shut_down(operator: &Operator, id: &str, for_upgrade: bool) -> Result<i32> {
     let request = Request::ShutdownDatanode { for_upgrade };
-    let (name, address) = order(operator, id, &request).await?;
+    let (name, address) = send_command(operator, id, &request).await?;
     let words = format!("Submitted a shutdown request to datanode {name}");
     operator.console.line(words);
-    Ok(i32::from(!await_end(operator, &name, address).await))
+    Ok(i32::from(!wait_for_exit(operator, &name, address).await))
 }
 
 /// Waits for a DataNode to stop responding after a shutdown request, and returns whether it has
 /// exited. An attempt to restart it any earlier would have no effect.
-async fn await_end(operator: &Operator, name: &str, address: SocketAddr) -> bool {
-    let deadline = Instant::now() + ENDS_WITHIN;
+async fn wait_for_exit(operator: &Operator, name: &str, address: SocketAddr) -> bool {
+    let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
     let mut uptime_ms = 0;
     while Instant::now() < deadline {
-        let asked = operator.dfs.datanode_info(address, Some(name));
-        match tokio::time::timeout(SILENCE, asked).await {
+        let pending = operator.dfs.datanode_info(address, Some(name));
+        match tokio::time::timeout(RESPONSE_TIMEOUT, pending).await {
             // The DataNode has already been restarted.
             Ok(Ok(info)) if info.uptime_ms < uptime_ms => return true,
             Ok(Ok(info)) => uptime_ms = info.uptime_ms,
@@ -54,9 +58,9 @@ async fn await_end(operator: &Operator, name: &str, address: SocketAddr) -> bool
             Ok(Err(ClientError::Fault(_))) => {}
             Ok(Err(_)) | Err(_) => return true,
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let seconds = ENDS_WITHIN.as_secs();
+    let seconds = SHUTDOWN_TIMEOUT.as_secs();
     let console = &operator.console;
     console.remark(format!("{name} still answers after {seconds} s"));
     false
@@ -64,7 +68,7 @@ async fn await_end(operator: &Operator, name: &str, address: SocketAddr) -> bool
 
 /// `dfsadmin -evictWriters`.
 pub(crate) async fn evict_writers(operator: &Operator, id: &str) -> Result<i32> {
-    let (name, _) = order(operator, id, &Request::EvictWriters).await?;
+    let (name, _) = send_command(operator, id, &Request::EvictWriters).await?;
     let words = format!("Requested writer eviction to datanode {name}");
     operator.console.line(words);
     Ok(0)
@@ -72,7 +76,7 @@ pub(crate) async fn evict_writers(operator: &Operator, id: &str) -> Result<i32> 
 
 /// `dfsadmin -triggerBlockReport`.
 pub(crate) async fn trigger_report(operator: &Operator, id: &str) -> Result<i32> {
-    let (name, _) = order(operator, id, &Request::TriggerBlockReport).await?;
+    let (name, _) = send_command(operator, id, &Request::TriggerBlockReport).await?;
     let words = format!("Triggering a full block report on {name}.");
     operator.console.line(words);
     Ok(0)
@@ -80,7 +84,7 @@ pub(crate) async fn trigger_report(operator: &Operator, id: &str) -> Result<i32>
 
 /// `dfsadmin -refreshNamenodes`.
 pub(crate) async fn refresh_namenodes(operator: &Operator, id: &str) -> Result<i32> {
-    let (name, _) = order(operator, id, &Request::RefreshNamenodes).await?;
+    let (name, _) = send_command(operator, id, &Request::RefreshNamenodes).await?;
     let words = format!("Refreshed the NameNodes of {name}.");
     operator.console.line(words);
     Ok(0)
@@ -90,8 +94,8 @@ pub(crate) async fn refresh_namenodes(operator: &Operator, id: &str) -> Result<i
 pub(crate) async fn bandwidth(operator: &Operator, id: &str) -> Result<i32> {
     let (name, address) = operator.datanode(id).await?;
     let request = Request::GetBalancerBandwidth;
-    let answer = operator.ask(Role::Datanode, &name, address, &request);
-    match answer.await? {
+    let response = operator.ask(Role::Datanode, &name, address, &request);
+    match response.await? {
         Response::BalancerBandwidth { bytes_per_s } => {
             let console = &operator.console;
             if console.json {

@@ -116,7 +116,7 @@ pub(crate) enum Dfsadmin {
         /// Node ID or address of the DataNode
         id: String,
         /// Notify writers that the DataNode will restart shortly
-        upgrade: Option<UpgradeWord>,
+        upgrade: Option<UpgradeArg>,
     },
     /// Make all clients that are writing to a DataNode continue without it
     #[command(alias = "evictWriters")]
@@ -200,7 +200,7 @@ impl Dfsadmin {
 
 /// The optional second argument of `-shutdownDatanode`.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum UpgradeWord {
+pub(crate) enum UpgradeArg {
     /// The DataNode will restart shortly
     Upgrade,
 }
@@ -224,7 +224,7 @@ pub(crate) enum SafemodeAction {
 
 /// Runs a `dfsadmin` subcommand.
 pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Result<i32> {
-    let not_there = match &verb {
+    let unsupported = match &verb {
         Dfsadmin::Other(words) => Some(words[0].clone()),
         Dfsadmin::TriggerBlockReport {
             incremental: true, ..
@@ -237,7 +237,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
         } => Some("saveNamespace -beforeShutdown".into()),
         _ => None,
     };
-    if let Some(words) = not_there {
+    if let Some(words) = unsupported {
         return Ok(missing(&console, &format!("dfsadmin -{words}")));
     }
     let settings = global.settings()?;
@@ -245,7 +245,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
         let operator = narrowed(&operator, settings.default_fs());
         let name = verb.name().to_owned();
         execute(&operator, verb).await.or_else(|error| {
-            let message = crate::common::exit::told(&name_unsupported(error));
+            let message = crate::common::exit::error_report(&name_unsupported(error));
             operator.console.error(format!("{name}: {message}"));
             // DFSAdmin exits with -1 after any failure.
             Ok(USAGE)
@@ -277,7 +277,7 @@ async fn execute(operator: &Operator, verb: Dfsadmin) -> Result<i32> {
             in_maintenance,
             slow,
         } => {
-            let wanted = report::Wanted {
+            let wanted = report::NodeFilter {
                 live,
                 dead,
                 decommissioning,
@@ -407,7 +407,7 @@ fn done(operator: &Operator, key: &str, txid: u64, words: &str) {
 
 /// How long to wait for the standbys to leave safe mode. The active NameNode responds as soon as
 /// the decision is durable, and the standbys learn of it slightly later.
-const FORCED_WITHIN: Duration = Duration::from_secs(10);
+const FORCE_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
     let members = &operator.config.cluster.namenodes;
@@ -434,7 +434,8 @@ async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
                     tokio::time::sleep(WAIT).await;
                 }
                 Ok(Response::SafeMode { on: true, .. })
-                    if action == SafemodeAction::ForceExit && forced.elapsed() < FORCED_WITHIN =>
+                    if action == SafemodeAction::ForceExit
+                        && forced.elapsed() < FORCE_EXIT_TIMEOUT =>
                 {
                     tokio::time::sleep(WAIT).await;
                 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 /// Selects which DataNodes to show. If no flag is set, all are shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct NodeFilter {
     pub(crate) live: bool,
     pub(crate) dead: bool,
     pub(crate) decommissioning: bool,
@@ -19,7 +19,7 @@ pub(crate) struct Wanted {
     pub(crate) slow: bool,
 }
 
-impl Wanted {
+impl NodeFilter {
     fn all(self) -> bool {
         !(self.live
             || self.dead
@@ -60,7 +60,7 @@ fn is_slow(node: &DatanodeStatus) -> bool {
 }
 
 /// Runs `dfsadmin -report`.
-pub(crate) async fn run(operator: &Operator, wanted: Wanted) -> Result<i32> {
+pub(crate) async fn run(operator: &Operator, wanted: NodeFilter) -> Result<i32> {
     let (stats, nodes) = operator.datanodes().await?;
     let action = SafeModeAction::Get;
     let safe_mode = match operator.ask_active(&Request::SafeMode { action }).await? {
@@ -112,7 +112,12 @@ fn per(bytes: u64, units: u64) -> Option<f64> {
     (units > 0).then(|| (bytes as f64 / units as f64 * 10.0).round() / 10.0)
 }
 
-fn lines(stats: &FsStats, nodes: &[DatanodeStatus], wanted: Wanted, now_ms: u64) -> Vec<String> {
+fn lines(
+    stats: &FsStats,
+    nodes: &[DatanodeStatus],
+    wanted: NodeFilter,
+    now_ms: u64,
+) -> Vec<String> {
     let present = stats.used + stats.remaining;
     let mut lines = vec![
         format!("Configured Capacity: {}", described(stats.capacity)),
@@ -271,7 +276,7 @@ mod tests {
         }
     }
 
-    const ALL: Wanted = Wanted {
+    const ALL: NodeFilter = NodeFilter {
         live: false,
         dead: false,
         decommissioning: false,
@@ -281,7 +286,7 @@ mod tests {
     };
 
     #[test]
-    fn reports_have_hdfs_s_layout() {
+    fn report_matches_hdfs_format() {
         let stats = FsStats {
             capacity: 4096,
             used: 1024,
@@ -318,12 +323,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_wanted_nodes_are_shown() {
+    fn report_shows_only_selected_nodes() {
         let nodes = [node("dn1", "live")];
-        let dead = Wanted { dead: true, ..ALL };
+        let dead = NodeFilter { dead: true, ..ALL };
         let text = lines(&FsStats::default(), &nodes, dead, 0).join("\n");
         assert!(text.contains("Dead datanodes (0):") && !text.contains("dn1"));
-        let slow = Wanted { slow: true, ..ALL };
+        let slow = NodeFilter { slow: true, ..ALL };
         let text = lines(&FsStats::default(), &nodes, slow, 0).join("\n");
         assert!(text.contains("Slow datanodes (0):") && !text.contains("dn1"));
     }

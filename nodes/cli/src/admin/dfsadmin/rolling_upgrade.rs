@@ -90,7 +90,7 @@ mod tests {
     use hadal_types::{BlockId, FormatVersion, TxId};
 
     #[test]
-    fn scripts_for_hdfs_find_its_words() {
+    fn output_matches_hdfs_wording() {
         let pool = BlockPoolId("BP-1".into());
         let mut status = UpgradeStatus {
             upgrade: None,

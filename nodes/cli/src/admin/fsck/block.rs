@@ -110,7 +110,7 @@ mod tests {
     use crate::admin::fsck::check::tests::file;
 
     #[test]
-    fn a_block_is_named_as_in_logs() {
+    fn parses_block_names_as_logged() {
         assert_eq!(parse("blk_12"), Some(BlockId(12)));
         assert_eq!(parse("blk_12_1001"), Some(BlockId(12)));
         for bad in ["12", "blk_", "blk_x", ""] {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_replica_decides_about_the_exit_code() {
+    fn last_replica_determines_exit_code() {
         let leaving = Leaving {
             decommissioned: [String::from("dn8")].into(),
             decommissioning: [String::from("dn9"), String::from("dn10")].into(),

@@ -11,7 +11,7 @@ pub(super) const MIN_REPLICATION: usize = 1;
 /// The health of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Condition {
-    Whole,
+    Healthy,
     /// The block is under-replicated.
     Under,
     /// The block is over-replicated.
@@ -117,10 +117,10 @@ impl FileCheck {
     }
 
     /// Returns whether every block is free of problems.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn has_no_problems(&self) -> bool {
         self.blocks
             .iter()
-            .all(|block| matches!(block.condition, Condition::Whole | Condition::Open))
+            .all(|block| matches!(block.condition, Condition::Healthy | Condition::Open))
     }
 }
 
@@ -136,7 +136,7 @@ fn condition(block: &LocatedBlock, live: usize, wanted: usize) -> Condition {
     } else if live > wanted {
         Condition::Over
     } else {
-        Condition::Whole
+        Condition::Healthy
     }
 }
 
@@ -202,7 +202,7 @@ impl Tally {
                     self.missing += 1;
                     self.corrupt += u64::from(block.condition == Condition::Corrupt);
                 }
-                Condition::Whole | Condition::Open => {}
+                Condition::Healthy | Condition::Open => {}
             }
         }
         self.bad_files += u64::from(bad);
@@ -282,7 +282,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn replicas_on_datanodes_that_leave_do_not_count() {
+    fn replicas_on_leaving_datanodes_are_not_live() {
         // Three of the nodes dn0 through dn10 are leaving.
         let file = file("/f", &[11, 3], false);
         let expected = Replicas {
@@ -298,7 +298,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn blocks_are_judged_by_their_replicas() {
+    fn block_condition_depends_on_replicas() {
         let conditions: Vec<Condition> = file("/f", &[3, 2, 4, 0], false)
             .blocks
             .iter()
@@ -307,7 +307,7 @@ pub(super) mod tests {
         assert_eq!(
             conditions,
             [
-                Condition::Whole,
+                Condition::Healthy,
                 Condition::Under,
                 Condition::Over,
                 Condition::Missing

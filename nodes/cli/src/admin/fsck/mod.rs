@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Number of files to check concurrently.
-const QUESTIONS: usize = 32;
+const CONCURRENT_CHECKS: usize = 32;
 
 /// Runs the command.
 pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Result<i32> {
@@ -70,13 +70,13 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
         } else {
             check_all(&operator, &args, &path).await?
         };
-        Ok(mind_safe_mode(&operator, code).await)
+        Ok(check_safe_mode(&operator, code).await)
     })
 }
 
 /// Warns if the NameNode is in safe mode, and returns the final exit code. Stale metadata is a
 /// failure, because newer files are missing even if every known file is healthy.
-async fn mind_safe_mode(operator: &Operator, code: i32) -> i32 {
+async fn check_safe_mode(operator: &Operator, code: i32) -> i32 {
     let action = SafeModeAction::Get;
     let request = operators::Request::SafeMode { action };
     // Only operators may query safe mode, so ignore errors.
@@ -229,7 +229,7 @@ fn leaving(nodes: &[DatanodeStatus]) -> Leaving {
 
 /// Applies `-move` and `-delete` to a file that has lost blocks. The file is not deleted unless all
 /// of its readable data was copied.
-async fn clear_away(
+async fn handle_corrupt_file(
     operator: &Operator,
     args: &FsckArgs,
     file: &FileCheck,
@@ -293,14 +293,14 @@ impl Run<'_> {
 
     async fn files(&mut self, files: Vec<(String, FileStatus)>) -> Result<()> {
         let dfs = &self.operator.dfs;
-        let mut answers = stream::iter(files)
+        let mut results = stream::iter(files)
             .map(async |(path, status)| {
                 let located = dfs.locations(&path, 0, u64::MAX).await;
                 (path, status, located)
             })
-            .buffered(QUESTIONS);
+            .buffered(CONCURRENT_CHECKS);
         let mut lost = Vec::new();
-        while let Some((path, status, located)) = answers.next().await {
+        while let Some((path, status, located)) = results.next().await {
             let located = match located {
                 Err(error) if error.class() == Some(FaultClass::NotFound) => continue,
                 located => located?,
@@ -314,7 +314,7 @@ impl Run<'_> {
             self.tally.add(&file);
             let console = &self.operator.console;
             if console.json {
-                if self.args.files || !file.is_whole() {
+                if self.args.files || !file.has_no_problems() {
                     self.problems
                         .push(report::file_json(&file, self.args.blocks));
                 }
@@ -327,14 +327,15 @@ impl Run<'_> {
                 lost.push((file, status));
             }
         }
-        drop(answers);
+        drop(results);
         for (file, status) in lost {
-            if let Err(error) = clear_away(self.operator, self.args, &file, &status).await {
+            if let Err(error) = handle_corrupt_file(self.operator, self.args, &file, &status).await
+            {
                 let console = &self.operator.console;
                 console.error(format!(
                     "fsck: {}: {}",
                     file.path,
-                    crate::common::exit::told(&error)
+                    crate::common::exit::error_report(&error)
                 ));
                 self.failed = true;
             }

@@ -25,8 +25,8 @@ pub(super) struct Remains {
 /// Fails if the directory already exists, or if data that should be readable could not be copied.
 pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Result<Remains> {
     let directory = format!("{LOST_FOUND}{}", file.path);
-    let there = dfs.try_file_status(&directory).await?;
-    ensure!(there.is_none(), "{directory} exists already");
+    let existing = dfs.try_file_status(&directory).await?;
+    ensure!(existing.is_none(), "{directory} exists already");
     dfs.mkdirs(&directory, 0o755, true).await?;
     let mut chains = Chains {
         dfs,

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_healthy_summary_has_hdfs_s_layout() {
+    fn healthy_summary_matches_hdfs_format() {
         let mut tally = Tally {
             directories: 2,
             default_replication: 3,
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_corrupt_summary_says_what_is_lost() {
+    fn corrupt_summary_reports_lost_data() {
         let mut tally = Tally::default();
         tally.add(&checked("/a", &[0, 3], false));
         let text = summary(&tally).join("\n");
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn files_and_blocks_are_told_as_asked() {
+    fn options_control_file_and_block_output() {
         let whole = checked("/a", &[3], false);
         assert!(file(&whole, &args(false, false, false)).is_empty());
         assert_eq!(

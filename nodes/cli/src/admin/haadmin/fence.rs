@@ -65,13 +65,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_command_knows_whom_it_fences() {
+    async fn command_receives_target_in_environment() {
         let check = "test $HADAL_TARGET_ID = nn1 -a $HADAL_TARGET_HOST = 10.0.0.1 -a $HADAL_TARGET_PORT = 8020";
         assert_eq!(outcome(check, 60_000).await, FenceOutcome::Fenced);
     }
 
     #[tokio::test]
-    async fn any_other_exit_is_a_failure() {
+    async fn nonzero_exit_is_a_failure() {
         assert!(reason(outcome("exit 3", 60_000).await).contains("exit status: 3"));
         assert!(reason(outcome("/no/such/fencer", 60_000).await).contains("127"));
         assert!(reason(outcome("kill -9 $$", 60_000).await).contains("signal: 9"));

@@ -94,7 +94,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Haadmin) -> Resu
     if let Haadmin::Other(words) = &verb {
         return Ok(missing(&console, &format!("haadmin -{}", words[0])));
     }
-    let told = Arc::clone(&console);
+    let error_report = Arc::clone(&console);
     let done = operator::run(global, console, async |operator| {
         let operator = &*operator;
         match verb {
@@ -142,9 +142,9 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Haadmin) -> Resu
         }
     });
     done.or_else(|error| {
-        told.error(format!(
+        error_report.error(format!(
             "Operation failed: {}",
-            crate::common::exit::told(&error)
+            crate::common::exit::error_report(&error)
         ));
         Ok(REFUSED)
     })

@@ -154,7 +154,7 @@ async fn phases(cluster: &Cluster, dfs: Dfs, tree: &Arc<Tree>) -> Result<()> {
     for id in killed {
         cluster.start_node(&id)?;
     }
-    healed(&dfs).await?;
+    wait_until_healed(&dfs).await?;
     let everything = total + tree::BIG_BYTES;
     let kills = [PlannedKill {
         after: everything / 3,
@@ -186,7 +186,7 @@ async fn phases(cluster: &Cluster, dfs: Dfs, tree: &Arc<Tree>) -> Result<()> {
         |done| work::compare_all(dfs.clone(), Arc::clone(tree), done),
     )
     .await?;
-    healed(&dfs).await
+    wait_until_healed(&dfs).await
 }
 
 /// Runs one phase, killing nodes as planned, and prints its throughput. Returns the IDs of the
@@ -252,7 +252,7 @@ where
 }
 
 /// Waits until no block is missing or under-replicated.
-async fn healed(dfs: &Dfs) -> Result<()> {
+async fn wait_until_healed(dfs: &Dfs) -> Result<()> {
     let started = Instant::now();
     loop {
         let stats = dfs.fs_stats().await?;

@@ -81,10 +81,10 @@ fn certificate(dir: &Path, name: &str, role: Option<Role>) -> Finding {
             ),
         );
     }
-    judge(check, holder, identity.days_left(SystemTime::now()))
+    check_expiry(check, holder, identity.days_left(SystemTime::now()))
 }
 
-fn judge(check: String, holder: &Principal, days: i64) -> Finding {
+fn check_expiry(check: String, holder: &Principal, days: i64) -> Finding {
     let detail = format!("{holder}, valid for {days} more days");
     let verdict = match days {
         RENEW_DAYS.. => return Finding::good(check, detail),
@@ -102,7 +102,7 @@ mod tests {
     use hadal_quic::{ClusterCa, Validity};
 
     #[test]
-    fn certificates_are_judged_by_what_is_left_of_them() {
+    fn verdict_depends_on_remaining_validity() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = Config::default();
         config.tls.dir = dir.path().into();
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_certificate_of_another_node_is_told() {
+    fn certificate_for_wrong_node_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let authority = ClusterCa::init(dir.path(), "test").unwrap();
         for (role, name) in [(Role::Client, "me"), (Role::Datanode, "nn1")] {

@@ -18,14 +18,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// How long to wait for a node to respond, in milliseconds.
 const RESPONSE_TIMEOUT_MS: u64 = 3_000;
 /// Clock skew above this many milliseconds is a warning.
-const APART_MS: u64 = 1_000;
+const SKEW_WARNING_MS: u64 = 1_000;
 /// Clock skew above this many milliseconds is an error, because certificates and tokens may be
 /// rejected. Kerberos uses the same limit.
-const FAR_APART_MS: u64 = 5 * 60_000;
+const SKEW_ERROR_MS: u64 = 5 * 60_000;
 
 /// The result of querying a node's status.
 #[derive(Clone, Debug)]
-enum Answer {
+enum QueryResult {
     Status {
         name: String,
         state: HaState,
@@ -34,24 +34,24 @@ enum Answer {
         ahead_ms: i64,
     },
     /// The node is up, but returned only this error.
-    Refusal(String),
+    Rejected(String),
     /// The node did not respond, for the given reason.
-    Silence(String),
+    NoResponse(String),
 }
 
 /// A node and the result of querying it.
 #[derive(Clone, Debug)]
-struct Asked {
+struct QueriedNode {
     role: Role,
     name: String,
     address: SocketAddr,
-    answer: Answer,
+    answer: QueryResult,
 }
 
 /// The status of the configured nodes and of this host's DataNode.
 #[derive(Default)]
 pub(super) struct Cluster {
-    asked: Vec<Asked>,
+    queried: Vec<QueriedNode>,
     /// Names and versions of the live DataNodes.
     datanodes: Vec<(String, String)>,
     /// What this host's DataNode stores for each nameservice. Set only if there are several
@@ -66,7 +66,7 @@ fn wall_ms() -> i64 {
     now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(i64::MAX))
 }
 
-async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> Answer {
+async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> QueryResult {
     let before = wall_ms();
     let answer = dfs.admin(address, expect, &Request::GetStatus).await;
     let after = wall_ms();
@@ -76,17 +76,17 @@ async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> Answer {
             // skew outside that window.
             let theirs = i64::try_from(status.wall_ms).unwrap_or(i64::MAX);
             let ahead_ms = (theirs - after).max(0) + (theirs - before).min(0);
-            Answer::Status {
+            QueryResult::Status {
                 name: status.name,
                 state: status.state,
                 software: status.software,
                 ahead_ms,
             }
         }
-        Ok(other) => Answer::Refusal(format!("it answered {}", other.name())),
-        Err(ClientError::Fault(fault)) => Answer::Refusal(fault.to_string()),
-        Err(ClientError::Unreachable { reason, .. }) => Answer::Silence(reason),
-        Err(error) => Answer::Silence(error.to_string()),
+        Ok(other) => QueryResult::Rejected(format!("it answered {}", other.name())),
+        Err(ClientError::Fault(fault)) => QueryResult::Rejected(fault.to_string()),
+        Err(ClientError::Unreachable { reason, .. }) => QueryResult::NoResponse(reason),
+        Err(error) => QueryResult::NoResponse(error.to_string()),
     }
 }
 
@@ -128,7 +128,7 @@ impl Cluster {
                 let (dfs, name, address) = (&dfs, member.id.clone(), member.address);
                 async move {
                     let answer = status(dfs, address, &Expect::node(role, name.clone())).await;
-                    Asked {
+                    QueriedNode {
                         role,
                         name,
                         address,
@@ -142,15 +142,15 @@ impl Cluster {
                 .map(|it| member(Role::Namenode, it))
                 .chain(journalnodes.map(|it| member(Role::Journalnode, it)));
             let (address, expect) = (own_datanode(config), Expect::role(Role::Datanode));
-            let (mut asked, answer) =
+            let (mut queried, answer) =
                 futures_util::join!(join_all(all), status(&dfs, address, &expect));
-            asked.push(Asked {
+            queried.push(QueriedNode {
                 role: Role::Datanode,
                 name: "DataNode".into(),
                 address: config.datanode.address,
                 answer,
             });
-            let datanodes = datanodes(&dfs, &asked).await;
+            let datanodes = datanodes(&dfs, &queried).await;
             let pools = if nodes.nameservices.is_empty() {
                 None
             } else {
@@ -158,7 +158,7 @@ impl Cluster {
             };
             dfs.close().await;
             anyhow::Ok(Self {
-                asked,
+                queried,
                 datanodes,
                 pools: pools.map(|info| block_pools(&nodes.nameservice_names(), &info)),
                 problem: None,
@@ -169,9 +169,12 @@ impl Cluster {
     }
 
     /// Returns whether the node at this address responded, or `None` if it was not queried.
-    pub(super) fn answers_at(&self, address: SocketAddr) -> Option<bool> {
-        let asked = self.asked.iter().find(|asked| asked.address == address)?;
-        Some(!matches!(asked.answer, Answer::Silence(_)))
+    pub(super) fn responds_at(&self, address: SocketAddr) -> Option<bool> {
+        let queried = self
+            .queried
+            .iter()
+            .find(|queried| queried.address == address)?;
+        Some(!matches!(queried.answer, QueryResult::NoResponse(_)))
     }
 
     pub(super) fn findings(&self) -> Vec<Finding> {
@@ -179,15 +182,15 @@ impl Cluster {
             return vec![Finding::skipped("cluster", problem)];
         }
         let is_up = self
-            .asked
+            .queried
             .iter()
-            .any(|asked| !matches!(asked.answer, Answer::Silence(_)));
+            .any(|queried| !matches!(queried.answer, QueryResult::NoResponse(_)));
         // This host may not run a DataNode.
         let members = self
-            .asked
+            .queried
             .iter()
-            .filter(|asked| asked.role != Role::Datanode);
-        let mut findings: Vec<Finding> = members.map(|asked| node(asked, is_up)).collect();
+            .filter(|queried| queried.role != Role::Datanode);
+        let mut findings: Vec<Finding> = members.map(|queried| node(queried, is_up)).collect();
         findings.extend(self.pools.clone());
         findings.extend(self.versions());
         findings.extend(self.clocks());
@@ -196,8 +199,8 @@ impl Cluster {
 
     fn versions(&self) -> Option<Finding> {
         let mut versions: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for asked in &self.asked {
-            if let Answer::Status { name, software, .. } = &asked.answer {
+        for queried in &self.queried {
+            if let QueryResult::Status { name, software, .. } = &queried.answer {
                 versions.entry(software).or_default().push(name);
             }
         }
@@ -227,12 +230,12 @@ impl Cluster {
         let mut known = 0;
         let mut apart = Vec::new();
         let mut furthest = 0;
-        for asked in &self.asked {
-            let Answer::Status { name, ahead_ms, .. } = &asked.answer else {
+        for queried in &self.queried {
+            let QueryResult::Status { name, ahead_ms, .. } = &queried.answer else {
                 continue;
             };
             known += 1;
-            if ahead_ms.unsigned_abs() > APART_MS {
+            if ahead_ms.unsigned_abs() > SKEW_WARNING_MS {
                 let seconds = ahead_ms.unsigned_abs().div_ceil(1_000);
                 let side = if *ahead_ms > 0 { "ahead" } else { "behind" };
                 apart.push(format!("{name} is {seconds} s {side}"));
@@ -246,7 +249,7 @@ impl Cluster {
             let detail = format!("within a second of those of {known} nodes");
             return Some(Finding::good("clock", detail));
         }
-        let verdict = if furthest > FAR_APART_MS {
+        let verdict = if furthest > SKEW_ERROR_MS {
             Verdict::Bad
         } else {
             Verdict::Poor
@@ -261,9 +264,9 @@ impl Cluster {
 }
 
 /// Returns the names and versions of the DataNodes that the active NameNode considers live.
-async fn datanodes(dfs: &Dfs, asked: &[Asked]) -> Vec<(String, String)> {
-    let active = asked.iter().find(
-        |asked| matches!(&asked.answer, Answer::Status { state, .. } if *state == HaState::Active),
+async fn datanodes(dfs: &Dfs, queried: &[QueriedNode]) -> Vec<(String, String)> {
+    let active = queried.iter().find(
+        |queried| matches!(&queried.answer, QueryResult::Status { state, .. } if *state == HaState::Active),
     );
     let Some(active) = active else {
         return Vec::new();
@@ -306,15 +309,15 @@ fn block_pools(nameservices: &[&str], info: &DatanodeInfo) -> Finding {
 }
 
 /// Builds the finding for one node. `is_up` indicates whether any node in the cluster responds.
-fn node(asked: &Asked, is_up: bool) -> Finding {
-    let check = format!("{}/{} at {}", asked.role, asked.name, asked.address);
-    let reason = match &asked.answer {
-        Answer::Status { state, .. } if asked.role == Role::Namenode => {
+fn node(queried: &QueriedNode, is_up: bool) -> Finding {
+    let check = format!("{}/{} at {}", queried.role, queried.name, queried.address);
+    let reason = match &queried.answer {
+        QueryResult::Status { state, .. } if queried.role == Role::Namenode => {
             return Finding::good(check, format!("answers, and is {state}"));
         }
-        Answer::Status { .. } => return Finding::good(check, "answers"),
-        Answer::Refusal(told) => return Finding::good(check, format!("answers: {told}")),
-        Answer::Silence(reason) => reason,
+        QueryResult::Status { .. } => return Finding::good(check, "answers"),
+        QueryResult::Rejected(told) => return Finding::good(check, format!("answers: {told}")),
+        QueryResult::NoResponse(reason) => reason,
     };
     // It is normal for no node to respond before the cluster's first start.
     let verdict = if is_up { Verdict::Bad } else { Verdict::Poor };
@@ -330,8 +333,8 @@ fn node(asked: &Asked, is_up: bool) -> Finding {
 mod tests {
     use super::*;
 
-    fn asked(name: &str, answer: Answer) -> Asked {
-        Asked {
+    fn queried(name: &str, answer: QueryResult) -> QueriedNode {
+        QueriedNode {
             role: Role::Journalnode,
             name: name.into(),
             address: ([127, 0, 0, 1], 8485).into(),
@@ -339,19 +342,19 @@ mod tests {
         }
     }
 
-    fn answers(name: &str, software: &str, ahead_ms: i64) -> Asked {
-        let answer = Answer::Status {
+    fn answers(name: &str, software: &str, ahead_ms: i64) -> QueriedNode {
+        let answer = QueryResult::Status {
             name: name.into(),
             state: HaState::Initializing,
             software: software.into(),
             ahead_ms,
         };
-        asked(name, answer)
+        queried(name, answer)
     }
 
-    fn verdicts(nodes: Vec<Asked>) -> Vec<(String, Verdict)> {
+    fn verdicts(nodes: Vec<QueriedNode>) -> Vec<(String, Verdict)> {
         let cluster = Cluster {
-            asked: nodes,
+            queried: nodes,
             ..Cluster::default()
         };
         let findings = cluster.findings().into_iter();
@@ -361,15 +364,15 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_node_is_wrong_only_in_a_running_cluster() {
-        let silent = || asked("jn1", Answer::Silence("nobody there".into()));
+    fn unresponsive_node_is_an_error_only_in_a_running_cluster() {
+        let silent = || queried("jn1", QueryResult::NoResponse("nobody there".into()));
         let of = |nodes| verdicts(nodes)[0].1;
         assert_eq!(of(vec![silent(), answers("jn2", "1", 0)]), Verdict::Bad);
         assert_eq!(of(vec![silent(), silent()]), Verdict::Poor);
     }
 
     #[test]
-    fn clocks_and_versions_that_differ_are_told() {
+    fn clock_skew_and_version_mismatches_are_reported() {
         let of = |check: &str, ahead_ms, version| {
             let nodes = vec![answers("jn1", "1", 0), answers("jn2", version, ahead_ms)];
             let found = verdicts(nodes).into_iter().find(|(name, _)| name == check);

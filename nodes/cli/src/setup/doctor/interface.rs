@@ -35,11 +35,11 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     let features = Command::new("ethtool").args(["-k", &name]).output();
     let features = features.ok().filter(|output| output.status.success());
     let features = features.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-    let mut findings = vec![judge_mtu(
+    let mut findings = vec![check_mtu(
         &name,
         mtu.ok().and_then(|text| text.trim().parse().ok()),
     )];
-    findings.extend(judge_offloads(&name, features.as_deref()));
+    findings.extend(check_offloads(&name, features.as_deref()));
     findings
 }
 
@@ -55,7 +55,7 @@ fn interface_with(address: IpAddr) -> Option<String> {
     found?.interface_name.split(':').next().map(String::from)
 }
 
-fn judge_mtu(interface: &str, mtu: Option<u32>) -> Finding {
+fn check_mtu(interface: &str, mtu: Option<u32>) -> Finding {
     let check = format!("MTU of {interface}");
     match mtu {
         None => Finding::skipped(check, "/sys/class/net does not show it"),
@@ -73,14 +73,14 @@ fn judge_mtu(interface: &str, mtu: Option<u32>) -> Finding {
 }
 
 /// Checks an interface's offloads. `features` is the output of `ethtool -k`.
-fn judge_offloads(interface: &str, features: Option<&str>) -> Vec<Finding> {
+fn check_offloads(interface: &str, features: Option<&str>) -> Vec<Finding> {
     let Some(features) = features else {
         return vec![Finding::skipped(
             format!("offloads of {interface}"),
             "install ethtool to check them",
         )];
     };
-    let judge = |(feature, cost): (&str, &str)| {
+    let check_feature = |(feature, cost): (&str, &str)| {
         let check = format!("{feature} of {interface}");
         let mut lines = features.lines();
         match lines.find_map(|line| line.trim().strip_prefix(feature)?.strip_prefix(": ")) {
@@ -96,7 +96,7 @@ fn judge_offloads(interface: &str, features: Option<&str>) -> Vec<Finding> {
             }
         }
     };
-    OFFLOADS.map(judge).into()
+    OFFLOADS.map(check_feature).into()
 }
 
 #[cfg(test)]
@@ -104,9 +104,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offload_that_is_off_gets_a_command_only_if_the_card_has_it() {
+    fn disabled_offload_suggests_command_only_if_supported() {
         let features = "Features for eth0:\ntx-checksumming: on\ngeneric-receive-offload: off\ntx-udp-segmentation: off [fixed]\n";
-        let findings = judge_offloads("eth0", Some(features));
+        let findings = check_offloads("eth0", Some(features));
         let verdicts: Vec<_> = findings.iter().map(|finding| finding.verdict).collect();
         assert_eq!(verdicts, [Verdict::Good, Verdict::Poor, Verdict::Poor]);
         assert!(!findings[1].remedy.contains("ethtool"));

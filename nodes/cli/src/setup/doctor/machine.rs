@@ -35,7 +35,7 @@ fn ring() -> Finding {
 
 fn locked_memory() -> Finding {
     let limit = getrlimit(Resource::RLIMIT_MEMLOCK).map(|(soft, _)| soft);
-    judge(
+    check_limit(
         "locked memory",
         limit,
         MEMLOCK,
@@ -46,7 +46,7 @@ fn locked_memory() -> Finding {
 fn open_files() -> Finding {
     // Nodes raise the soft limit to the hard limit automatically.
     let limit = getrlimit(Resource::RLIMIT_NOFILE).map(|(_, hard)| hard);
-    judge(
+    check_limit(
         "open files",
         limit,
         OPEN_FILES,
@@ -54,7 +54,7 @@ fn open_files() -> Finding {
     )
 }
 
-fn judge(check: &str, limit: nix::Result<u64>, wanted: u64, remedy: &str) -> Finding {
+fn check_limit(check: &str, limit: nix::Result<u64>, wanted: u64, remedy: &str) -> Finding {
     let limit = match limit {
         Ok(limit) => limit,
         Err(error) => return Finding::skipped(check, error.to_string()),
@@ -81,12 +81,12 @@ mod tests {
 
     #[test]
     fn low_limits_come_with_a_remedy() {
-        let low = judge("open files", Ok(1024), OPEN_FILES, "raise it");
+        let low = check_limit("open files", Ok(1024), OPEN_FILES, "raise it");
         assert_eq!(
             (low.verdict, low.remedy.as_str()),
             (Verdict::Poor, "raise it")
         );
-        let high = judge("open files", Ok(u64::MAX), OPEN_FILES, "raise it");
+        let high = check_limit("open files", Ok(u64::MAX), OPEN_FILES, "raise it");
         assert_eq!(
             (high.verdict, high.detail.as_str()),
             (Verdict::Good, "unlimited")

@@ -70,9 +70,9 @@ fn to_json(finding: &Finding) -> serde_json::Value {
 }
 
 fn print(console: &Console, finding: &Finding) {
-    let (word, colour) = word(finding.verdict);
+    let (word, color) = word(finding.verdict);
     let rest = format!("  {}: {}", finding.check, finding.detail);
-    console.painted(colour, &format!("{word:>7}"), &rest);
+    console.painted(color, &format!("{word:>7}"), &rest);
     if !finding.remedy.is_empty() {
         console.line(format!("         {}", finding.remedy));
     }

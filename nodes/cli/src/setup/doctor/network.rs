@@ -63,11 +63,11 @@ struct Port {
     transport: Transport,
     address: SocketAddr,
     /// Whether the node responded, or `None` if it was not queried.
-    answers: Option<bool>,
+    responds: Option<bool>,
 }
 
 /// Returns whether an address belongs to this host, by trying to bind to it.
-fn is_here(address: IpAddr) -> bool {
+fn is_local_address(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }
 
@@ -75,46 +75,46 @@ fn is_here(address: IpAddr) -> bool {
 pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
     let (nodes, hadoop) = (&config.cluster, &config.hadoop);
     let mut ports = Vec::new();
-    let mut add = |who: &str, transport, address, answers| {
+    let mut add = |who: &str, transport, address, responds| {
         ports.push(Port {
             who: who.to_owned(),
             transport,
             address,
-            answers,
+            responds,
         });
     };
     // Hadoop clients talk only to NameNodes and DataNodes.
     let namenodes = nodes.all_namenodes().map(|it| (it, hadoop.enabled));
     let journalnodes = nodes.all_journalnodes().map(|it| (it, false));
     for (member, speaks_hadoop) in namenodes.chain(journalnodes) {
-        if !is_here(member.address.ip()) {
+        if !is_local_address(member.address.ip()) {
             continue;
         }
-        let answers = cluster.answers_at(member.address);
+        let responds = cluster.responds_at(member.address);
         let tcp = |port| SocketAddr::new(hadoop.listen, port);
-        add(&member.id, Transport::Udp, member.address, answers);
+        add(&member.id, Transport::Udp, member.address, responds);
         if speaks_hadoop {
             let address = tcp(member.address.port());
-            add(&member.id, Transport::Tcp, address, answers);
+            add(&member.id, Transport::Tcp, address, responds);
         }
         if let Some(http) = member.http
             && (speaks_hadoop || config.console.enabled)
         {
-            add(&member.id, Transport::Tcp, tcp(http.port()), answers);
+            add(&member.id, Transport::Tcp, tcp(http.port()), responds);
         }
     }
     let section = &config.datanode;
-    let answers = cluster.answers_at(section.address);
+    let responds = cluster.responds_at(section.address);
     // An invalid shard count is reported when the DataNode starts.
     let shards = hadal_launcher::datanode_shards(section).unwrap_or(1);
     for shard in 0..shards {
         let address = SocketAddr::new(section.address.ip(), section.address.port() + shard);
         let who = format!("DataNode, shard {shard}");
-        add(&who, Transport::Udp, address, answers);
+        add(&who, Transport::Udp, address, responds);
     }
     let mut tcp = |port| {
         let address = (hadoop.listen, port).into();
-        add("DataNode", Transport::Tcp, address, answers);
+        add("DataNode", Transport::Tcp, address, responds);
     };
     if hadoop.enabled {
         tcp(section.address.port());
@@ -137,7 +137,7 @@ fn port(port: &Port) -> Finding {
         who,
         transport,
         address,
-        answers,
+        responds,
     } = port;
     let check = format!("port {address} ({transport}, {who})");
     let users = match transport {
@@ -147,7 +147,7 @@ fn port(port: &Port) -> Finding {
     let remedy = format!("see `{users}' and stop the other program, or configure another port");
     match bind(*transport, *address) {
         Ok(()) => Finding::good(check, "free"),
-        Err(error) if error.kind() == ErrorKind::AddrInUse => match answers {
+        Err(error) if error.kind() == ErrorKind::AddrInUse => match responds {
             Some(true) => Finding::good(check, "in use by the node, which answers"),
             Some(false) => Finding::new(
                 check,
@@ -178,18 +178,18 @@ fn port(port: &Port) -> Finding {
 mod tests {
     use super::*;
 
-    fn verdict(address: SocketAddr, answers: Option<bool>) -> Verdict {
+    fn verdict(address: SocketAddr, responds: Option<bool>) -> Verdict {
         let of = Port {
             who: "nn1".into(),
             transport: Transport::Udp,
             address,
-            answers,
+            responds,
         };
         port(&of).verdict
     }
 
     #[test]
-    fn a_port_is_free_or_should_be_the_node_s() {
+    fn port_must_be_free_or_used_by_its_node() {
         let is_free_again = || {
             let held = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
             let address = held.local_addr().unwrap();
@@ -208,6 +208,6 @@ mod tests {
         // TEST-NET-1 (RFC 5737) is never assigned to a real host.
         let address = SocketAddr::from(([192, 0, 2, 1], 8020));
         assert_eq!(verdict(address, None), Verdict::Skipped);
-        assert!(!is_here(address.ip()) && is_here(Ipv4Addr::LOCALHOST.into()));
+        assert!(!is_local_address(address.ip()) && is_local_address(Ipv4Addr::LOCALHOST.into()));
     }
 }

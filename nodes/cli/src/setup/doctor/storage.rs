@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_is_not_there_is_bad() {
+    fn missing_directory_is_an_error() {
         let findings = check(&["/nowhere/at/all".into()]);
         assert_eq!(findings[0].verdict, Verdict::Bad);
         assert!(!findings[0].remedy.is_empty());
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_that_share_a_disk_are_told() {
+    fn directories_sharing_a_disk_are_reported() {
         let on = |all: &[(&str, &str)]| -> Vec<(String, String)> {
             let all = all.iter();
             all.map(|(disk, dir)| ((*disk).into(), (*dir).into()))
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn given_directories_win_over_configured_ones() {
+    fn explicit_directories_override_configured_ones() {
         let config = Config::default();
         let given = [PathBuf::from("/x")];
         assert_eq!(directories(&config, &given), given);

@@ -19,7 +19,7 @@ const CHANGES: usize = 16;
 /// Interval between checks of a file's replicas.
 const WAIT: Duration = Duration::from_millis(250);
 /// Number of checks between progress messages.
-const LOOKS_PER_WORD: u32 = 40;
+const CHECKS_PER_MESSAGE: u32 = 40;
 
 /// Applies `work` to the paths in `arguments`, and if `recursive` is set, to everything under them.
 /// `work` may return a line to print.
@@ -41,7 +41,7 @@ where
         match outcome {
             Ok(Some(line)) => shell.line(line),
             Ok(None) => {}
-            Err(failure) => shell.complain(&failure),
+            Err(failure) => shell.print_error(&failure),
         }
     }
 }
@@ -151,7 +151,7 @@ pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
             None => replication == 1,
         };
         if !done {
-            return Err(Failure::Told(format!(
+            return Err(Failure::Message(format!(
                 "Could not set replication for: {}",
                 path.shown
             )));
@@ -166,7 +166,7 @@ pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
     .await;
     let waiting = std::mem::take(&mut *waiting.lock().unwrap_or_else(PoisonError::into_inner));
     for file in waiting {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
         shell.report_error(wait_for_replicas(shell, &file, replication).await);
@@ -189,7 +189,7 @@ async fn wait_for_replicas(
         return Ok(());
     };
     let wanted = usize::from(replication);
-    let mut looks = 0;
+    let mut checks = 0;
     loop {
         let located = client.dfs.locations(&file.path, 0, u64::MAX).await;
         let located = located.at(&file.shown)?;
@@ -198,22 +198,22 @@ async fn wait_for_replicas(
             say(" done\n");
             return Ok(());
         }
-        if looks % LOOKS_PER_WORD == 0 {
+        if checks % CHECKS_PER_MESSAGE == 0 {
             let fewest = replicas.min().unwrap_or_default();
             if let Some(nodes) = datanodes_for_blocks(shell, client).await
                 && nodes < wanted
             {
                 say("\n");
-                return Err(Failure::Told(format!(
+                return Err(Failure::Message(format!(
                     "`{}': {wanted} replicas need as many DataNodes, and the cluster has {nodes}; not waiting. The missing ones are made when DataNodes are added",
                     file.shown
                 )));
             }
-            if looks > 0 {
+            if checks > 0 {
                 say(&format!(" {fewest} of {wanted} ..."));
             }
         }
-        looks += 1;
+        checks += 1;
         tokio::time::sleep(WAIT).await;
     }
 }
@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owners_and_groups_are_told_apart() {
+    fn parses_owner_and_group() {
         assert_eq!(parse_owner("a").unwrap(), (Some("a"), None));
         assert_eq!(parse_owner("a:b").unwrap(), (Some("a"), Some("b")));
         assert_eq!(parse_owner(":b").unwrap(), (None, Some("b")));

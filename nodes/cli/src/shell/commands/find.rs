@@ -22,7 +22,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     // `-L` is harmless in the cluster, which has no symbolic links, but it is not supported for
     // local paths.
     if tops.iter().any(|top| top.fs.is_local()) {
-        shell.refuse_options(&["L"])?;
+        shell.reject_options(&["L"])?;
     }
     let mut found = pin!(paths(shell, tops, true));
     while let Some(path) = found.next().await {

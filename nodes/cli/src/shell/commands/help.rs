@@ -27,7 +27,7 @@ pub(crate) fn usage(console: &Console, names: &[String]) -> i32 {
         console.flush();
         return 0;
     }
-    tell(console, "usage", names, |verb| verb.usage_line())
+    print_each(console, "usage", names, |verb| verb.usage_line())
 }
 
 /// Runs `-help`.
@@ -35,16 +35,21 @@ pub(crate) fn help(console: &Console, names: &[String]) -> i32 {
     if names.is_empty() {
         console.line(all_usages());
         let all: Vec<String> = current_verbs().map(|verb| verb.name.to_owned()).collect();
-        return tell(console, "help", &all, described);
+        return print_each(console, "help", &all, described);
     }
-    tell(console, "help", names, described)
+    print_each(console, "help", names, described)
 }
 
 fn described(verb: &Verb) -> String {
     format!("-{} {} :\n  {}\n", verb.name, verb.usage, verb.about)
 }
 
-fn tell(console: &Console, own: &str, names: &[String], text: impl Fn(&Verb) -> String) -> i32 {
+fn print_each(
+    console: &Console,
+    own: &str,
+    names: &[String],
+    text: impl Fn(&Verb) -> String,
+) -> i32 {
     let mut code = 0;
     for name in names {
         match find(name.strip_prefix('-').unwrap_or(name)) {

@@ -17,21 +17,21 @@ pub(crate) async fn truncate(shell: &Shell) -> Result<(), Failure> {
         |path: &PathData| shell.line(format!("Truncated {} to length: {length}", path.shown));
     let mut waiting = Vec::new();
     for path in shell.existing(paths).await {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
-        match cut(&path, length).await {
+        match truncate_file(&path, length).await {
             Ok(true) => truncated(&path),
             Ok(false) if shell.args.has("w") => waiting.push(path),
             Ok(false) => shell.line(format!(
                 "Truncating {} to length: {length}. Wait for block recovery to complete before further updating this file.",
                 path.shown
             )),
-            Err(failure) => shell.complain(&failure),
+            Err(failure) => shell.print_error(&failure),
         }
     }
     for path in waiting {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
         shell.line(format!("Waiting for {} ...", path.shown));
@@ -41,7 +41,7 @@ pub(crate) async fn truncate(shell: &Shell) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn cut(path: &PathData, length: u64) -> Result<bool, Failure> {
+async fn truncate_file(path: &PathData, length: u64) -> Result<bool, Failure> {
     let status = path.require()?;
     if status.is_dir {
         return Err(Failure::is_directory(&path.shown));
@@ -75,7 +75,7 @@ pub(crate) async fn concat(shell: &Shell) -> Result<(), Failure> {
     for written in &shell.args.args {
         files.extend(shell.expand(written).await?);
     }
-    let refuse = |problem: String| Err(Failure::Told(problem));
+    let refuse = |problem: String| Err(Failure::Message(problem));
     let usage = shell.verb().usage;
     let (target, sources) = match &files[..] {
         [] => return refuse(format!("Target path not specified. {usage}")),

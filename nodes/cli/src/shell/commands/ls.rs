@@ -30,7 +30,7 @@ impl Default for Widths {
 
 /// Formatting options for a line.
 #[derive(Clone, Copy)]
-struct Form {
+struct LineFormat {
     human: bool,
     accessed: bool,
     /// Print `?` for unprintable characters, even when the output is not a terminal.
@@ -39,12 +39,12 @@ struct Form {
 
 /// Runs `-ls`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
-    shell.refuse_options(&["e"])?;
+    shell.reject_options(&["e"])?;
     let (recursive, directories_as_files) = (shell.args.has("R"), shell.args.has("d"));
     let mut listing = Listing {
         shell,
         widths: Widths::default(),
-        form: Form {
+        form: LineFormat {
             human: shell.args.has("h"),
             accessed: shell.args.has("u"),
             mask: shell.args.has("q"),
@@ -52,7 +52,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
         paths_only: shell.args.has("C"),
     };
     for path in shell.existing(&shell.paths_or(".")).await {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
         if path.is_dir() && !directories_as_files {
@@ -67,7 +67,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
 struct Listing<'a> {
     shell: &'a Shell,
     widths: Widths,
-    form: Form,
+    form: LineFormat,
     paths_only: bool,
 }
 
@@ -84,7 +84,7 @@ impl Listing<'_> {
         self.adjust(&entries);
         let mut left: Vec<PathData> = entries.into_iter().rev().collect();
         while let Some(entry) = left.pop() {
-            if self.shell.is_over() {
+            if self.shell.should_stop() {
                 break;
             }
             self.line(&entry);
@@ -97,7 +97,7 @@ impl Listing<'_> {
                     self.adjust(&children);
                     left.extend(children.into_iter().rev());
                 }
-                Err(failure) => self.shell.complain(&failure),
+                Err(failure) => self.shell.print_error(&failure),
             }
         }
         Ok(())
@@ -165,7 +165,7 @@ fn shown(path: &str, mask: bool) -> Cow<'_, str> {
     }
 }
 
-fn format_line(path: &str, status: &FileStatus, widths: &Widths, form: Form) -> String {
+fn format_line(path: &str, status: &FileStatus, widths: &Widths, form: LineFormat) -> String {
     let (kind, replication) = if status.is_dir {
         ('d', "-".to_owned())
     } else {
@@ -236,7 +236,7 @@ mod tests {
         }
     }
 
-    const PLAIN: Form = Form {
+    const PLAIN: LineFormat = LineFormat {
         human: false,
         accessed: false,
         mask: false,
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_hdfs_s() {
+    fn lines_match_hdfs_format() {
         let widths = Widths::default();
         let line = format_line("/path", &status(false, 3_000_000), &widths, PLAIN);
         assert_eq!(
@@ -261,7 +261,7 @@ mod tests {
             without_time(&line),
             "drwxr-xr-t   - root supergroup          0 TIME /d"
         );
-        let human = Form {
+        let human = LineFormat {
             human: true,
             ..PLAIN
         };

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_in_hadoop_s_words() {
+    fn invalid_modes_are_rejected_with_hadoop_message() {
         for bad in ["", "u", "99", "7777", "u+q", "z+x", "u+x,", "75", "u+"] {
             let error = Mode::parse(bad).unwrap_err();
             assert!(

@@ -14,7 +14,7 @@ const SAFE_FILES: u64 = 100;
 /// Runs `-mkdir`.
 pub(crate) async fn mkdir(shell: &Shell) -> Result<(), Failure> {
     for path in shell.expand_all(&shell.args.args).await {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
         shell.report_error(make_directory(shell, &path).await);
@@ -39,23 +39,23 @@ async fn make_directory(shell: &Shell, path: &PathData) -> Result<(), Failure> {
 
 /// Runs `-rm`.
 pub(crate) async fn rm(shell: &Shell) -> Result<(), Failure> {
-    let complain = |failure: Failure| {
+    let print_error = |failure: Failure| {
         if !(shell.args.has("f") && matches!(failure, Failure::NotFound(_))) {
-            shell.complain(&failure);
+            shell.print_error(&failure);
         }
     };
     let mut found = Vec::new();
     for argument in &shell.args.args {
         match shell.expand(argument).await {
             Ok(paths) => found.extend(paths),
-            Err(failure) => complain(failure),
+            Err(failure) => print_error(failure),
         }
     }
     for path in found {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
-        remove(shell, &path).await.unwrap_or_else(complain);
+        remove(shell, &path).await.unwrap_or_else(print_error);
     }
     Ok(())
 }
@@ -91,7 +91,7 @@ async fn confirmed(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
         std::io::stdin().read_line(&mut answer).map(|_| answer)
     });
     let answer = answer.await.map_err(std::io::Error::other).flatten();
-    let answer = answer.map_err(|error| Failure::Told(format!("standard input: {error}")))?;
+    let answer = answer.map_err(|error| Failure::Message(format!("standard input: {error}")))?;
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
@@ -99,13 +99,13 @@ async fn confirmed(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
 pub(crate) async fn rmdir(shell: &Shell) -> Result<(), Failure> {
     let ignore = shell.args.has("ignore-fail-on-non-empty");
     for path in shell.existing(&shell.args.args).await {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
         // Deleting a local symlink would succeed even if its target directory is not empty.
         let is_link = path.fs.is_local() && Path::new(&path.path).is_symlink();
         if !path.is_dir() || is_link {
-            shell.complain(&Failure::not_directory(&path.shown));
+            shell.print_error(&Failure::not_directory(&path.shown));
             continue;
         }
         match path.delete(false).await {
@@ -183,7 +183,7 @@ pub(crate) async fn mv(shell: &Shell) -> Result<(), Failure> {
     let sources = shell.expand_all(sources).await;
     check_destination(&destination, sources.len(), false).await?;
     for source in sources {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
         shell.report_error(rename(&source, &destination).await);
@@ -204,7 +204,7 @@ async fn rename(source: &PathData, destination: &PathData) -> Result<(), Failure
 /// Runs `-touchz`.
 pub(crate) async fn touchz(shell: &Shell) -> Result<(), Failure> {
     for path in shell.expand_all(&shell.args.args).await {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
         let outcome = match &path.status {
@@ -239,7 +239,7 @@ pub(crate) async fn touch(shell: &Shell) -> Result<(), Failure> {
     let (access, change) = (shell.args.has("a"), shell.args.has("m"));
     let (access, change) = (access || !change, change || !access);
     for path in shell.expand_all(&shell.args.args).await {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
         let outcome = async {
@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timestamps_are_hadoop_s() {
+    fn timestamps_use_hadoop_format() {
         let ms = timestamp("20261121:000405").unwrap();
         assert_eq!(humanize::listing_time(ms), "2026-11-21 00:04");
         assert!(timestamp("2026-11-21").is_err());

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// Number of bytes that `-head` and `-tail` print.
-const GLIMPSE: u64 = 1024;
+const PREVIEW_BYTES: u64 = 1024;
 /// Default polling interval for a followed file when `-s` is not given. Hadoop also uses 5 s.
 const FOLLOW_MS: u64 = 5000;
 /// Magic bytes of the formats that Hadoop's `-text` decodes but Hadal does not.
@@ -27,7 +27,7 @@ pub(crate) async fn print_all(
     text: bool,
 ) -> Result<(), Failure> {
     for path in shell.existing(arguments).await {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
         shell.report_error(print(shell, &path, text).await);
@@ -59,7 +59,7 @@ fn encoding(bytes: &Bytes) -> Option<&'static str> {
 
 /// Resolves the argument of `-head` or `-tail`, which FsShell does not treat as a pattern.
 async fn only_file(shell: &Shell) -> Result<PathData, Failure> {
-    let path = shell.literally(&shell.args.args[0]).await?;
+    let path = shell.lookup_literal(&shell.args.args[0]).await?;
     path.require()?;
     Ok(path)
 }
@@ -68,7 +68,7 @@ async fn only_file(shell: &Shell) -> Result<PathData, Failure> {
 pub(crate) async fn head(shell: &Shell) -> Result<(), Failure> {
     let path = only_file(shell).await?;
     let mut file = Reader::open(&path).await?;
-    let mut left = usize::try_from(GLIMPSE).expect("small");
+    let mut left = usize::try_from(PREVIEW_BYTES).expect("small");
     while left > 0 {
         let Some(mut bytes) = file.next().await? else {
             break;
@@ -93,7 +93,7 @@ pub(crate) async fn tail(shell: &Shell) -> Result<(), Failure> {
     };
     let path = only_file(shell).await?;
     let mut file = Reader::open(&path).await?;
-    file.start_at(file.length.saturating_sub(GLIMPSE))?;
+    file.start_at(file.length.saturating_sub(PREVIEW_BYTES))?;
     print_rest(shell, &mut file).await?;
     if shell.args.has("f") {
         follow(shell, &path, file, Duration::from_millis(pause)).await?;
@@ -116,7 +116,7 @@ async fn follow(
     mut file: Reader,
     pause: Duration,
 ) -> Result<(), Failure> {
-    let told = |what: &str| shell.console.error(format!("tail: {}: {what}", path.shown));
+    let warn = |what: &str| shell.console.error(format!("tail: {}: {what}", path.shown));
     let mut is_missing = false;
     loop {
         shell.console.flush();
@@ -124,7 +124,7 @@ async fn follow(
         let mut next = match Reader::open(path).await {
             Err(Failure::NotFound(_)) => {
                 if !std::mem::replace(&mut is_missing, true) {
-                    told("has become inaccessible: No such file or directory");
+                    warn("has become inaccessible: No such file or directory");
                 }
                 continue;
             }
@@ -138,9 +138,9 @@ async fn follow(
                 Err(Failure::NotFound(_)) => {}
                 Err(failure) => return Err(failure),
             }
-            told("has been replaced; following new file");
+            warn("has been replaced; following new file");
         } else if next.length < file.position {
-            told("file truncated");
+            warn("file truncated");
         } else {
             next.start_at(file.position)?;
         }
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encoded_files_are_known_by_their_first_bytes() {
+    fn encoded_files_are_detected_by_magic_bytes() {
         let of = |bytes: &'static [u8]| encoding(&Bytes::from_static(bytes));
         assert_eq!(of(b"\x1f\x8b\x08"), Some("gzip"));
         assert_eq!(of(b"SEQ\x06org"), Some("sequence file"));

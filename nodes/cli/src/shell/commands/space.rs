@@ -22,7 +22,7 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
         }
         match shell.children(&path).await {
             Ok(children) => wanted.extend(children),
-            Err(failure) => shell.complain(&failure),
+            Err(failure) => shell.print_error(&failure),
         }
     }
     let mut table = Table::new(&[false, false, false]);
@@ -36,8 +36,8 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
             .map(str::to_owned),
         );
     }
-    let mut answers = summaries(wanted);
-    while let Some((path, outcome)) = answers.next().await {
+    let mut results = summaries(wanted);
+    while let Some((path, outcome)) = results.next().await {
         match outcome {
             Ok(summary) if shell.console.json => shell.row(json!({
                 "path": path.path,
@@ -49,7 +49,7 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
                 humanize::size(summary.space_consumed, human),
                 path.shown,
             ]),
-            Err(failure) => shell.complain(&failure),
+            Err(failure) => shell.print_error(&failure),
         }
     }
     for line in table.lines() {
@@ -77,7 +77,7 @@ pub(crate) async fn df(shell: &Shell) -> Result<(), Failure> {
         let stats = match path.capacity().await {
             Ok(stats) => stats,
             Err(failure) => {
-                shell.complain(&failure);
+                shell.print_error(&failure);
                 continue;
             }
         };
@@ -122,7 +122,7 @@ pub(crate) async fn df(shell: &Shell) -> Result<(), Failure> {
 
 /// Runs `-count`.
 pub(crate) async fn count(shell: &Shell) -> Result<(), Failure> {
-    shell.refuse_options(&["e", "s", "t"])?;
+    shell.reject_options(&["e", "s", "t"])?;
     let columns = Columns {
         quota: shell.args.has("q") || shell.args.has("u"),
         counts: !shell.args.has("u"),
@@ -134,8 +134,8 @@ pub(crate) async fn count(shell: &Shell) -> Result<(), Failure> {
     if shell.args.has("v") && !shell.console.json {
         shell.line(columns.header());
     }
-    let mut answers = summaries(shell.existing(&shell.args.args).await);
-    while let Some((path, outcome)) = answers.next().await {
+    let mut results = summaries(shell.existing(&shell.args.args).await);
+    while let Some((path, outcome)) = results.next().await {
         match outcome {
             Ok(summary) if shell.console.json => shell.row(json!({
                 "path": path.path,
@@ -147,7 +147,7 @@ pub(crate) async fn count(shell: &Shell) -> Result<(), Failure> {
                 "space_quota": summary.space_quota,
             })),
             Ok(summary) => shell.line(columns.line(&summary, &path.shown)),
-            Err(failure) => shell.complain(&failure),
+            Err(failure) => shell.print_error(&failure),
         }
     }
     Ok(())
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_stand_in_hdfs_s_columns() {
+    fn count_columns_match_hdfs() {
         let mut summary = ContentSummary {
             directories: 2,
             files: 3,

@@ -75,12 +75,12 @@ fn formatted(format: &str, name: &str, status: &FileStatus) -> String {
 
 /// Runs `-test`.
 pub(crate) async fn test(shell: &Shell) -> Result<(), Failure> {
-    let asked: Vec<&str> = ["d", "e", "f", "s", "w", "r", "z"]
+    let given: Vec<&str> = ["d", "e", "f", "s", "w", "r", "z"]
         .into_iter()
         .filter(|flag| shell.args.has(flag))
         .collect();
-    let [flag] = asked[..] else {
-        return Err(Failure::Usage(match asked.len() {
+    let [flag] = given[..] else {
+        return Err(Failure::Usage(match given.len() {
             0 => "No test flag given".into(),
             _ => "Only one test flag is allowed".into(),
         }));
@@ -109,7 +109,7 @@ pub(crate) async fn test(shell: &Shell) -> Result<(), Failure> {
 /// Runs `-checksum`.
 pub(crate) async fn checksum(shell: &Shell) -> Result<(), Failure> {
     for path in shell.existing(&shell.args.args).await {
-        if shell.is_over() {
+        if shell.should_stop() {
             break;
         }
         shell.report_error(checksum_of(shell, &path).await);
@@ -146,7 +146,7 @@ mod tests {
     use hadal_types::InodeId;
 
     #[test]
-    fn formats_are_filled_in() {
+    fn format_specifiers_are_expanded() {
         let status = FileStatus {
             name: "f".into(),
             inode: InodeId(7),

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_of_all_lengths_come_whole() {
+    async fn files_of_any_length_are_read_completely() {
         for length in [
             0,
             1,

@@ -73,7 +73,7 @@ impl FileSystems {
             ..self.config.clone()
         };
         let (dfs, user) = session::connect_as(&config)
-            .map_err(|error| Failure::Fatal(crate::common::exit::told(&error)))?;
+            .map_err(|error| Failure::Fatal(crate::common::exit::error_report(&error)))?;
         let client = Arc::new(Client { dfs, config, user });
         clients.push(Arc::clone(&client));
         Ok(client)

@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_leave_their_directory_are_rejected() {
+    fn names_that_escape_their_directory_are_rejected() {
         assert!(is_name("a") && is_name("..a") && is_name("a b"));
         for bad in ["", ".", "..", "a/b", "/a", "a\0"] {
             assert!(!is_name(bad), "{bad:?}");

@@ -120,9 +120,9 @@ impl PathData {
     pub(crate) fn parent_missing(&self) -> Failure {
         let (message, qualified) = (Failure::not_found(&self.shown).message(), self.qualified());
         if qualified == self.shown {
-            Failure::Told(message)
+            Failure::Message(message)
         } else {
-            Failure::Told(format!("{message}: `{qualified}'"))
+            Failure::Message(format!("{message}: `{qualified}'"))
         }
     }
 
@@ -148,7 +148,7 @@ pub(crate) fn absolute(written: &str, home: &str, cluster: &Cluster) -> Result<S
     if written.is_empty() {
         return Err(Failure::empty_path());
     }
-    let path = uri::path_of(written, cluster).map_err(Failure::Told)?;
+    let path = uri::path_of(written, cluster).map_err(Failure::Message)?;
     Ok(normalize(home, path))
 }
 
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_normalized_as_hadoop_s() {
+    fn paths_are_normalized_like_hadoop() {
         for (written, path) in [
             ("/", "/"),
             ("//", "/"),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn relative_paths_lead_from_the_working_directory() {
+    fn relative_paths_start_at_the_working_directory() {
         for (path, shown) in [
             ("/user/u", "."),
             ("/user/u/a", "a"),

@@ -14,7 +14,7 @@ use std::fs::File;
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     let (sources, last) = match &shell.args.args[..] {
         [sources @ .., last] if !sources.is_empty() => (sources, last),
-        _ => return Err(Failure::Told("missing destination argument".into())),
+        _ => return Err(Failure::Message("missing destination argument".into())),
     };
     let target = shell.expand_one(last).await?;
     if target.is_dir() {
@@ -27,7 +27,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
             "-" if sources.len() == 1 => Reader::standard_input(),
             "-" => {
                 let problem = "stdin (-) must be the sole input argument when present";
-                return Err(Failure::Told(problem.into()));
+                return Err(Failure::Message(problem.into()));
             }
             _ => open(source, &target).await?,
         });

@@ -21,7 +21,7 @@ impl Jobs {
     /// Starts a task, first waiting until fewer than the limit are running.
     pub(super) async fn start(&mut self, job: impl Future<Output = ()> + Send + 'static) {
         while self.set.len() >= self.limit {
-            self.one_ends().await;
+            self.wait_for_one().await;
         }
         self.set.spawn(tracing::Instrument::in_current_span(job));
     }
@@ -29,11 +29,11 @@ impl Jobs {
     /// Waits for all tasks to finish.
     pub(super) async fn finish(mut self) {
         while !self.set.is_empty() {
-            self.one_ends().await;
+            self.wait_for_one().await;
         }
     }
 
-    async fn one_ends(&mut self) {
+    async fn wait_for_one(&mut self) {
         if let Some(Err(error)) = self.set.join_next().await
             && let Ok(panic) = error.try_into_panic()
         {

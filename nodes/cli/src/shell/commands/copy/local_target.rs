@@ -20,7 +20,7 @@ use tokio::task::spawn_blocking;
 #[derive(Debug)]
 pub(super) enum LocalTarget {
     /// Write a new file under a temporary name, and rename it once it is complete.
-    Beside {
+    Staged {
         /// The temporary path.
         partial: PathBuf,
         /// The final path.
@@ -29,7 +29,7 @@ pub(super) enum LocalTarget {
         replaced: Option<Metadata>,
     },
     /// Write the existing file in place.
-    Through(PathBuf),
+    InPlace(PathBuf),
 }
 
 impl LocalTarget {
@@ -37,15 +37,15 @@ impl LocalTarget {
     /// file is replaced only if `overwrite` is set.
     pub(super) fn new(path: &Path, shown: &str, overwrite: bool) -> Result<Self, Failure> {
         let failed = |error| Failure::local(shown, &error);
-        let there = match std::fs::metadata(path) {
+        let existing = match std::fs::metadata(path) {
             Ok(metadata) => Some(metadata),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(failed(error)),
         };
-        match &there {
+        match &existing {
             Some(_) if !overwrite => return Err(Failure::exists(shown)),
             Some(metadata) if metadata.is_dir() => return Err(Failure::is_directory(shown)),
-            Some(metadata) if !metadata.is_file() => return Ok(Self::Through(path.to_owned())),
+            Some(metadata) if !metadata.is_file() => return Ok(Self::InPlace(path.to_owned())),
             Some(_) => {}
             None if path.is_symlink() => {
                 return Err(Failure::path(shown, "Is a broken symbolic link"));
@@ -53,7 +53,7 @@ impl LocalTarget {
             None => {}
         }
         // Keep a symbolic link, and replace the file that it points to.
-        let to = match &there {
+        let to = match &existing {
             Some(_) => path.canonicalize().map_err(failed)?,
             None => path.to_owned(),
         };
@@ -65,14 +65,16 @@ impl LocalTarget {
             Some(parent) if !parent.as_os_str().is_empty() => parent,
             _ => Path::new("."),
         };
-        let has_links = there.as_ref().is_some_and(|metadata| metadata.nlink() > 1);
-        if has_links || there.is_some() && access(directory, AccessFlags::W_OK).is_err() {
-            return Ok(Self::Through(to));
+        let has_links = existing
+            .as_ref()
+            .is_some_and(|metadata| metadata.nlink() > 1);
+        if has_links || existing.is_some() && access(directory, AccessFlags::W_OK).is_err() {
+            return Ok(Self::InPlace(to));
         }
-        Ok(Self::Beside {
+        Ok(Self::Staged {
             partial,
             to,
-            replaced: there,
+            replaced: existing,
         })
     }
 
@@ -80,11 +82,11 @@ impl LocalTarget {
     /// [`LocalTarget::finish`].
     pub(super) fn writer(&self) -> io::Result<LocalWriter> {
         Ok(match self {
-            Self::Beside { partial, .. } => {
+            Self::Staged { partial, .. } => {
                 let file = File::create_new(partial)?;
                 LocalWriter::new(|| Ok(file))
             }
-            Self::Through(path) => {
+            Self::InPlace(path) => {
                 let path = path.clone();
                 LocalWriter::new(|| OpenOptions::new().write(true).truncate(true).open(path))
             }
@@ -101,7 +103,7 @@ impl LocalTarget {
     ) -> Result<(), Failure> {
         let finished = spawn_blocking(move || {
             let named = outcome.map(|written| self.complete(&written, keep));
-            if let (Self::Beside { partial, .. }, Err(_) | Ok(Err(_))) = (&self, &named) {
+            if let (Self::Staged { partial, .. }, Err(_) | Ok(Err(_))) = (&self, &named) {
                 // Ignore a cleanup failure, because the original error matters more.
                 drop(std::fs::remove_file(partial));
             }
@@ -109,7 +111,7 @@ impl LocalTarget {
         });
         let finished = finished
             .await
-            .map_err(|error| Failure::Told(error.to_string()))?;
+            .map_err(|error| Failure::Message(error.to_string()))?;
         finished?.at(shown)
     }
 
@@ -118,7 +120,7 @@ impl LocalTarget {
         written: &File,
         keep: impl FnOnce(&File) -> io::Result<()>,
     ) -> io::Result<()> {
-        let Self::Beside {
+        let Self::Staged {
             partial,
             to,
             replaced,
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_is_there_keeps_its_mode_and_its_links() {
+    async fn existing_file_keeps_its_mode_and_links() {
         let dir = tempfile::tempdir().unwrap();
         let (file, link, hard) = (
             dir.path().join("f"),
@@ -202,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pipes_and_devices_are_written_to() {
+    async fn pipes_and_devices_are_written_in_place() {
         let dir = tempfile::tempdir().unwrap();
         let pipe = dir.path().join("pipe");
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
@@ -217,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_two_new_files_of_one_name_one_wins() {
+    async fn only_one_of_two_racing_creates_succeeds() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("same");
         let (one, other) = (

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_written_is_there() {
+    async fn written_data_reaches_the_file() {
         write(&[]).await;
         write(&[0]).await;
         write(&[1, 0, 3]).await;
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_cannot_be_made_is_told() {
+    async fn failure_to_create_file_is_reported() {
         let mut writer = create("/nowhere/at/all".into());
         let mut outcome = Ok(());
         for _ in 0..100 {

@@ -76,8 +76,8 @@ impl Progress {
     pub(super) fn report(&self, shell: &Shell, outcome: Result<(), Failure>) {
         let Err(failure) = outcome else { return };
         match &self.0 {
-            Some(bar) => bar.bar.suspend(|| shell.complain(&failure)),
-            None => shell.complain(&failure),
+            Some(bar) => bar.bar.suspend(|| shell.print_error(&failure)),
+            None => shell.print_error(&failure),
         }
     }
 }

@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_letter_of_p_keeps_what_hdfs_says() {
+    fn preserve_letters_match_hdfs() {
         let kept = Attributes {
             permission: Some(0o600),
             owner: Some("me".into()),
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_written_beside_its_place_if_the_path_allows_it() {
+    fn temporary_path_is_in_same_directory_unless_too_long() {
         let temporary = temporary_path("/a/b").unwrap();
         assert!(temporary.starts_with("/a/.b.") && temporary.ends_with("._COPYING_"));
         assert!(temporary_path("/b").unwrap().starts_with("/.b."));

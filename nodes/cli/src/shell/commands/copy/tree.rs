@@ -40,7 +40,7 @@ pub(crate) async fn put(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> 
     for argument in arguments {
         match local_argument(argument).await {
             Ok(source) => sources.push(source),
-            Err(failure) => shell.complain(&failure),
+            Err(failure) => shell.print_error(&failure),
         }
     }
     copier.run(sources, &destination).await
@@ -148,7 +148,7 @@ impl Copier {
         };
         let mut left: Vec<Transfer> = sources.into_iter().rev().map(transfer).collect();
         let mut directories = Vec::new();
-        while let Some(transfer) = left.pop().filter(|_| !self.shell.is_over()) {
+        while let Some(transfer) = left.pop().filter(|_| !self.shell.should_stop()) {
             if !transfer.source.is_dir() {
                 self.start(&mut jobs, transfer).await;
                 continue;
@@ -164,7 +164,7 @@ impl Copier {
         jobs.finish().await;
         // Finish directories last, from the bottom up. Creating files changes a directory's
         // timestamps, and a directory must be empty before it can be removed.
-        while let Some(directory) = directories.pop().filter(|_| !self.shell.is_over()) {
+        while let Some(directory) = directories.pop().filter(|_| !self.shell.should_stop()) {
             self.report(self.leave(&directory).await);
         }
         Ok(())
@@ -225,7 +225,7 @@ impl Copier {
         }
         let copier = Arc::clone(self);
         jobs.start(async move {
-            if !copier.shell.is_over() {
+            if !copier.shell.should_stop() {
                 copier.report(copier.file(&transfer).await);
                 copier.progress.file_done();
             }
