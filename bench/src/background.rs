@@ -1,9 +1,9 @@
 //! `background`: client latency while DataNodes replicate, move and scan blocks. Measured both with
 //! the default limit on background disk time and with no limit.
 
-use crate::cluster::{Cluster, Shape, in_words, runtime};
+use crate::cluster::{Cluster, Shape, describe, runtime};
 use crate::load::{closed, deal};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::standby::Writers;
 use crate::stats::Latencies;
@@ -28,7 +28,7 @@ const CALLS: f64 = 100.0;
 /// How long the load runs before measurement starts.
 const WARM_UP: Duration = Duration::from_millis(500);
 /// How often a run checks whether the background work has finished.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ROOT: &str = "/bench/background";
 
 /// Lifts the re-replication throttles, which are tuned for thousands of DataNodes, and the
@@ -57,7 +57,7 @@ const SCANNING: &[(&str, &str)] = &[("scan_rate", "\"1TiB\""), ("scan_period", "
 /// # Errors
 /// Fails if a cluster does not start, a client fails, or the background work finishes before
 /// measurement starts.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
         "background starts clusters of its own with different settings, not --cluster"
@@ -92,7 +92,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
         values = cluster.values()?;
     }
     rows.sort_by(|a, b| a.figure.cmp(&b.figure));
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "background".into(),
         notes: vec![
             format!(
@@ -104,7 +104,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
                 FILE_BYTES >> 20
             ),
             "no limit: datanode.background_share = 100; all daemons share the processors of this machine".into(),
-            in_words(LIMITED),
+            describe(LIMITED),
             values,
         ],
         rows,
@@ -235,14 +235,14 @@ async fn fill(dfs: &Dfs, paths: Vec<String>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the latencies of small-file writes and mkdirs, measured for `time` or until `goes_on`
+/// Returns the latencies of small-file writes and mkdirs, measured for `time` or until `is_running`
 /// reports that the background work has finished.
 async fn measure(
     cluster: &Cluster,
     dfs: &Dfs,
     base: &str,
     time: Duration,
-    mut goes_on: impl AsyncFnMut() -> Result<bool>,
+    mut is_running: impl AsyncFnMut() -> Result<bool>,
 ) -> Result<(Latencies, Latencies)> {
     let (files, directories) = (format!("{base}/files"), format!("{base}/directories"));
     for path in [&files, &directories] {
@@ -268,12 +268,12 @@ async fn measure(
     writes.forget();
     calls.forget();
     ensure!(
-        goes_on().await?,
+        is_running().await?,
         "{base}: the background work was over before the measurement began: --bytes is too small for this disk"
     );
     let end = Instant::now() + time;
-    while Instant::now() < end && goes_on().await? {
-        tokio::time::sleep(LOOK).await;
+    while Instant::now() < end && is_running().await? {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let writes = writes.end().await?;
     Ok((writes, calls.end().await?))

@@ -1,8 +1,8 @@
 //! `balancer`: how fast the balancer moves blocks to a newly added DataNode.
 
-use crate::cluster::{Cluster, Shape, in_words, runtime};
+use crate::cluster::{Cluster, Shape, describe, runtime};
 use crate::disk;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ const SET: &[(&str, &str)] = &[
 ];
 
 #[derive(Deserialize)]
-struct Told {
+struct BalancerSummary {
     result: String,
     moves: u64,
     failed_moves: u64,
@@ -35,7 +35,7 @@ struct Told {
 ///
 /// # Errors
 /// Fails if a cluster does not start or does not end up balanced.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
         "balancer adds DataNodes: it measures clusters of its own, not --cluster"
@@ -62,23 +62,24 @@ pub fn run(settings: &Settings) -> Result<Question> {
                 .await
         })?;
         let before = cluster.cpu_seconds()?;
-        let told = cluster.client_command(&["balancer", "-threshold", "1", "--json"])?;
+        let summary = cluster.client_command(&["balancer", "-threshold", "1", "--json"])?;
         let cpu = cluster.cpu_seconds()? - before;
-        let told: Told = serde_json::from_slice(&told).context("the balancer gave no result")?;
+        let summary: BalancerSummary =
+            serde_json::from_slice(&summary).context("the balancer gave no result")?;
         ensure!(
-            told.result == "balanced",
+            summary.result == "balanced",
             "the balancer ended with {}",
-            told.result
+            summary.result
         );
         ensure!(
-            told.moves > 0 && told.failed_moves == 0,
+            summary.moves > 0 && summary.failed_moves == 0,
             "{} moves failed",
-            told.failed_moves
+            summary.failed_moves
         );
         if round > 0 {
-            let bytes = told.bytes_moved as f64;
+            let bytes = summary.bytes_moved as f64;
             rates.push(Run {
-                value: bytes / (told.moving_ms.max(1) as f64 / 1e3) / 1e6,
+                value: bytes / (summary.moving_ms.max(1) as f64 / 1e3) / 1e6,
                 latencies: None,
                 cpu: Some(cpu / (bytes / (1u64 << 30) as f64)),
             });
@@ -97,8 +98,8 @@ pub fn run(settings: &Settings) -> Result<Question> {
         &rates,
     )?];
     rows.extend(disk::limit(settings)?);
-    let set = in_words(SET);
-    Ok(Question {
+    let set = describe(SET);
+    Ok(BenchmarkResult {
         name: "balancer".into(),
         notes: vec![
             format!(

@@ -3,7 +3,7 @@
 
 use crate::cpu::own_seconds;
 use crate::fake_datanode::{FakeDatanode, Traffic, namespace};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, given_or};
 use crate::stats::Latencies;
 use anyhow::{Context, Result, ensure};
@@ -23,7 +23,7 @@ const REPORTS: usize = 2;
 /// The number of replicas that are silently dropped for the next digest report to detect.
 const CHANGES: u64 = 10;
 /// How long to send unmeasured digest reports after the full reports.
-const SETTLED: Duration = Duration::from_millis(100);
+const SETTLE_TIME: Duration = Duration::from_millis(100);
 const FIRST_BLOCK: u64 = 1 << 30;
 const STAMP: u64 = 1001;
 const BLOCK_BYTES: u64 = 128 << 20;
@@ -32,7 +32,7 @@ const BLOCK_BYTES: u64 = 128 << 20;
 ///
 /// # Errors
 /// Fails if the block manager rejects a report or does not account for every reported replica.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let sizes = given_or(&settings.blocks, &BLOCKS);
     let datanodes = settings.datanodes.unwrap_or(DATANODES);
     let reports = settings.reports.unwrap_or(REPORTS);
@@ -50,7 +50,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
         let bytes: usize = fakes[0].encoded_report().iter().map(Bytes::len).sum();
         sent.push(format!("{bytes} of {blocks} blocks"));
         let mut all: [Vec<Run>; 2] = Default::default();
-        let mut digests: [Vec<Digested>; 3] = Default::default();
+        let mut digests: [Vec<DigestCost>; 3] = Default::default();
         for round in 0..=settings.runs {
             let mut world = World::new(&stored, &fakes)?;
             let first = world.digest(&mut fakes[..1])?;
@@ -94,7 +94,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
             rows.extend(digest_rows(&figure, &load, runs)?);
         }
     }
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "block-report".into(),
         notes: vec![
             "in process, on one core, decoding included, network not; the latency is that of one whole report of one storage".into(),
@@ -106,14 +106,14 @@ pub fn run(settings: &Settings) -> Result<Question> {
 }
 
 /// The cost of sending digest reports for a set of storages.
-struct Digested {
+struct DigestCost {
     latencies: Latencies,
     traffic: Traffic,
     storages: usize,
     cpu: f64,
 }
 
-fn digest_rows(figure: &str, load: &str, runs: &[Digested]) -> Result<[Row; 2]> {
+fn digest_rows(figure: &str, load: &str, runs: &[DigestCost]) -> Result<[Row; 2]> {
     let times = runs.iter().map(|run| Run {
         value: run.latencies.at_us(0.5) / 1e3,
         latencies: Some(run.latencies.clone()),
@@ -182,10 +182,10 @@ impl World {
 
     fn send(&mut self, datanode: &str, request: Request) -> Result<Response> {
         let origin = ([10, 0, 0, 1], 9866).into();
-        let answer = self
+        let response = self
             .manager
             .handle_request(Self::NOW, datanode, origin, request, TxId(1));
-        answer.with_context(|| format!("a request of {datanode}"))
+        response.with_context(|| format!("a request of {datanode}"))
     }
 
     /// Checks that the block manager knows every replica. If it does not, the benchmark measured
@@ -242,15 +242,15 @@ impl World {
     /// times as long as a digest report.
     fn settle(&mut self, datanodes: &mut [FakeDatanode]) -> Result<()> {
         let begun = Instant::now();
-        while begun.elapsed() < SETTLED {
-            std::thread::sleep(SETTLED / 10);
+        while begun.elapsed() < SETTLE_TIME {
+            std::thread::sleep(SETTLE_TIME / 10);
             self.digest(datanodes)?;
         }
         Ok(())
     }
 
     /// Sends a digest report from each DataNode.
-    fn digest(&mut self, datanodes: &mut [FakeDatanode]) -> Result<Digested> {
+    fn digest(&mut self, datanodes: &mut [FakeDatanode]) -> Result<DigestCost> {
         let (mut latencies, mut traffic) = (Latencies::default(), Traffic::default());
         let cpu = own_seconds()?;
         for datanode in &mut *datanodes {
@@ -262,7 +262,7 @@ impl World {
             latencies.record(begun.elapsed());
             while self.manager.poll_event().is_some() {}
         }
-        Ok(Digested {
+        Ok(DigestCost {
             latencies,
             traffic,
             storages: datanodes.len(),
@@ -277,15 +277,15 @@ mod tests {
 
     /// Covers first and repeated reports from several DataNodes.
     #[test]
-    fn every_replica_of_every_report_is_counted() {
+    fn all_reported_replicas_are_counted() {
         let settings = Settings {
             blocks: vec![1000],
             datanodes: Some(5),
             reports: Some(4),
             ..Settings::new(std::env::temp_dir())
         };
-        let question = run(&settings).unwrap();
-        let samples: Vec<u64> = question
+        let result = run(&settings).unwrap();
+        let samples: Vec<u64> = result
             .rows
             .iter()
             .filter_map(|row| Some(row.latency.as_ref()?.samples))
@@ -294,7 +294,7 @@ mod tests {
         // reports come from one DataNode at first, and then from all of them.
         assert_eq!(samples, [3 * 5, 3 * 5 * 4, 3, 3 * 5, 3 * 5]);
         let median = |figure: &str| {
-            let row = question.rows.iter().find(|row| row.figure == figure);
+            let row = result.rows.iter().find(|row| row.figure == figure);
             row.unwrap().median
         };
         assert!(median("digest report, nothing changed: bytes") < 300.0);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn the_check_notices_a_block_nobody_reported() {
+    fn check_detects_unreported_block() {
         let stored: Vec<Block> = (0..100).map(block).collect();
         let mut fakes = vec![FakeDatanode::new(0, &namespace(), stored.clone())];
         let mut world = World::new(&stored, &fakes).unwrap();

@@ -29,10 +29,10 @@ const PORT_BASE: u16 = 21_000;
 pub(crate) const PORTS: u16 = 100;
 const PORT_TRIES: u16 = 100;
 /// How long to wait for the NameNodes to settle into their roles and catch up.
-const SETTLE_WAIT: Duration = Duration::from_secs(300);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The poll interval and timeout for waiting on NameNode statistics.
-const STATS_LOOK: Duration = Duration::from_millis(20);
-const STATS_WAIT: Duration = Duration::from_secs(600);
+const STATS_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const STATS_TIMEOUT: Duration = Duration::from_secs(600);
 /// The NameNode's ID in a single-NameNode cluster.
 const NAMENODE: &str = "nn1";
 
@@ -61,7 +61,7 @@ pub struct Shape {
 
 /// Formats the settings of a [`Shape`] for a benchmark's notes.
 #[must_use]
-pub fn in_words(set: &[(&str, &str)]) -> String {
+pub fn describe(set: &[(&str, &str)]) -> String {
     let words: Vec<String> = set
         .iter()
         .map(|(key, value)| format!("{key}={value}"))
@@ -288,7 +288,7 @@ impl Cluster {
         what: &str,
         wanted: impl Fn(&NamenodeStats) -> bool,
     ) -> Result<NamenodeStats> {
-        let until = Instant::now() + STATS_WAIT;
+        let until = Instant::now() + STATS_TIMEOUT;
         loop {
             // The NameNode may still be starting.
             let stats = self.namenode_stats(dfs, NAMENODE).await;
@@ -296,7 +296,7 @@ impl Cluster {
                 Ok(stats) if wanted(&stats) => return Ok(stats),
                 stats => ensure!(Instant::now() < until, "{what}: {stats:?}"),
             }
-            tokio::time::sleep(STATS_LOOK).await;
+            tokio::time::sleep(STATS_POLL_INTERVAL).await;
         }
     }
 
@@ -339,8 +339,8 @@ impl Cluster {
     pub fn begin_journal(&self, id: &str) -> Result<()> {
         let config = self.config_file(id);
         let config = config.display().to_string();
-        let order = ["namenode", "-initializeSharedEdits", "--force"];
-        self.client_command(&[&order[..], &["--id", id, "--config", &config]].concat())
+        let args = ["namenode", "-initializeSharedEdits", "--force"];
+        self.client_command(&[&args[..], &["--id", id, "--config", &config]].concat())
             .map(|_| ())
     }
 
@@ -357,8 +357,8 @@ impl Cluster {
     /// # Errors
     /// Returns an error if the failover does not succeed.
     pub fn failover(&self, from: &str, to: &str) -> Result<()> {
-        let order = ["haadmin", "-failover", from, to];
-        self.client_command(&order).map(|_| ())
+        let args = ["haadmin", "-failover", from, to];
+        self.client_command(&args).map(|_| ())
     }
 
     /// Reads a daemon's log.
@@ -378,8 +378,8 @@ impl Cluster {
         let path = self.config_file(id);
         let mut config = std::fs::read_to_string(&path)?;
         for (key, value) in settings {
-            let is_it = |line: &&str| line.split(" =").next() == Some(*key);
-            let old = config.lines().find(is_it).map(str::to_owned);
+            let has_key = |line: &&str| line.split(" =").next() == Some(*key);
+            let old = config.lines().find(has_key).map(str::to_owned);
             let old = old.with_context(|| format!("no {key} in {}", path.display()))?;
             config = config.replace(&format!("{old}\n"), &format!("{key} = {value}\n"));
         }
@@ -412,8 +412,8 @@ impl Cluster {
         let member = members.iter().find(|member| member.id == id);
         let member = member.with_context(|| format!("no NameNode {id}"))?;
         let expect = Expect::node(Role::Namenode, id.to_owned());
-        let answer = dfs.admin(member.address, &expect, &Request::NamenodeStats);
-        match answer.await? {
+        let response = dfs.admin(member.address, &expect, &Request::NamenodeStats);
+        match response.await? {
             Response::NamenodeStats { stats } => Ok(*stats),
             other => bail!("{id} answered {} to NamenodeStats", other.name()),
         }
@@ -441,7 +441,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the NameNodes do not reach that state in time.
     pub async fn settled(&self, dfs: &Dfs) -> Result<(String, String)> {
-        let give_up = Instant::now() + SETTLE_WAIT;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let states = tokio::task::block_in_place(|| self.namenode_states())?;
             let id_of = |wanted: &str| {
@@ -459,7 +459,7 @@ impl Cluster {
                     return Ok((active, standby));
                 }
             }
-            if Instant::now() > give_up {
+            if Instant::now() > deadline {
                 bail!("the NameNodes do not settle: {states:?}");
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -587,14 +587,14 @@ pub fn one_worker() -> Result<Runtime> {
 /// Fails if the binary cannot be built.
 pub fn binary() -> Result<PathBuf> {
     let own = std::env::current_exe()?;
-    let beside = own
+    let sibling = own
         .parent()
         .context("this program is in a directory")?
         .join("hadal");
-    if beside.exists() {
-        return Ok(beside);
+    if sibling.exists() {
+        return Ok(sibling);
     }
-    eprintln!("hadal-bench: {} is missing, building it", beside.display());
+    eprintln!("hadal-bench: {} is missing, building it", sibling.display());
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo
         .args(["build", "--quiet", "-p", "hadal"])
@@ -603,13 +603,13 @@ pub fn binary() -> Result<PathBuf> {
         cargo.arg("--release");
     }
     let built = cargo.status().context("cannot run cargo")?;
-    if !built.success() || !beside.exists() {
+    if !built.success() || !sibling.exists() {
         bail!(
             "{} is missing: build it with `cargo build --release -p hadal'",
-            beside.display()
+            sibling.display()
         );
     }
-    Ok(beside)
+    Ok(sibling)
 }
 
 /// Returns the given port or, if there is none, the base of a range whose first ports are free.
@@ -635,7 +635,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_taken_port_moves_the_cluster_elsewhere() {
+    fn free_ports_skips_range_in_use() {
         let base = free_ports(None).unwrap();
         let _taken = UdpSocket::bind((Ipv4Addr::LOCALHOST, base + 3)).unwrap();
         let other = free_ports(None).unwrap();

@@ -7,7 +7,7 @@ use comfy_table::{CellAlignment, Table, presets};
 #[derive(Clone, PartialEq, Debug)]
 pub struct Pair<'a> {
     /// The name of the benchmark.
-    pub question: &'a str,
+    pub benchmark: &'a str,
     /// The row from the first result, if present.
     pub first: Option<&'a Row>,
     /// The row from the second result, if present.
@@ -40,7 +40,7 @@ pub fn pairs<'a>(first: &'a Document, second: &'a Document) -> Vec<Pair<'a>> {
     let mut pairs: Vec<Pair<'a>> = left
         .iter()
         .map(|mine| Pair {
-            question: mine.0,
+            benchmark: mine.0,
             first: Some(mine.1),
             second: right
                 .iter()
@@ -51,8 +51,8 @@ pub fn pairs<'a>(first: &'a Document, second: &'a Document) -> Vec<Pair<'a>> {
     let only_right = right
         .iter()
         .filter(|theirs| !left.iter().any(|mine| same(mine, theirs)));
-    pairs.extend(only_right.map(|(question, row)| Pair {
-        question,
+    pairs.extend(only_right.map(|(benchmark, row)| Pair {
+        benchmark,
         first: None,
         second: Some(row),
     }));
@@ -61,11 +61,11 @@ pub fn pairs<'a>(first: &'a Document, second: &'a Document) -> Vec<Pair<'a>> {
 
 fn rows(document: &Document) -> impl Iterator<Item = (&str, &Row)> {
     let questions = document.questions.iter();
-    questions.flat_map(|question| {
-        question
+    questions.flat_map(|benchmark| {
+        benchmark
             .rows
             .iter()
-            .map(|row| (question.name.as_str(), row))
+            .map(|row| (benchmark.name.as_str(), row))
     })
 }
 
@@ -90,7 +90,7 @@ pub fn table(first: &Document, second: &Document) -> String {
             }
         };
         table.add_row([
-            pair.question.to_owned(),
+            pair.benchmark.to_owned(),
             row.figure.clone(),
             row.load.clone(),
             row.unit.clone(),
@@ -120,7 +120,7 @@ mod tests {
     use crate::report::tests::{document, row};
 
     #[test]
-    fn a_gain_is_above_one_when_it_got_better_either_way() {
+    fn gain_above_one_means_improvement_for_any_unit() {
         let a = document(vec![
             row("mkdirs", &[10.0, 10.0, 10.0], Better::Higher),
             row("append", &[200.0, 200.0, 200.0], Better::Lower),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_one_side_only_are_shown_without_a_ratio() {
+    fn unmatched_rows_are_shown_without_a_ratio() {
         let a = document(vec![row("mkdirs", &[10.0], Better::Higher)]);
         let b = document(vec![row("rename", &[10.0], Better::Higher)]);
         let pairs = pairs(&a, &b);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn other_loads_are_other_rows() {
+    fn rows_with_different_loads_are_not_paired() {
         let a = document(vec![row("mkdirs", &[10.0], Better::Higher)]);
         let mut b = a.clone();
         b.questions[0].rows[0].load = "1 caller".into();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_divided_by_zero() {
+    fn zero_baseline_has_no_gain() {
         let a = document(vec![row("mkdirs", &[0.0], Better::Higher)]);
         assert_eq!(pairs(&a, &a)[0].gain(), None);
     }

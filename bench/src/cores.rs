@@ -16,7 +16,7 @@ use crate::cpu::ThreadTimes;
 use crate::large_namespace::LargeNamespace;
 use crate::load::{Measured, closed, deal};
 use crate::namespace::{Operation, Paths, load, prepare};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::median;
 use anyhow::{Context, Result, ensure};
@@ -189,7 +189,7 @@ impl Samples {
         }
     }
 
-    fn question(&self) -> Result<Question> {
+    fn question(&self) -> Result<BenchmarkResult> {
         let (mut rows, mut notes) = (Vec::new(), Vec::new());
         for (&(work, clients, shards), samples) in &self.0 {
             let (samples, with_one) = (&samples[1..], &self.0[&(work, clients, 1)][1..]);
@@ -225,7 +225,7 @@ impl Samples {
              paired runs. The daemon has one processor, everybody else the others. One replica of each block; reports: \
              {REPORTED_FILES} files with three replicas each"
         ));
-        Ok(Question {
+        Ok(BenchmarkResult {
             name: "cores".into(),
             notes,
             rows,
@@ -237,7 +237,7 @@ impl Samples {
 ///
 /// # Errors
 /// Returns an error if a cluster does not start or an operation fails.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
         "cores starts clusters of its own with different shards, not --cluster"
@@ -247,7 +247,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     measured
 }
 
-fn measure(settings: &Settings) -> Result<Question> {
+fn measure(settings: &Settings) -> Result<BenchmarkResult> {
     let mut clusters = Vec::new();
     for (shards, set) in SHARDS {
         let shape = Shape {
@@ -341,13 +341,13 @@ async fn calls(
     prepare(clients, &files, &[Operation::FileStatus]).await?;
     prepare(clients, &directories, &[Operation::Mkdirs]).await?;
     let again = |pass: Vec<_>| std::iter::repeat_n(pass, passes).flatten().collect();
-    let questions = deal(files.inputs(Operation::FileStatus, false), callers);
-    let questions = questions.into_iter().map(again).collect();
+    let queries = deal(files.inputs(Operation::FileStatus, false), callers);
+    let queries = queries.into_iter().map(again).collect();
     let mkdirs = deal(directories.inputs(Operation::Mkdirs, false), callers);
     let job = |work, operation, inputs: Vec<Vec<_>>| {
         let mut parts = vec![Vec::new(); PARTS];
-        for of_caller in inputs {
-            for (part, share) in parts.iter_mut().zip(deal(of_caller, PARTS)) {
+        for caller_inputs in inputs {
+            for (part, share) in parts.iter_mut().zip(deal(caller_inputs, PARTS)) {
                 part.push(share);
             }
         }
@@ -362,7 +362,7 @@ async fn calls(
         }
     };
     Ok([
-        job(Work::FileStatus, Operation::FileStatus, questions),
+        job(Work::FileStatus, Operation::FileStatus, queries),
         job(Work::Mkdirs, Operation::Mkdirs, mkdirs),
     ])
 }

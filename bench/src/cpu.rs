@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_are_found_behind_any_command_name() {
+    fn ticks_are_parsed_after_any_command_name() {
         let stat = "4242 (a) b (c)) S 1 1 1 0 -1 4194560 900 0 0 0 123 45 0 0 20 0 5 0 1000 1 2";
         assert_eq!(parse_ticks(stat), Some(168));
         assert_eq!(parse_ticks("4242 (x) S 1"), None);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn own_time_is_seen_both_ways() {
+    fn getrusage_and_proc_both_report_own_cpu_time() {
         let start = own_seconds().unwrap();
         while own_seconds().unwrap() - start < 0.05 {
             std::hint::spin_loop();

@@ -2,7 +2,7 @@
 //! model in `SCALE.md`.
 
 use crate::growth::{self, Series};
-use crate::report::{Document, Question, Row, number};
+use crate::report::{BenchmarkResult, Document, Row, number};
 use crate::settings::Settings;
 use crate::{block_report, image, memory, namespace, restart};
 use anyhow::{Context, Result};
@@ -30,21 +30,23 @@ pub enum Part {
 ///
 /// # Errors
 /// Returns an error if any benchmark fails.
-pub fn measure(part: Part, settings: &Settings) -> Result<Vec<Question>> {
+pub fn measure(part: Part, settings: &Settings) -> Result<Vec<BenchmarkResult>> {
     let scaled = |sizes: &[usize]| -> Vec<usize> {
         match settings.files {
             None => sizes.to_vec(),
             Some(most) => [100, 10, 1].map(|part| (most / part).max(1)).to_vec(),
         }
     };
-    let sizes = |sizes: &[usize], run: fn(&Settings) -> Result<Question>| -> Result<Question> {
-        let mut all = Question::default();
+    let sizes = |sizes: &[usize],
+                 run: fn(&Settings) -> Result<BenchmarkResult>|
+     -> Result<BenchmarkResult> {
+        let mut all = BenchmarkResult::default();
         for files in scaled(sizes) {
             let mut settings = settings.clone();
             settings.files = Some(files);
-            let question = run(&settings)?;
-            all.rows.extend(question.rows);
-            (all.name, all.notes) = (question.name, question.notes);
+            let benchmark = run(&settings)?;
+            all.rows.extend(benchmark.rows);
+            (all.name, all.notes) = (benchmark.name, benchmark.notes);
         }
         Ok(all)
     };
@@ -71,19 +73,19 @@ struct Curve {
     title: &'static str,
     size: &'static str,
     figure: &'static str,
-    question: &'static str,
+    benchmark: &'static str,
     /// The figures to plot, one line each.
     lines: &'static [&'static str],
     value: fn(&Row) -> Option<f64>,
 }
 
 /// Returns CPU nanoseconds per item for a row whose CPU time is per million items.
-fn ns_of_a_million(row: &Row) -> Option<f64> {
+fn ns_per_item(row: &Row) -> Option<f64> {
     Some(row.cpu.as_ref()?.seconds * 1e3)
 }
 
 /// Returns CPU microseconds per item for a row whose CPU time is per thousand items.
-fn us_of_a_thousand(row: &Row) -> Option<f64> {
+fn us_per_item(row: &Row) -> Option<f64> {
     Some(row.cpu.as_ref()?.seconds * 1e3)
 }
 
@@ -93,16 +95,16 @@ const CURVES: [Curve; 8] = [
         title: "A full block report",
         size: "blocks of the storage",
         figure: "processor ns per replica",
-        question: "block-report",
+        benchmark: "block-report",
         lines: &["full report, first", "full report, nothing changed"],
-        value: ns_of_a_million,
+        value: ns_per_item,
     },
     Curve {
         file: "digest-report.svg",
         title: "A digest report",
         size: "blocks of the storage",
         figure: "ms per storage, both ends",
-        question: "block-report",
+        benchmark: "block-report",
         lines: &[
             "digest report, nothing changed",
             "digest report, 10 replicas lost",
@@ -114,7 +116,7 @@ const CURVES: [Curve; 8] = [
         title: "Bytes of a digest report",
         size: "blocks of the storage",
         figure: "bytes per storage, calls and answers",
-        question: "block-report",
+        benchmark: "block-report",
         lines: &[
             "digest report, nothing changed: bytes",
             "digest report, 10 replicas lost: bytes",
@@ -126,16 +128,16 @@ const CURVES: [Curve; 8] = [
         title: "Images",
         size: "files of one block",
         figure: "processor ns per inode",
-        question: "image",
+        benchmark: "image",
         lines: &["save", "load"],
-        value: ns_of_a_million,
+        value: ns_per_item,
     },
     Curve {
         file: "restart.svg",
         title: "A restart with 30 DataNodes",
         size: "files of one block, three replicas",
         figure: "seconds of the core",
-        question: "restart",
+        benchmark: "restart",
         lines: &[
             "start to all reported, digests",
             "start to all reported, full reports",
@@ -148,7 +150,7 @@ const CURVES: [Curve; 8] = [
         title: "Reports behind a restart",
         size: "files of one block, three replicas",
         figure: "bytes per storage",
-        question: "restart",
+        benchmark: "restart",
         lines: &[
             "bytes per storage, digests",
             "bytes per storage, full reports",
@@ -160,7 +162,7 @@ const CURVES: [Curve; 8] = [
         title: "Memory of the NameNode's core",
         size: "files of one block, three locations",
         figure: "bytes per file",
-        question: "memory",
+        benchmark: "memory",
         lines: &["resident", "tree", "block map"],
         value: |row| Some(row.median),
     },
@@ -169,9 +171,9 @@ const CURVES: [Curve; 8] = [
         title: "Callers of the NameNode",
         size: "callers",
         figure: "processor us per operation, all processes",
-        question: "namespace",
+        benchmark: "namespace",
         lines: &["mkdirs", "fileStatus"],
-        value: us_of_a_thousand,
+        value: us_per_item,
     },
 ];
 
@@ -182,11 +184,11 @@ fn size_of(row: &Row) -> Option<f64> {
 }
 
 fn series(document: &Document, curve: &Curve) -> Vec<Series> {
-    let question = document
+    let benchmark = document
         .questions
         .iter()
-        .find(|it| it.name == curve.question);
-    let rows = question.map_or(&[][..], |question| &question.rows);
+        .find(|it| it.name == curve.benchmark);
+    let rows = benchmark.map_or(&[][..], |benchmark| &benchmark.rows);
     let of = |name: &&'static str| {
         let mut points: Vec<(f64, f64)> = rows
             .iter()
@@ -220,9 +222,9 @@ pub fn save(document: &Document, out: &Path, model: &Path) -> Result<()> {
         if lines.is_empty() {
             continue;
         }
-        let picture = growth::draw(curve.title, curve.size, curve.figure, &lines);
+        let chart = growth::draw(curve.title, curve.size, curve.figure, &lines);
         let path = out.join(curve.file);
-        svg::save(&path, &picture).with_context(|| format!("cannot write {}", path.display()))?;
+        svg::save(&path, &chart).with_context(|| format!("cannot write {}", path.display()))?;
         write!(
             page,
             "\n## {}\n\n![{}]({})\n",
@@ -230,8 +232,8 @@ pub fn save(document: &Document, out: &Path, model: &Path) -> Result<()> {
         )?;
     }
     page.push_str("\n## Tables\n");
-    for question in &document.questions {
-        write!(page, "\n```\n{}```\n", question.table())?;
+    for benchmark in &document.questions {
+        write!(page, "\n```\n{}```\n", benchmark.table())?;
     }
     let path = out.join("README.md");
     std::fs::write(&path, page).with_context(|| format!("cannot write {}", path.display()))?;
@@ -268,9 +270,9 @@ const REPORT_PERIOD: f64 = 6.0 * 3_600.0;
 /// Builds the cost model table: per-item costs at the largest measured size, and the extrapolated
 /// totals.
 fn figures(document: &Document) -> String {
-    let largest = |question: &str, figure: &str| -> Option<&Row> {
-        let question = document.questions.iter().find(|it| it.name == question)?;
-        let rows = question.rows.iter().filter(|row| row.figure == figure);
+    let largest = |benchmark: &str, figure: &str| -> Option<&Row> {
+        let benchmark = document.questions.iter().find(|it| it.name == benchmark)?;
+        let rows = benchmark.rows.iter().filter(|row| row.figure == figure);
         rows.max_by(|a, b| {
             size_of(a)
                 .unwrap_or(0.0)
@@ -292,11 +294,11 @@ fn figures(document: &Document) -> String {
             ));
         }
     };
-    let median = |question: &str, figure: &str, unit: &'static str| {
-        largest(question, figure).map(|row| (row.median, unit, row))
+    let median = |benchmark: &str, figure: &str, unit: &'static str| {
+        largest(benchmark, figure).map(|row| (row.median, unit, row))
     };
-    let cpu = |question: &str, figure: &str, times: f64, unit: &'static str| {
-        let row = largest(question, figure)?;
+    let cpu = |benchmark: &str, figure: &str, times: f64, unit: &'static str| {
+        let row = largest(benchmark, figure)?;
         Some((row.cpu.as_ref()?.seconds * times, unit, row))
     };
     let gib = |bytes: f64| format!("{} GiB", number(bytes / f64::from(1u32 << 30)));
@@ -414,7 +416,7 @@ mod tests {
     use crate::report::DOCUMENT_VERSION;
 
     #[test]
-    fn one_command_makes_tables_pictures_and_the_model() {
+    fn save_writes_tables_charts_and_cost_model() {
         let settings = Settings {
             files: Some(2_000),
             ..Settings::new(std::env::temp_dir())

@@ -2,7 +2,7 @@
 //! bound for all durable operations.
 
 use crate::cpu::own_seconds;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::Latencies;
 use anyhow::{Context, Result, ensure};
@@ -37,7 +37,7 @@ enum Direction {
 ///
 /// # Errors
 /// Fails if the device or file system does not support direct I/O.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let bytes = settings.bytes.unwrap_or(BULK_BYTES);
     ensure!(
         bytes >= CHUNK_BYTES as u64 && bytes.is_multiple_of(CHUNK_BYTES as u64),
@@ -53,7 +53,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
         }
         Ok(rows)
     })
-    .map(|rows| Question {
+    .map(|rows| BenchmarkResult {
         name: "disk".into(),
         notes: vec![
             "write: O_DIRECT into a preallocated file, buffers filled once, one fdatasync at the end; read: O_DIRECT".into(),
@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_file_gives_every_row_and_leaves_nothing_behind() {
+    fn small_run_produces_all_rows_and_cleans_up() {
         let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
         let settings = Settings {
             runs: 2,
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_that_are_not_whole_requests_are_refused() {
+    fn size_must_be_a_multiple_of_the_request_size() {
         let settings = Settings {
             bytes: Some(1000),
             ..Settings::new(std::env::temp_dir())

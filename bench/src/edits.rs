@@ -5,7 +5,7 @@ use crate::cluster::{binary, free_ports};
 use crate::cpu::{own_seconds, process_seconds};
 use crate::disk;
 use crate::journal_driver::JournalDriver;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, given_or};
 use crate::stats::Latencies;
 use anyhow::{Context, Result, ensure};
@@ -104,7 +104,7 @@ impl Journalnodes {
 ///
 /// # Errors
 /// Fails if the JournalNodes do not start or the quorum is lost.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let callers = given_or(&settings.threads, &CALLERS);
     ensure!(
         !callers.contains(&0),
@@ -130,7 +130,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     let (mut rows, batches) = measured.with_context(|| logs(dir.path(), &nodes))?;
     drop(nodes);
     rows.push(disk::append_limit(settings)?);
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "edits".into(),
         notes: vec![
             crate::cluster::datagrams(settings.datagram_bytes().unwrap_or(0)),
@@ -219,10 +219,10 @@ async fn load(journal: &Rc<JournalDriver>, callers: usize, time: Duration) -> Re
     let mut in_flight: VecDeque<(TxId, Vec<Instant>)> = VecDeque::new();
     let mut latencies = Latencies::default();
     let mut batches = 0;
-    let most = batch_records(callers);
+    let max_records = batch_records(callers);
     loop {
         while in_flight.len() < BATCHES_IN_FLIGHT && !waiting.is_empty() {
-            let batch: Vec<Instant> = waiting.drain(..waiting.len().min(most)).collect();
+            let batch: Vec<Instant> = waiting.drain(..waiting.len().min(max_records)).collect();
             let last = journal.append(batch.iter().map(|_| &record))?;
             in_flight.push_back((last, batch));
             batches += 1;
@@ -237,8 +237,8 @@ async fn load(journal: &Rc<JournalDriver>, callers: usize, time: Duration) -> Re
             .is_some_and(|(last, _)| *last <= committed)
         {
             let (_, batch) = in_flight.pop_front().expect("looked at above");
-            for asked in batch {
-                latencies.record(now - asked);
+            for submitted in batch {
+                latencies.record(now - submitted);
                 if now - start < time {
                     waiting.push_back(now);
                 }

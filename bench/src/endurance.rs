@@ -1,7 +1,7 @@
 //! `endurance`: checks that no failover occurs while clients saturate the cluster.
 
 use crate::cluster::{Cluster, Shape, runtime};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::standby::Writers;
 use anyhow::{Result, ensure};
@@ -26,7 +26,7 @@ const SHARDS: &[(&str, &str)] = &[
 /// # Errors
 /// Returns an error if the cluster does not start, a call fails, a file reads back differently, or
 /// a failover occurs.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
         "endurance starts a cluster of its own, not --cluster"
@@ -43,7 +43,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     };
     let writers = format!("{WRITERS} callers, {} MiB, replication 3", FILE_BYTES >> 20);
     let seconds = settings.time.as_secs_f64() * settings.runs as f64;
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "endurance".into(),
         notes: vec![
             crate::cluster::datagrams(settings.datagram_bytes().unwrap_or(0)),

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_innermost_mount_is_named() {
+    fn innermost_mount_is_reported() {
         let mounts =
             "/dev/vda / ext4 rw 0 0\ntmpfs /tmpfs tmpfs rw 0 0\n/dev/vdb /usr xfs rw 0 0\n";
         assert_eq!(filesystem(mounts, Path::new("/usr")), "xfs on /dev/vdb");

@@ -5,7 +5,7 @@ use crate::cluster::{Cluster, Shape, runtime};
 use crate::fake_datanode::FakeDatanode;
 use crate::load::{closed, deal};
 use crate::namespace::until_removed;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::standby::Writers;
 use crate::stats::{Latencies, median};
@@ -30,14 +30,14 @@ const DIRECTORIES: usize = 5_000_000;
 /// The number of nested directories that each call creates.
 const CHAIN: usize = 50;
 /// The number of callers that create the directories.
-const MAKERS: usize = 64;
+const FILL_CALLERS: usize = 64;
 /// The number of callers whose mkdirs latency is measured, and their combined calls per second.
 /// This load is light enough not to saturate the machine.
 const CALLERS: usize = 16;
 const RATE: f64 = 400.0;
 /// Disables checkpoints on the standby. Creating this many directories would trigger one, and the
 /// `standby` benchmark already measures that cost.
-const CALM: (&str, &str) = ("HADAL_NAMENODE__CHECKPOINT_TXNS", "1000000000000");
+const NO_CHECKPOINTS: (&str, &str) = ("HADAL_NAMENODE__CHECKPOINT_TXNS", "1000000000000");
 /// The interval between heartbeats.
 const HEARTBEAT: Duration = Duration::from_millis(5);
 /// How many calls of each kind the heavy user keeps in flight.
@@ -50,28 +50,28 @@ const WARM_UP: Duration = Duration::from_millis(500);
 const NICENESS: i32 = 10;
 /// The timeout for deleting a tree. The delete may have to wait for all of the user's content
 /// summaries.
-const GIVE_UP: Duration = Duration::from_secs(300);
+const DELETE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs the benchmark on a dedicated cluster.
 ///
 /// # Errors
 /// Returns an error if the cluster does not start, a call fails, or a failover occurs.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
         "fairness fills a cluster of its own with directories, not --cluster"
     );
     let shape = Shape {
         namenodes: 2,
-        set: &[CALM],
+        set: &[NO_CHECKPOINTS],
         ..Shape::default()
     };
     let cluster = Cluster::open_shape(settings, shape)?;
     let directories = settings.files.unwrap_or(DIRECTORIES);
     let rate = settings.rate.unwrap_or(RATE);
-    let (mut quiet, mut beside) = (Measured::default(), Measured::default());
+    let (mut quiet, mut contended) = (Measured::default(), Measured::default());
     let mut work = Work::default();
-    let elsewhere = elsewhere()?;
+    let heavy_user_runtime = heavy_user_runtime()?;
     runtime()?.block_on(async {
         let admin = cluster.clients(1, true)?.remove(0);
         let (active, _) = cluster.settled(&admin).await?;
@@ -90,39 +90,40 @@ pub fn run(settings: &Settings) -> Result<Question> {
         for run in 0..settings.runs {
             until_removed(&admin).await?;
             let base = format!("{QUIET}/{run}");
-            let a_while = async || {
+            let wait_one_run = async || {
                 tokio::time::sleep(settings.time).await;
                 Ok(())
             };
-            quiet.add(measure(&cluster, &admin, &active, &base, rate, a_while()).await?);
+            quiet.add(measure(&cluster, &admin, &active, &base, rate, wait_one_run()).await?);
             let (other, delete) = {
-                let _its_tasks = elsewhere.enter();
+                let _guard = heavy_user_runtime.enter();
                 let delete = start_delete(&cluster, run)?;
-                (Other::start(&cluster, run)?, delete)
+                (HeavyUser::start(&cluster, run)?, delete)
             };
             let base = format!("{QUIET}/{run}-beside");
             // The run covers the permission check and the start of the removal.
             let deleted = async {
-                let deleted = tokio::time::timeout(GIVE_UP, delete).await;
+                let deleted = tokio::time::timeout(DELETE_TIMEOUT, delete).await;
                 deleted.context("the tree is not deleted")???;
-                a_while().await
+                wait_one_run().await
             };
-            beside.add(measure(&cluster, &admin, &active, &base, rate, deleted).await?);
+            contended.add(measure(&cluster, &admin, &active, &base, rate, deleted).await?);
             work.add(other.end().await?);
         }
         cluster.ensure_active(&admin, &active, epoch).await
     })?;
-    let ratio = |beside: &[Run], quiet: &[Run]| {
+    let ratio = |contended: &[Run], quiet: &[Run]| {
         let middle = |runs: &[Run]| median(&runs.iter().map(|run| run.value).collect::<Vec<_>>());
-        Some(middle(beside)? / middle(quiet)?)
+        Some(middle(contended)? / middle(quiet)?)
     };
     let row = |figure: &str, load: String, runs: &[Run]| {
         Row::new(figure, load, ("ms", Better::Lower), "", runs)
     };
     let calls = format!("{CALLERS} callers, {rate:.0}/s");
     let beats = format!("one every {} ms", HEARTBEAT.as_millis());
-    let beside_what = |load: &str| format!("{load}, beside a user of {directories} directories");
-    Ok(Question {
+    let contended_label =
+        |load: &str| format!("{load}, beside a user of {directories} directories");
+    Ok(BenchmarkResult {
         name: "fairness".into(),
         notes: vec![
             format!(
@@ -136,22 +137,26 @@ pub fn run(settings: &Settings) -> Result<Question> {
             ),
             format!(
                 "p99 beside the user, against the quiet runs: {:.2} times for mkdirs, {:.2} times for heartbeats",
-                ratio(&beside.calls, &quiet.calls).context("no run")?,
-                ratio(&beside.heartbeats, &quiet.heartbeats).context("no run")?
+                ratio(&contended.calls, &quiet.calls).context("no run")?,
+                ratio(&contended.heartbeats, &quiet.heartbeats).context("no run")?
             ),
             cluster.values()?,
         ],
         rows: vec![
             row("p99 of mkdirs, quiet", calls.clone(), &quiet.calls)?,
-            row("p99 of mkdirs", beside_what(&calls), &beside.calls)?,
+            row("p99 of mkdirs", contended_label(&calls), &contended.calls)?,
             row("p99 of heartbeats, quiet", beats.clone(), &quiet.heartbeats)?,
-            row("p99 of heartbeats", beside_what(&beats), &beside.heartbeats)?,
+            row(
+                "p99 of heartbeats",
+                contended_label(&beats),
+                &contended.heartbeats,
+            )?,
         ],
     })
 }
 
 /// Builds the runtime for the heavy user's client.
-fn elsewhere() -> Result<Runtime> {
+fn heavy_user_runtime() -> Result<Runtime> {
     let lower_priority = || {
         if let Err(error) = rustix::process::nice(NICENESS) {
             eprintln!(
@@ -197,7 +202,7 @@ async fn fill(cluster: &Cluster, directories: usize, trees: usize) -> Result<()>
     });
     let clients = cluster.clients(4, false)?;
     closed(
-        deal(paths.collect(), MAKERS),
+        deal(paths.collect(), FILL_CALLERS),
         |caller| clients[caller % clients.len()].clone(),
         |dfs, path: String| async move {
             dfs.mkdirs(&path, 0o755, true).await?;
@@ -303,13 +308,13 @@ fn start_delete(cluster: &Cluster, run: usize) -> Result<JoinHandle<Result<()>>>
 }
 
 /// The tasks that issue the heavy user's calls in a loop.
-struct Other {
+struct HeavyUser {
     stop: Arc<AtomicBool>,
     done: Arc<[AtomicU64; 3]>,
     tasks: JoinSet<Result<()>>,
 }
 
-impl Other {
+impl HeavyUser {
     fn start(cluster: &Cluster, run: usize) -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let done: Arc<[AtomicU64; 3]> = Arc::default();
@@ -323,7 +328,7 @@ impl Other {
                 tasks.spawn(async move {
                     while !stop.load(Ordering::Relaxed) {
                         match kind {
-                            0 => come_again(dfs.content_summary(LARGE).await)?,
+                            0 => ignore_busy(dfs.content_summary(LARGE).await)?,
                             1 => {
                                 list_one_of(&dfs, [&format!("{LARGE}/t{run}"), &here, &there])
                                     .await?
@@ -377,7 +382,7 @@ async fn list_one_of(dfs: &Dfs, paths: [&str; 3]) -> Result<()> {
 
 /// Treats "busy, try again" as success, since that is the expected response to a user who sends too
 /// many requests.
-fn come_again<T>(outcome: Result<T, ClientError>) -> Result<()> {
+fn ignore_busy<T>(outcome: Result<T, ClientError>) -> Result<()> {
     match outcome {
         Err(error) if error.class() == Some(hadal_client::FaultClass::Busy) => Ok(()),
         Err(error) => bail!(error),

@@ -332,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn homes_are_different_and_even() {
+    fn placement_is_distinct_and_uniform() {
         let mut counts = [0usize; 30];
         for number in 0..30_000 {
             let homes = homes(number, 30, 3).unwrap();
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_over_one_part_is_cut_and_adds_up() {
+    fn large_report_is_split_into_parts() {
         let blocks = (0..(REPORT_PART_MAX * 2 + 7) as u64).map(|number| Block {
             id: BlockId(1 + number),
             generation_stamp: GenerationStamp(1),

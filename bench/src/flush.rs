@@ -3,7 +3,7 @@
 
 use crate::cluster::{Cluster, runtime};
 use crate::disk;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, given_or};
 use crate::stats::Latencies;
 use anyhow::{Context, Result};
@@ -37,7 +37,7 @@ impl Flush {
 ///
 /// # Errors
 /// Fails if the cluster does not start or a record cannot be written.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let cluster = Cluster::open(settings)?;
     let files = given_or(&settings.threads, &FILES);
     let runtime = runtime()?;
@@ -57,7 +57,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     let values = cluster.values()?;
     drop(cluster);
     rows.push(disk::append_limit(settings)?);
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "flush".into(),
         notes: vec![
             "the latency is that of one record from its write to its flush; CPU is that of all processes".into(),

@@ -2,7 +2,7 @@
 //! separately: failover with a million files (`failover --files`), and the impact of a checkpoint
 //! on the active NameNode's callers (`standby`).
 
-use crate::report::{Better, Document, Question, Row, number};
+use crate::report::{BenchmarkResult, Better, Document, Row, number};
 use crate::settings::Settings;
 use crate::{
     block_report, edits, failover, image, memory, namespace, pipeline, quic, restart, small_files,
@@ -21,7 +21,7 @@ const KILLS: usize = 10;
 /// Runs every benchmark that has a goal, at the size that the goal specifies. If a benchmark fails,
 /// its error is printed and the table marks its results as missing.
 #[must_use]
-pub fn measure(settings: &Settings) -> Vec<Question> {
+pub fn measure(settings: &Settings) -> Vec<BenchmarkResult> {
     let with = |change: fn(&mut Settings)| {
         let mut settings = settings.clone();
         change(&mut settings);
@@ -33,7 +33,7 @@ pub fn measure(settings: &Settings) -> Vec<Question> {
     let memory = with(|it| it.files = Some(IN_MEMORY));
     let kills = with(|it| it.runs = it.runs.max(KILLS));
     let loopback = with(|it| it.mtu = Some(0));
-    let mut all: Vec<Result<Question>> = vec![
+    let mut all: Vec<Result<BenchmarkResult>> = vec![
         quic::run(settings),
         edits::run(settings),
         namespace::run(&callers),
@@ -49,9 +49,9 @@ pub fn measure(settings: &Settings) -> Vec<Question> {
     }
     all.extend([memory::run(&memory), failover::run(&kills)]);
     let mut questions = Vec::new();
-    for answer in all {
-        match answer {
-            Ok(question) => questions.push(question),
+    for result in all {
+        match result {
+            Ok(benchmark) => questions.push(benchmark),
             Err(error) => eprintln!("hadal-bench: {error:#}"),
         }
     }
@@ -75,7 +75,7 @@ enum Take {
 /// A performance target and the rows that measure it.
 struct Goal {
     work: &'static str,
-    question: &'static str,
+    benchmark: &'static str,
     figures: &'static [&'static str],
     /// Substrings that the row's load description must contain.
     load: &'static [&'static str],
@@ -87,7 +87,7 @@ struct Goal {
 
 const fn goal(
     work: &'static str,
-    (question, figures, load): (
+    (benchmark, figures, load): (
         &'static str,
         &'static [&'static str],
         &'static [&'static str],
@@ -97,7 +97,7 @@ const fn goal(
 ) -> Goal {
     Goal {
         work,
-        question,
+        benchmark,
         figures,
         load,
         take,
@@ -160,8 +160,8 @@ impl Goal {
         let rows: Vec<&Row> = document
             .questions
             .iter()
-            .filter(|question| question.name == self.question)
-            .flat_map(|question| &question.rows)
+            .filter(|benchmark| benchmark.name == self.benchmark)
+            .flat_map(|benchmark| &benchmark.rows)
             .filter(|row| {
                 // Pad with spaces so that a pattern with a leading space matches only whole words.
                 let load = format!(" {} ", row.load);
@@ -250,8 +250,8 @@ pub fn save(document: &Document, out: &Path) -> Result<()> {
         table(document)
     );
     page.push_str("\n## Tables\n");
-    for question in &document.questions {
-        page.push_str(&format!("\n```\n{}```\n", question.table()));
+    for benchmark in &document.questions {
+        page.push_str(&format!("\n```\n{}```\n", benchmark.table()));
     }
     let path = out.join("goals.md");
     std::fs::write(&path, page).with_context(|| format!("cannot write {}", path.display()))
@@ -263,7 +263,7 @@ mod tests {
     use crate::report::tests::{document, row};
 
     #[test]
-    fn a_goal_finds_its_row_and_says_how_much_of_it_is_reached() {
+    fn goal_finds_its_row_and_reports_fraction_achieved() {
         let measured = document(vec![row("mkdirs", &[50e3, 55e3, 60e3], Better::Higher)]);
         let mkdirs = &GOALS[0];
         assert_eq!(mkdirs.value(&measured), Some(55e3));
@@ -278,7 +278,7 @@ mod tests {
 
     /// "61 callers" must not match 1 caller, and 11,000,000 must not match 1,000,000.
     #[test]
-    fn a_load_is_matched_by_whole_numbers() {
+    fn load_patterns_match_whole_numbers() {
         let mut one = row("mkdirs", &[1.0, 2.0, 3.0], Better::Higher);
         one.load = "61 callers, 1 connections".into();
         let goal = GOALS.iter().find(|goal| goal.load == ONE).unwrap();

@@ -10,7 +10,7 @@ const RIGHT: f64 = 20.0;
 const TOP: f64 = 50.0;
 const BOTTOM: f64 = 50.0;
 const LEGEND: f64 = 18.0;
-const COLOURS: [&str; 5] = ["#4a7ba6", "#b5543a", "#5c8a3c", "#7d5ba6", "#8a7a3c"];
+const COLORS: [&str; 5] = ["#4a7ba6", "#b5543a", "#5c8a3c", "#7d5ba6", "#8a7a3c"];
 
 /// A named series of (size, value) points, sorted by size.
 pub type Series = (String, Vec<(f64, f64)>);
@@ -25,7 +25,7 @@ pub fn draw(title: &str, size: &str, figure: &str, series: &[Series]) -> svg::Do
     let x_of =
         |x: f64| LEFT + (WIDTH - LEFT - RIGHT) * (x.max(1.0) / least).ln() / (most / least).ln();
     let y_of = |y: f64| HEIGHT - BOTTOM - (HEIGHT - TOP - BOTTOM) * (y / top);
-    let mut picture = svg::Document::new()
+    let mut chart = svg::Document::new()
         .set(
             "viewBox",
             (0, 0, WIDTH, HEIGHT + LEGEND * series.len() as f64),
@@ -37,7 +37,7 @@ pub fn draw(title: &str, size: &str, figure: &str, series: &[Series]) -> svg::Do
         .add(text(WIDTH - RIGHT, HEIGHT - 12.0, 11.0, "end", size));
     for step in 0..=4 {
         let y = top * f64::from(step) / 4.0;
-        picture = picture
+        chart = chart
             .add(line((LEFT, y_of(y)), (WIDTH - RIGHT, y_of(y)), "#dddddd"))
             .add(text(LEFT - 6.0, y_of(y) + 4.0, 11.0, "end", &number(y)));
     }
@@ -45,7 +45,7 @@ pub fn draw(title: &str, size: &str, figure: &str, series: &[Series]) -> svg::Do
     sizes.sort_by(f64::total_cmp);
     sizes.dedup();
     for x in sizes {
-        picture = picture
+        chart = chart
             .add(line(
                 (x_of(x), HEIGHT - BOTTOM),
                 (x_of(x), HEIGHT - BOTTOM + 5.0),
@@ -60,7 +60,7 @@ pub fn draw(title: &str, size: &str, figure: &str, series: &[Series]) -> svg::Do
             ));
     }
     for (at, (name, points)) in series.iter().enumerate() {
-        let colour = COLOURS[at % COLOURS.len()];
+        let color = COLORS[at % COLORS.len()];
         let path: Vec<String> = points
             .iter()
             .map(|(x, y)| format!("{:.1},{:.1}", x_of(*x), y_of(*y)))
@@ -68,35 +68,34 @@ pub fn draw(title: &str, size: &str, figure: &str, series: &[Series]) -> svg::Do
         let path = Polyline::new()
             .set("points", path.join(" "))
             .set("fill", "none")
-            .set("stroke", colour)
+            .set("stroke", color)
             .set("stroke-width", 2);
-        picture = picture.add(path);
+        chart = chart.add(path);
         for (x, y) in points {
             let dot = Circle::new()
                 .set("cx", x_of(*x))
                 .set("cy", y_of(*y))
                 .set("r", 3.5)
-                .set("fill", colour);
-            picture =
-                picture
-                    .add(dot)
-                    .add(text(x_of(*x), y_of(*y) - 7.0, 10.0, "middle", &number(*y)));
+                .set("fill", color);
+            chart = chart
+                .add(dot)
+                .add(text(x_of(*x), y_of(*y) - 7.0, 10.0, "middle", &number(*y)));
         }
         let y = HEIGHT + LEGEND * at as f64;
-        picture = picture
-            .add(line((LEFT, y), (LEFT + 24.0, y), colour))
+        chart = chart
+            .add(line((LEFT, y), (LEFT + 24.0, y), color))
             .add(text(LEFT + 30.0, y + 4.0, 12.0, "start", name));
     }
-    picture
+    chart
 }
 
-fn line(from: (f64, f64), to: (f64, f64), colour: &str) -> Line {
+fn line(from: (f64, f64), to: (f64, f64), color: &str) -> Line {
     Line::new()
         .set("x1", from.0)
         .set("y1", from.1)
         .set("x2", to.0)
         .set("y2", to.1)
-        .set("stroke", colour)
+        .set("stroke", color)
         .set("stroke-width", 1.5)
 }
 

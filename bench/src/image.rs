@@ -1,7 +1,7 @@
 //! `image`: saves the namespace as an image and loads it back, in process.
 
 use crate::cpu::own_seconds;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ pub(crate) const WALL_MS: u64 = 1_700_000_000_000;
 ///
 /// # Errors
 /// Fails if the loaded namespace differs from the saved one.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let sizes = match settings.files {
         None => FILES.to_vec(),
         Some(files) => vec![files],
@@ -39,7 +39,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     for files in sizes {
         rows.extend(rows_of(files, settings.runs)?);
     }
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "image".into(),
         notes: vec![
             format!("in process, to and from memory: disk and checksums are the container's; on {} as a NameNode does, loading the block map included", Cores.parallelism()),
@@ -231,19 +231,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_namespace_is_written_and_read_back() {
+    fn small_namespace_round_trips() {
         let settings = Settings {
             files: Some(250),
             ..Settings::new(std::env::temp_dir())
         };
-        let question = run(&settings).unwrap();
-        let figures: Vec<&str> = question
-            .rows
-            .iter()
-            .map(|row| row.figure.as_str())
-            .collect();
+        let result = run(&settings).unwrap();
+        let figures: Vec<&str> = result.rows.iter().map(|row| row.figure.as_str()).collect();
         assert_eq!(figures, ["save", "load", "image size", "tree memory"]);
-        assert!(question.rows.iter().all(|row| row.median > 0.0));
+        assert!(result.rows.iter().all(|row| row.median > 0.0));
         // 250 files, 3 directories and the root.
         assert_eq!(build(250).memory_estimate().inodes, 254);
     }

@@ -27,7 +27,7 @@ use store_journal::Batch;
 
 /// The retry interval and timeout for connecting to a JournalNode that is still starting.
 const RETRY: Duration = Duration::from_millis(50);
-const START_WAIT: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Batches queued for one append stream.
 #[derive(Default)]
@@ -110,7 +110,7 @@ impl JournalDriver {
             digest: Cell::default(),
             next: Cell::new(TxId(1)),
         });
-        tokio::task::spawn_local(keep_time(Rc::clone(&driver)));
+        tokio::task::spawn_local(drive_timers(Rc::clone(&driver)));
         for jn in 0..nodes.len() {
             driver.with(|writer, driver| writer.handle_connected(driver.clock.now(), jn));
         }
@@ -136,13 +136,13 @@ impl JournalDriver {
         loop {
             let output = self.writer.borrow_mut().poll_output();
             let Some(output) = output else { break };
-            self.carry_out(output);
+            self.handle_output(output);
         }
         self.wake.notify();
         done
     }
 
-    fn carry_out(self: &Rc<Self>, output: Output) {
+    fn handle_output(self: &Rc<Self>, output: Output) {
         match output {
             Output::Call { jn, id, request } => {
                 tokio::task::spawn_local(call(Rc::clone(self), jn, id, request));
@@ -250,7 +250,7 @@ impl JournalDriver {
 
 async fn connect(net: &QuicNet, name: &str, address: SocketAddr) -> Result<Link> {
     let expect = Expect::node(Role::Journalnode, name);
-    let deadline = Instant::now() + START_WAIT;
+    let deadline = Instant::now() + START_TIMEOUT;
     let conn = loop {
         match net.connect(address, &expect).await {
             Ok(conn) => break conn,
@@ -270,7 +270,7 @@ async fn connect(net: &QuicNet, name: &str, address: SocketAddr) -> Result<Link>
 }
 
 /// Calls the writer whenever its next timeout expires.
-async fn keep_time(driver: Rc<JournalDriver>) {
+async fn drive_timers(driver: Rc<JournalDriver>) {
     loop {
         let mark = driver.wake.mark();
         let at = driver.writer.borrow().poll_timeout();

@@ -108,7 +108,7 @@ mod tests {
 
     /// With 1, 3 and 64 callers, the counts differ by at most one and no operation is lost.
     #[test]
-    fn operations_are_dealt_out_evenly() {
+    fn operations_are_distributed_evenly() {
         for callers in [1, 3, 64] {
             for operations in [0, 1, 2, 3, 63, 64, 65, 1000, 20_000] {
                 let counts = distribution(operations, callers);
@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn every_input_is_dealt_once_and_in_order() {
+    fn each_input_is_assigned_once_and_in_order() {
         let dealt = deal((0..10).collect(), 3);
         assert_eq!(dealt, [vec![0, 1, 2, 3], vec![4, 5, 6], vec![7, 8, 9]]);
     }
 
     /// Each caller performs exactly the operations assigned to it.
     #[tokio::test]
-    async fn callers_make_the_operations_they_were_dealt() {
+    async fn callers_run_their_assigned_operations() {
         for callers in [1, 3, 64] {
             let made = Arc::new(Mutex::new(vec![Vec::new(); callers]));
             let inputs = deal((0..200).collect(), callers);

@@ -4,8 +4,8 @@
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
 use hadal_bench::environment::Environment;
-use hadal_bench::report::{DOCUMENT_VERSION, Document, Question};
-use hadal_bench::settings::{Settings, normalise, parse_bytes};
+use hadal_bench::report::{BenchmarkResult, DOCUMENT_VERSION, Document};
+use hadal_bench::settings::{Settings, normalize, parse_bytes};
 use hadal_bench::{
     background, balancer, block_report, compare, cores, curves, disk, edits, endurance, failover,
     fairness, flush, goals, hdfs, image, memory, namespace, network, pipeline, plot, quic,
@@ -30,13 +30,13 @@ const USAGE: u8 = 255;
 #[command(name = "hadal-bench", version)]
 struct Arguments {
     #[command(subcommand)]
-    question: Ask,
+    question: BenchCommand,
     #[command(flatten)]
     options: Options,
 }
 
 #[derive(Subcommand, Clone, Copy, PartialEq, Eq, Debug)]
-enum Measured {
+enum Benchmark {
     /// Raw disk performance through a shard.
     Disk,
     /// QUIC transport performance on loopback.
@@ -83,9 +83,9 @@ enum Measured {
 }
 
 #[derive(Subcommand)]
-enum Ask {
+enum BenchCommand {
     #[command(flatten)]
-    One(Measured),
+    One(Benchmark),
     /// Run all the benchmarks listed above.
     All,
     /// Measure how costs scale, and write tables, charts and the cost model to `--out`.
@@ -227,59 +227,59 @@ impl Options {
     }
 }
 
-fn measure(question: Measured, settings: &Settings) -> Result<Question> {
+fn measure(question: Benchmark, settings: &Settings) -> Result<BenchmarkResult> {
     match question {
-        Measured::Disk => disk::run(settings),
-        Measured::Quic => quic::run(settings),
-        Measured::Pipeline => pipeline::run(settings),
-        Measured::Edits => edits::run(settings),
-        Measured::Namespace => namespace::run(settings),
-        Measured::SmallFiles => small_files::run(settings),
-        Measured::BlockReport => block_report::run(settings),
-        Measured::Image => image::run(settings),
-        Measured::Restart => restart::run(settings),
-        Measured::Memory => memory::run(settings),
-        Measured::Failover => failover::run(settings),
-        Measured::Endurance => endurance::run(settings),
-        Measured::Fairness => fairness::run(settings),
-        Measured::Standby => standby::run(settings),
-        Measured::Flush => flush::run(settings),
-        Measured::Recovery => recovery::run(settings),
-        Measured::Balancer => balancer::run(settings),
-        Measured::Background => background::run(settings),
-        Measured::Cores => cores::run(settings),
-        Measured::Tokens => tokens::run(settings),
-        Measured::Watching => watching::run(settings),
+        Benchmark::Disk => disk::run(settings),
+        Benchmark::Quic => quic::run(settings),
+        Benchmark::Pipeline => pipeline::run(settings),
+        Benchmark::Edits => edits::run(settings),
+        Benchmark::Namespace => namespace::run(settings),
+        Benchmark::SmallFiles => small_files::run(settings),
+        Benchmark::BlockReport => block_report::run(settings),
+        Benchmark::Image => image::run(settings),
+        Benchmark::Restart => restart::run(settings),
+        Benchmark::Memory => memory::run(settings),
+        Benchmark::Failover => failover::run(settings),
+        Benchmark::Endurance => endurance::run(settings),
+        Benchmark::Fairness => fairness::run(settings),
+        Benchmark::Standby => standby::run(settings),
+        Benchmark::Flush => flush::run(settings),
+        Benchmark::Recovery => recovery::run(settings),
+        Benchmark::Balancer => balancer::run(settings),
+        Benchmark::Background => background::run(settings),
+        Benchmark::Cores => cores::run(settings),
+        Benchmark::Tokens => tokens::run(settings),
+        Benchmark::Watching => watching::run(settings),
     }
 }
 
 /// The benchmarks that `all` runs, starting with the hardware limits.
-const ALL: [Measured; 21] = [
-    Measured::Disk,
-    Measured::Quic,
-    Measured::Edits,
-    Measured::Namespace,
-    Measured::SmallFiles,
-    Measured::Pipeline,
-    Measured::BlockReport,
-    Measured::Image,
-    Measured::Restart,
-    Measured::Memory,
-    Measured::Failover,
-    Measured::Endurance,
-    Measured::Fairness,
-    Measured::Standby,
-    Measured::Flush,
-    Measured::Recovery,
-    Measured::Balancer,
-    Measured::Background,
-    Measured::Cores,
-    Measured::Tokens,
-    Measured::Watching,
+const ALL: [Benchmark; 21] = [
+    Benchmark::Disk,
+    Benchmark::Quic,
+    Benchmark::Edits,
+    Benchmark::Namespace,
+    Benchmark::SmallFiles,
+    Benchmark::Pipeline,
+    Benchmark::BlockReport,
+    Benchmark::Image,
+    Benchmark::Restart,
+    Benchmark::Memory,
+    Benchmark::Failover,
+    Benchmark::Endurance,
+    Benchmark::Fairness,
+    Benchmark::Standby,
+    Benchmark::Flush,
+    Benchmark::Recovery,
+    Benchmark::Balancer,
+    Benchmark::Background,
+    Benchmark::Cores,
+    Benchmark::Tokens,
+    Benchmark::Watching,
 ];
 
 /// Prints a description of the hardware and software.
-fn begin(environment: &Environment) {
+fn print_environment(environment: &Environment) {
     println!("{}\n", environment.line());
     if !environment.optimised {
         eprintln!(
@@ -289,7 +289,7 @@ fn begin(environment: &Environment) {
 }
 
 /// Writes the result to the files requested on the command line.
-fn keep(document: &Document, options: &Options) -> Result<()> {
+fn save_outputs(document: &Document, options: &Options) -> Result<()> {
     if let Some(path) = &options.json {
         document.save(path)?;
     }
@@ -299,10 +299,10 @@ fn keep(document: &Document, options: &Options) -> Result<()> {
     Ok(())
 }
 
-fn ask(questions: &[Measured], options: &Options, command: String) -> Result<ExitCode> {
+fn run_benchmarks(questions: &[Benchmark], options: &Options, command: String) -> Result<ExitCode> {
     let settings = options.settings()?;
     let environment = Environment::read(&settings.dir);
-    begin(&environment);
+    print_environment(&environment);
     let mut document = Document {
         version: DOCUMENT_VERSION,
         environment,
@@ -312,9 +312,9 @@ fn ask(questions: &[Measured], options: &Options, command: String) -> Result<Exi
     let mut failed = false;
     for question in questions {
         match measure(*question, &settings) {
-            Ok(answer) => {
-                println!("{}", answer.table());
-                document.questions.push(answer);
+            Ok(result) => {
+                println!("{}", result.table());
+                document.questions.push(result);
             }
             Err(error) => {
                 eprintln!("hadal-bench: {error:#}");
@@ -323,7 +323,7 @@ fn ask(questions: &[Measured], options: &Options, command: String) -> Result<Exi
         }
     }
     if !document.questions.is_empty() {
-        keep(&document, options)?;
+        save_outputs(&document, options)?;
     }
     Ok(if failed {
         ExitCode::from(FAILED)
@@ -332,10 +332,10 @@ fn ask(questions: &[Measured], options: &Options, command: String) -> Result<Exi
     })
 }
 
-fn beside_hdfs(options: &Options, command: String) -> Result<ExitCode> {
+fn run_hdfs(options: &Options, command: String) -> Result<ExitCode> {
     let settings = options.settings()?;
     let environment = Environment::read(&settings.dir);
-    begin(&environment);
+    print_environment(&environment);
     let date = chrono::Utc::now().date_naive().to_string();
     let mut results = hdfs::Results {
         command,
@@ -355,14 +355,14 @@ fn beside_hdfs(options: &Options, command: String) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn on_ethernet(
+fn run_network(
     options: &Options,
     baseline: Option<&std::path::Path>,
     command: &str,
 ) -> Result<ExitCode> {
     let settings = options.settings()?;
     let environment = Environment::read(&settings.dir);
-    begin(&environment);
+    print_environment(&environment);
     let questions = network::run(&settings, baseline)?;
     let tables: String = questions
         .iter()
@@ -381,7 +381,7 @@ fn on_ethernet(
     Ok(ExitCode::SUCCESS)
 }
 
-fn grow(options: &Options, command: String) -> Result<ExitCode> {
+fn run_curves(options: &Options, command: String) -> Result<ExitCode> {
     let settings = options.settings()?;
     let environment = Environment::read(&settings.dir);
     println!("{}\n", environment.line());
@@ -405,19 +405,19 @@ fn grow(options: &Options, command: String) -> Result<ExitCode> {
     for question in &document.questions {
         println!("{}", question.table());
     }
-    let beside = options.out.parent().unwrap_or(std::path::Path::new("."));
-    curves::save(&document, &options.out, &beside.join("SCALE.md"))?;
+    let parent_dir = options.out.parent().unwrap_or(std::path::Path::new("."));
+    curves::save(&document, &options.out, &parent_dir.join("SCALE.md"))?;
     Ok(code)
 }
 
-fn reach(options: &Options, command: String) -> Result<ExitCode> {
+fn run_goals(options: &Options, command: String) -> Result<ExitCode> {
     let settings = options.settings()?;
     ensure!(
         settings.mtu.is_none() && settings.cluster.is_none(),
         "goals measures clusters of its own, with datagrams of its own: leave out --mtu and --cluster"
     );
     let environment = Environment::read(&settings.dir);
-    begin(&environment);
+    print_environment(&environment);
     let document = Document {
         version: DOCUMENT_VERSION,
         environment,
@@ -426,7 +426,7 @@ fn reach(options: &Options, command: String) -> Result<ExitCode> {
     };
     println!("{}", goals::table(&document));
     goals::save(&document, &options.out)?;
-    keep(&document, options)?;
+    save_outputs(&document, options)?;
     Ok(if goals::is_complete(&document) {
         ExitCode::SUCCESS
     } else {
@@ -436,18 +436,20 @@ fn reach(options: &Options, command: String) -> Result<ExitCode> {
 
 fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
     match &arguments.question {
-        Ask::One(question) => ask(&[*question], &arguments.options, command),
-        Ask::All => ask(&ALL, &arguments.options, command),
-        Ask::Goals => reach(&arguments.options, command),
-        Ask::Hdfs => beside_hdfs(&arguments.options, command),
-        Ask::Network { baseline } => on_ethernet(&arguments.options, baseline.as_deref(), &command),
-        Ask::Curves => grow(&arguments.options, command),
-        Ask::Footprint => {
+        BenchCommand::One(question) => run_benchmarks(&[*question], &arguments.options, command),
+        BenchCommand::All => run_benchmarks(&ALL, &arguments.options, command),
+        BenchCommand::Goals => run_goals(&arguments.options, command),
+        BenchCommand::Hdfs => run_hdfs(&arguments.options, command),
+        BenchCommand::Network { baseline } => {
+            run_network(&arguments.options, baseline.as_deref(), &command)
+        }
+        BenchCommand::Curves => run_curves(&arguments.options, command),
+        BenchCommand::Footprint => {
             let files = arguments.options.files.context("--files is missing")?;
             println!("{}", serde_json::to_string(&memory::footprint(files)?)?);
             Ok(ExitCode::SUCCESS)
         }
-        Ask::Compare { first, second } => {
+        BenchCommand::Compare { first, second } => {
             println!(
                 "{}",
                 compare::table(&Document::load(first)?, &Document::load(second)?)
@@ -458,7 +460,7 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
 }
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().map(normalise).collect();
+    let words: Vec<String> = std::env::args().map(normalize).collect();
     let command = words[1..].join(" ");
     let arguments = match Arguments::try_parse_from(words) {
         Ok(arguments) => arguments,
@@ -484,14 +486,17 @@ mod tests {
 
     fn parse(line: &str) -> Result<Arguments, clap::Error> {
         let words = std::iter::once("hadal-bench").chain(line.split(' '));
-        Arguments::try_parse_from(words.map(|word| normalise(word.into())))
+        Arguments::try_parse_from(words.map(|word| normalize(word.into())))
     }
 
     #[test]
-    fn hadoops_form_of_the_options_is_taken() {
+    fn hadoop_style_options_are_accepted() {
         let arguments =
             parse("namespace -op create,open -threads 1,64 -files 1000 -keepResults").unwrap();
-        assert!(matches!(arguments.question, Ask::One(Measured::Namespace)));
+        assert!(matches!(
+            arguments.question,
+            BenchCommand::One(Benchmark::Namespace)
+        ));
         let settings = arguments.options.settings().unwrap();
         assert_eq!(settings.threads, [1, 64]);
         assert_eq!(settings.files, Some(1000));
@@ -500,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_than_three_runs_are_refused() {
+    fn fewer_than_three_runs_are_rejected() {
         assert!(parse("disk --runs 2").is_err());
         assert_eq!(
             parse("disk --runs 5 --bytes 64MiB").unwrap().options.bytes,

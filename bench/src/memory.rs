@@ -2,7 +2,7 @@
 
 use crate::fake_datanode::{FakeDatanode, homes};
 use crate::image::{NOW, block_of, build, save};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::restart::{DATANODES, REPLICATION, call};
 use crate::settings::Settings;
 use anyhow::{Context, Result, bail, ensure};
@@ -33,7 +33,7 @@ pub struct Footprint {
 ///
 /// # Errors
 /// Returns an error if a subprocess fails.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let sizes = match settings.files {
         None => FILES.to_vec(),
         Some(files) => vec![files],
@@ -66,7 +66,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
             rows.push(Row::new(figure, load.clone(), unit, "", &[run])?);
         }
     }
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "memory".into(),
         notes: vec![
             "a namespace made by edits and incremental reports; resident: growth of the process, allocator included; tree and block map: as the core counts itself, room to grow included. One run: it repeats".into(),

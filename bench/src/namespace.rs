@@ -3,7 +3,7 @@
 
 use crate::cluster::{Cluster, one_worker};
 use crate::load::{Measured, closed, deal};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, given_or};
 use anyhow::{Context, Result, bail, ensure};
 use hadal_client::{CreateOptions, Dfs};
@@ -25,7 +25,7 @@ const FILES_PER_THREAD: usize = 2_000;
 const FILES_PER_DIR: usize = 100;
 const ROOT: &str = "/bench";
 /// How often to check whether the NameNode is still removing inodes.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A NameNode operation to measure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -143,7 +143,7 @@ impl Paths {
 ///
 /// # Errors
 /// Returns an error if the cluster does not start or an operation fails.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let operations = operations(settings)?;
     let cluster = Cluster::open(settings)?;
     let threads = given_or(&settings.threads, &THREADS);
@@ -156,7 +156,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     } else {
         "the superuser"
     };
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "namespace".into(),
         notes: vec![
             format!(
@@ -280,7 +280,7 @@ pub(crate) async fn until_removed(dfs: &Dfs) -> Result<()> {
             return Ok(());
         }
         last = left;
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_removes_what_a_rename_left() {
+    fn delete_uses_renamed_paths() {
         let paths = Paths::new(1, 1, 5);
         let moved: Vec<String> = paths
             .inputs(Operation::Rename, false)
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_are_known_by_hadoops_names() {
+    fn operations_parse_from_hadoop_names() {
         for operation in Operation::ALL {
             assert_eq!(Operation::parse(operation.name()).unwrap(), operation);
         }
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn existing_files_are_only_read() {
+    fn use_existing_allows_only_read_operations() {
         let mut settings = Settings::new(std::env::temp_dir());
         settings.use_existing = true;
         assert!(operations(&settings).is_err());
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn one_caller_makes_fewer_operations_unless_told() {
+    fn single_caller_runs_fewer_operations_by_default() {
         let mut settings = Settings::new(std::env::temp_dir());
         assert_eq!(files_per_run(&settings, 1), 2_000);
         assert_eq!(files_per_run(&settings, 64), 20_000);

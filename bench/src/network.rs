@@ -7,7 +7,7 @@ use crate::cluster::binary;
 use crate::cpu::process_seconds;
 use crate::hosted::HostedCluster;
 use crate::hosts::{Host, Hosts, finish};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::Result;
 use floor::Floor;
@@ -27,27 +27,27 @@ const GIB: f64 = (1u64 << 30) as f64;
 /// # Errors
 /// Fails if the process is not running as root, a cluster does not start, or no C compiler is
 /// available.
-pub fn run(settings: &Settings, baseline: Option<&Path>) -> Result<Vec<Question>> {
+pub fn run(settings: &Settings, baseline: Option<&Path>) -> Result<Vec<BenchmarkResult>> {
     let dir = tempfile::tempdir_in(&settings.dir)?;
     let dir = std::path::absolute(dir.path())?;
     let selects = |part: &str| {
         settings.operations.is_empty() || settings.operations.iter().any(|it| it == part)
     };
-    let mut questions = Vec::new();
+    let mut results = Vec::new();
     if selects("cpu") {
-        questions.push(cpu_time(settings, baseline, &dir)?);
+        results.push(cpu_time(settings, baseline, &dir)?);
     }
     if selects("links") {
-        questions.push(links::run(settings, &dir)?);
+        results.push(links::run(settings, &dir)?);
     }
     anyhow::ensure!(
-        !questions.is_empty(),
+        !results.is_empty(),
         "--op: the parts of `network' are cpu and links"
     );
-    Ok(questions)
+    Ok(results)
 }
 
-fn cpu_time(settings: &Settings, baseline: Option<&Path>, dir: &Path) -> Result<Question> {
+fn cpu_time(settings: &Settings, baseline: Option<&Path>, dir: &Path) -> Result<BenchmarkResult> {
     let (file, bytes) = (dir.join("file"), settings.bytes.unwrap_or(FILE_BYTES));
     io::copy(
         &mut File::open("/dev/urandom")?.take(bytes),
@@ -102,7 +102,7 @@ fn cpu_time(settings: &Settings, baseline: Option<&Path>, dir: &Path) -> Result<
             )?);
         }
     }
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "network: CPU time".into(),
         notes: vec![
             format!(

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, runtime};
 use crate::disk;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ const GIB: f64 = (1u64 << 30) as f64;
 ///
 /// # Errors
 /// Fails if the cluster does not start, or the file cannot be written or read.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let bytes = settings.bytes.unwrap_or(FILE_BYTES);
     ensure!(bytes > 0, "--bytes 0: there is nothing to measure");
     let cluster = Cluster::open(settings)?;
@@ -53,7 +53,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
         read("read, same host, cached", &runs.cached)?,
     ];
     rows.extend(limits);
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "pipeline".into(),
         notes: vec![
             "encrypted, checksummed end to end, durable on all replicas on close; CPU is that of all processes".into(),
@@ -82,7 +82,7 @@ struct Runs {
 
 async fn runs_of(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
     let dfs = cluster.clients(1, true)?.remove(0);
-    let here = cluster.local_reader()?;
+    let local_reader = cluster.local_reader()?;
     let mut all = Runs::default();
     for round in 0..=runs {
         let path = format!("{PATH}/r{round}");
@@ -106,7 +106,7 @@ async fn runs_of(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
             "{path}: wrote {count} bytes and read {found}"
         );
         let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
-        let mut file = here.open(&path).await?;
+        let mut file = local_reader.open(&path).await?;
         read(&mut file).await?;
         let local = run(start, cpu)?;
         // A reader keeps using the replicas that it has opened.

@@ -15,14 +15,14 @@ const HEAD: f64 = 34.0;
 /// Draws the document.
 #[must_use]
 pub fn draw(document: &Document) -> svg::Document {
-    let mut picture = svg::Document::new();
+    let mut chart = svg::Document::new();
     let mut y = HEAD;
-    picture = picture.add(text(10.0, y - 14.0, 11.0, &document.environment.line()));
-    for question in &document.questions {
-        picture = picture.add(text(10.0, y + 16.0, 16.0, &question.name));
+    chart = chart.add(text(10.0, y - 14.0, 11.0, &document.environment.line()));
+    for benchmark in &document.questions {
+        chart = chart.add(text(10.0, y + 16.0, 16.0, &benchmark.name));
         y += HEAD;
-        for row in &question.rows {
-            let same_unit = question.rows.iter().filter(|other| other.unit == row.unit);
+        for row in &benchmark.rows {
+            let same_unit = benchmark.rows.iter().filter(|other| other.unit == row.unit);
             let most = same_unit.map(largest).fold(f64::MIN_POSITIVE, f64::max);
             let at = |value: f64| LABEL + BARS * (value / most).clamp(0.0, 1.0);
             let low = row.runs.iter().copied().fold(row.median, f64::min);
@@ -42,7 +42,7 @@ pub fn draw(document: &Document) -> svg::Document {
                 .set("stroke-width", 2);
             let share = spread(&row.runs).unwrap_or(0.0) * 100.0;
             let value = format!("{} {} (spread {share:.0} %)", number(row.median), row.unit);
-            picture = picture
+            chart = chart
                 .add(text(10.0, y + 15.0, 12.0, &label))
                 .add(bar)
                 .add(range)
@@ -51,7 +51,7 @@ pub fn draw(document: &Document) -> svg::Document {
         }
         y += HEAD / 2.0;
     }
-    picture
+    chart
         .set("viewBox", (0, 0, WIDTH, y))
         .set("width", WIDTH)
         .set("height", y)

@@ -2,7 +2,7 @@
 //! the upper bound for everything that crosses the network.
 
 use crate::cpu::own_seconds;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::Latencies;
 use anyhow::Result;
@@ -45,7 +45,7 @@ impl Protocol for Echo {
 ///
 /// # Errors
 /// Fails if the endpoints cannot be created.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let mut rows = Vec::new();
     let mut notes = vec![
         "mutual TLS 1.3; CPU is that of both ends; streams carry 64 KiB frames with checksummed headers".into(),
@@ -71,7 +71,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     if let Some(note) = buffers()? {
         notes.push(note);
     }
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "quic".into(),
         notes,
         rows,
@@ -254,9 +254,9 @@ async fn call_row(
             // Always make at least one call. On a busy machine, time may run out before this caller
             // is first scheduled.
             loop {
-                let asked = Instant::now();
+                let sent_at = Instant::now();
                 client.call(&request).await?;
-                latencies.record(asked.elapsed());
+                latencies.record(sent_at.elapsed());
                 if start.elapsed() >= time {
                     break;
                 }
@@ -294,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_short_run_gives_a_stream_and_a_call_row() {
+    fn short_run_produces_stream_and_call_rows() {
         let time = Duration::from_millis(20);
         let rows = with_pair(Ends::on_loopback(MTUS[2]).unwrap(), |conn| async move {
             let stream = stream_row(&conn, MTUS[2], time, 2).await?;

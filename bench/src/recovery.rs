@@ -1,10 +1,10 @@
 //! `recovery`: the cost of losing a DataNode. Measures how long re-replication takes and how a
 //! writer is affected.
 
-use crate::cluster::{Cluster, Shape, in_words, runtime};
+use crate::cluster::{Cluster, Shape, describe, runtime};
 use crate::disk;
 use crate::load::{closed, deal};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -46,7 +46,7 @@ const FAST: &[(&str, &str)] = &[
 ///
 /// # Errors
 /// Fails if the cluster does not start or does not restore the missing replicas.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
         "recovery kills DataNodes: it measures clusters of its own, not --cluster"
@@ -85,10 +85,10 @@ pub fn run(settings: &Settings) -> Result<Question> {
         rows.push(row("bytes", ("MB/s", Better::Higher), &lost.bytes)?);
         values = cluster.values()?;
     }
-    rows.extend(runtime.block_on(past_the_dead(settings))?);
+    rows.extend(runtime.block_on(write_with_dead_datanode(settings))?);
     rows.extend(disk::limit(settings)?);
-    let set = in_words(FAST);
-    Ok(Question {
+    let set = describe(FAST);
+    Ok(BenchmarkResult {
         name: "recovery".into(),
         notes: vec![
             format!(
@@ -112,7 +112,7 @@ fn block_bytes(settings: &Settings) -> u64 {
 }
 
 #[derive(Default)]
-struct Lost {
+struct RecoveryRuns {
     seconds: Vec<Run>,
     blocks: Vec<Run>,
     bytes: Vec<Run>,
@@ -128,16 +128,16 @@ fn figure(value: f64) -> Run {
 /// Fills the cluster once, and then fails one DataNode at a time, wiping its disk. Each one rejoins
 /// empty before the next one fails, so the shared device never holds more than one full set of
 /// replicas.
-async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Result<Lost> {
+async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Result<RecoveryRuns> {
     let dfs = cluster.clients(1, true)?.remove(0);
     let start = Instant::now();
     fill(&dfs, files, bytes).await?;
-    said(&format!(
+    print_progress(&format!(
         "{files} files of {} KiB made in {:.1} s",
         bytes >> 10,
         start.elapsed().as_secs_f64()
     ));
-    let mut lost = Lost::default();
+    let mut lost = RecoveryRuns::default();
     for round in 0..=runs {
         let all = u64::from(DATANODES);
         cluster
@@ -166,7 +166,7 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
         let seconds = start.elapsed().as_secs_f64();
         let blocks = dead.under_replicated as f64;
         ensure!(blocks > 0.0, "{victim} had no block");
-        said(&format!(
+        print_progress(&format!(
             "loss {round} of {runs}: {blocks} blocks of {} KiB whole again in {seconds:.1} s",
             bytes >> 10
         ));
@@ -187,7 +187,7 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
 
 /// Prints a result as soon as it is measured, because large runs take many minutes. The first
 /// failure is a warm-up.
-fn said(what: &str) {
+fn print_progress(what: &str) {
     eprintln!("hadal-bench: recovery: {what}");
 }
 
@@ -216,7 +216,7 @@ async fn fill(dfs: &Dfs, files: usize, bytes: u64) -> Result<()> {
 
 /// Alternates between two writes with three replicas: one on five DataNodes, where a node in the
 /// pipeline dies at the start, and one on four healthy DataNodes.
-async fn past_the_dead(settings: &Settings) -> Result<Vec<Row>> {
+async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
     let shape = Shape {
         datanodes: 5,
         ..Shape::default()

@@ -101,7 +101,7 @@ impl Row {
 
 /// The result of one benchmark.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub struct Question {
+pub struct BenchmarkResult {
     /// The benchmark's name on the command line.
     pub name: String,
     /// Context that a reader needs to interpret the rows.
@@ -120,7 +120,7 @@ pub struct Document {
     /// The command line.
     pub command: String,
     /// One result per benchmark.
-    pub questions: Vec<Question>,
+    pub questions: Vec<BenchmarkResult>,
 }
 
 impl Document {
@@ -175,7 +175,7 @@ pub fn number(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
-impl Question {
+impl BenchmarkResult {
     /// Formats the result as a table, followed by the notes.
     #[must_use]
     pub fn table(&self) -> String {
@@ -253,7 +253,7 @@ pub(crate) mod tests {
             version: DOCUMENT_VERSION,
             environment: Environment::default(),
             command: "namespace".into(),
-            questions: vec![Question {
+            questions: vec![BenchmarkResult {
                 name: "namespace".into(),
                 notes: vec!["a note".into()],
                 rows,
@@ -262,7 +262,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_row_is_the_median_of_its_runs_and_all_their_latencies() {
+    fn row_takes_median_and_merges_latencies() {
         let row = row("mkdirs", &[3.0, 1.0, 2.0], Better::Higher);
         assert_eq!(row.median, 2.0);
         assert_eq!(row.runs, [3.0, 1.0, 2.0]);
@@ -272,7 +272,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_document_survives_its_file() {
+    fn document_round_trips_through_a_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("result.json");
         let mut rows = vec![row("mkdirs", &[1.5, 2.5, 1e6], Better::Higher)];
@@ -284,7 +284,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_document_of_another_version_is_refused_by_version() {
+    fn document_with_other_version_is_rejected() {
         let mut other = document(Vec::new());
         other.version = 99;
         let text = serde_json::to_string(&other).unwrap();
@@ -294,7 +294,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn numbers_keep_the_digits_that_matter() {
+    fn numbers_keep_significant_digits() {
         let shown: Vec<String> = [
             0.0,
             0.021,
@@ -317,11 +317,11 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_table_names_every_row_and_note() {
-        let question = document(vec![row("mkdirs", &[1.0, 2.0, 3.0], Better::Higher)])
+    fn table_includes_every_row_and_note() {
+        let result = document(vec![row("mkdirs", &[1.0, 2.0, 3.0], Better::Higher)])
             .questions
             .remove(0);
-        let text = question.table();
+        let text = result.table();
         for wanted in [
             "namespace",
             "mkdirs",

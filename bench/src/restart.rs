@@ -4,7 +4,7 @@
 use crate::cpu::own_seconds;
 use crate::fake_datanode::{FakeDatanode, Traffic, homes};
 use crate::image::{NOW, WALL_MS, block_of, build, load, save};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
@@ -34,7 +34,7 @@ enum Mode {
 ///
 /// # Errors
 /// Fails if the core returns an error or does not know about every replica at the end.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let sizes = match settings.files {
         None => FILES.to_vec(),
         Some(files) => vec![files],
@@ -48,7 +48,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     for files in sizes {
         rows.extend(rows_of(files, datanodes, settings.runs)?);
     }
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "restart".into(),
         notes: vec![
             format!("in process: the image is read from memory, on {} cores (its file, checksums and the journal's tail come on top), calls are decoded and answered on one, network not included", Cores.parallelism()),
@@ -307,14 +307,14 @@ mod tests {
     /// This is why the image stores block locations: each storage sends one call of under 300
     /// bytes, instead of 24 bytes per replica.
     #[test]
-    fn a_small_restart_exchanges_what_it_should() {
+    fn digests_keep_restart_traffic_small() {
         let settings = Settings {
             files: Some(3_000),
             ..Settings::new(std::env::temp_dir())
         };
-        let question = run(&settings).unwrap();
+        let result = run(&settings).unwrap();
         let median = |figure: &str| {
-            let row = question.rows.iter().find(|row| row.figure == figure);
+            let row = result.rows.iter().find(|row| row.figure == figure);
             row.unwrap().median
         };
         assert!(median("bytes per storage, digests") < 300.0);

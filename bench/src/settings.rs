@@ -88,9 +88,9 @@ impl Settings {
 
 /// Returns the values given for an option, or the benchmark's default if there are none.
 #[must_use]
-pub fn given_or<'a, T>(given: &'a [T], own: &'a [T]) -> &'a [T] {
+pub fn given_or<'a, T>(given: &'a [T], default: &'a [T]) -> &'a [T] {
     match given {
-        [] => own,
+        [] => default,
         given => given,
     }
 }
@@ -123,7 +123,7 @@ pub fn parse_bytes(text: &str) -> Result<u64> {
 /// Translates NNThroughputBenchmark-style options (`-threads`, `-keepResults`) to this program's
 /// style (`--threads`, `--keep-results`). Other arguments are returned unchanged.
 #[must_use]
-pub fn normalise(argument: String) -> String {
+pub fn normalize(argument: String) -> String {
     let Some(name) = argument.strip_prefix('-') else {
         return argument;
     };
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_with_their_units() {
+    fn sizes_are_parsed_with_units() {
         assert_eq!(parse_bytes("300").unwrap(), 300);
         assert_eq!(parse_bytes("64KiB").unwrap(), 65_536);
         assert_eq!(parse_bytes("2GiB").unwrap(), 2 << 30);
@@ -158,13 +158,13 @@ mod tests {
     }
 
     #[test]
-    fn options_of_hadoops_benchmark_are_understood() {
-        let normalised = |text: &str| normalise(text.to_owned());
-        assert_eq!(normalised("-threads"), "--threads");
-        assert_eq!(normalised("-keepResults"), "--keep-results");
-        assert_eq!(normalised("-nonSuperUser"), "--non-super-user");
+    fn hadoop_style_options_are_translated() {
+        let normalized = |text: &str| normalize(text.to_owned());
+        assert_eq!(normalized("-threads"), "--threads");
+        assert_eq!(normalized("-keepResults"), "--keep-results");
+        assert_eq!(normalized("-nonSuperUser"), "--non-super-user");
         for same in ["--threads", "-h", "-", "-1", "namespace", "--json"] {
-            assert_eq!(normalised(same), same);
+            assert_eq!(normalized(same), same);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, runtime};
 use crate::load::{closed, deal};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, given_or};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ const ROOT: &str = "/bench/small-files";
 ///
 /// # Errors
 /// Fails if the cluster does not start or a file cannot be written.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let cluster = Cluster::open(settings)?;
     let threads = given_or(&settings.threads, &THREADS);
     let mut rows = Vec::new();
@@ -51,7 +51,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
             &runs,
         )?);
     }
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "small-files".into(),
         notes: vec![
             "the latency is that of one file from create to close; CPU is that of all processes"

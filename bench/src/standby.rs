@@ -3,7 +3,7 @@
 
 use crate::cluster::{Cluster, runtime};
 use crate::fill;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::{Latencies, median};
 use anyhow::{Context, Result, bail, ensure};
@@ -28,14 +28,14 @@ const CALLERS: usize = 16;
 /// activity would show up in their latency.
 const LOAD: f64 = 0.5;
 /// The timeout for a checkpoint, from its start until the active NameNode has received the image.
-const IMAGE_WAIT: Duration = Duration::from_secs(300);
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The interval and size of the writes that probe the device's latency.
 const PROBE: Duration = Duration::from_millis(5);
 const PROBE_BYTES: usize = 4 << 10;
 /// The interval between lag samples.
 const PAUSE: Duration = Duration::from_millis(10);
 /// A standby that takes longer than this to catch up is considered stuck.
-const GIVE_UP: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the load runs before the first measurement.
 const WARM_UP: Duration = Duration::from_millis(500);
 /// How long the load runs before the standby starts its first checkpoint. The standby checks once a
@@ -43,18 +43,18 @@ const WARM_UP: Duration = Duration::from_millis(500);
 const UNTIL_IMAGE: Duration = Duration::from_millis(2_500);
 /// Makes the standby checkpoint continuously and the active NameNode accept every image. The active
 /// then rolls its segment every 40,000 edits, which is as often as its callers can tolerate.
-const EAGER: [(&str, &str); 2] = [
+const FREQUENT_CHECKPOINTS: [(&str, &str); 2] = [
     ("checkpoint_txns", "20000"),
     ("checkpoint_check_period", "\"100ms\""),
 ];
 /// Disables checkpoints on the standby.
-const CALM: [(&str, &str); 1] = [("checkpoint_txns", "1000000000000")];
+const NO_CHECKPOINTS: [(&str, &str); 1] = [("checkpoint_txns", "1000000000000")];
 
 /// Runs the benchmark on a new cluster, because it changes a NameNode's configuration.
 ///
 /// # Errors
 /// Returns an error if the cluster does not start, a call fails, or no checkpoint is created.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
         "standby changes how a NameNode makes images: it measures a cluster of its own, not --cluster"
@@ -64,7 +64,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     let files = settings.files.unwrap_or(FILES);
     let (runs, time) = (settings.runs, settings.time);
     let mut phases = Phases::new();
-    let (rest, under_load, beside) = runtime.block_on(async {
+    let (rest, under_load, checkpoint_impact) = runtime.block_on(async {
         let admin = cluster.clients(1, true)?.remove(0);
         cluster.settled(&admin).await?;
         phases.ended("cluster");
@@ -73,18 +73,18 @@ pub fn run(settings: &Settings) -> Result<Question> {
         phases.ended("lag");
         fill::files(&cluster, &format!("{ROOT}/filled"), 0, files).await?;
         phases.ended("files");
-        let beside = beside(&cluster, &admin, settings, &mut phases).await?;
-        anyhow::Ok((rest, under_load, beside))
+        let checkpoint_impact = checkpoint_impact(&cluster, &admin, settings, &mut phases).await?;
+        anyhow::Ok((rest, under_load, checkpoint_impact))
     })?;
-    let Beside {
+    let CheckpointImpact {
         alone,
-        making,
+        checkpointing,
         device_alone,
-        device_making,
+        device_checkpointing,
         images,
         peak,
         rate,
-    } = &beside;
+    } = &checkpoint_impact;
     let lag = |load: &str, runs: &[Run]| Row::new("lag", load, ("ms", Better::Lower), "", runs);
     let cost = |figure: &str, runs: &[Run]| {
         let pace = match settings.rate {
@@ -103,7 +103,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
         let values: Vec<f64> = runs.iter().map(|run| run.value).collect();
         median(&values).context("no run was measured")
     };
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "standby".into(),
         notes: vec![
             "lag: from the acknowledgement of an edit (at rest), or from a question for the active's last committed one (under load), \
@@ -115,18 +115,18 @@ pub fn run(settings: &Settings) -> Result<Question> {
                  that is late because the one before took long is measured from when it was due. The limit rows are writes to the same \
                  device in the same seconds: all NameNodes and JournalNodes share it here, and where it pauses by itself a RAM disk \
                  (--dir /dev/shm) tells what is left",
-                middle(making)? / middle(alone)?
+                middle(checkpointing)? / middle(alone)?
             ),
-            phases.in_words(),
+            phases.describe(),
             cluster.values()?,
         ],
         rows: vec![
             lag("at rest, an edit every 10 ms", &rest)?,
             lag(&format!("{WRITERS} callers of mkdirs"), &under_load)?,
             cost("p99 of mkdirs, no checkpoint", alone)?,
-            cost("p99 of mkdirs, the standby makes images", making)?,
+            cost("p99 of mkdirs, the standby makes images", checkpointing)?,
             limit("no checkpoint", device_alone)?,
-            limit("the standby makes images", device_making)?,
+            limit("the standby makes images", device_checkpointing)?,
         ],
     })
 }
@@ -161,12 +161,12 @@ async fn lags(
                     .await?;
                 (before.next(), Instant::now())
             } else {
-                let asked = Instant::now();
+                let queried_at = Instant::now();
                 let stats = cluster.namenode_stats(admin, &active).await?;
-                (stats.committed, asked)
+                (stats.committed, queried_at)
             };
             while cluster.namenode_stats(admin, &standby).await?.last_applied < wanted {
-                if since.elapsed() > GIVE_UP {
+                if since.elapsed() > CATCH_UP_TIMEOUT {
                     bail!("{standby} does not apply edit {wanted}");
                 }
             }
@@ -188,14 +188,14 @@ fn p99(latencies: Latencies) -> Run {
 }
 
 /// The impact of checkpoints on the active NameNode's callers.
-struct Beside {
+struct CheckpointImpact {
     /// The p99 of mkdirs on the active NameNode without checkpoints, for each run.
     alone: Vec<Run>,
     /// The p99 of mkdirs while the standby is checkpointing, for each run.
-    making: Vec<Run>,
+    checkpointing: Vec<Run>,
     /// The p99 of writes to the journal device during the same runs.
     device_alone: Vec<Run>,
-    device_making: Vec<Run>,
+    device_checkpointing: Vec<Run>,
     /// The number of images that the active NameNode received across all runs.
     images: u64,
     /// The callers' peak rate and their actual rate, in calls per second.
@@ -205,12 +205,12 @@ struct Beside {
 
 /// Alternates between runs with and without checkpoints, so that drift in the machine's speed
 /// affects both.
-async fn beside(
+async fn checkpoint_impact(
     cluster: &Cluster,
     admin: &Dfs,
     settings: &Settings,
     phases: &mut Phases,
-) -> Result<Beside> {
+) -> Result<CheckpointImpact> {
     let reconfigure = |id: &str, how: &[(&str, &str)]| {
         tokio::task::block_in_place(|| cluster.reconfigure(id, how))
     };
@@ -220,11 +220,11 @@ async fn beside(
     // all the edits.
     tokio::task::block_in_place(|| cluster.save_namespace())?;
     phases.ended("image");
-    reconfigure(&active, &EAGER)?;
+    reconfigure(&active, &FREQUENT_CHECKPOINTS)?;
     cluster.settled(admin).await?;
     tokio::task::block_in_place(|| cluster.failover(&old, &active))?;
     let standby = old;
-    reconfigure(&standby, &CALM)?;
+    reconfigure(&standby, &NO_CHECKPOINTS)?;
     cluster.settled(admin).await?;
     phases.ended("roles");
     let base = format!("{ROOT}/peak");
@@ -238,37 +238,37 @@ async fn beside(
     let peak = load.end().await?.count() as f64 / elapsed;
     phases.ended("peak");
     let rate = settings.rate.unwrap_or(peak * LOAD);
-    let mut beside = Beside {
+    let mut checkpoint_impact = CheckpointImpact {
         alone: Vec::new(),
-        making: Vec::new(),
+        checkpointing: Vec::new(),
         device_alone: Vec::new(),
-        device_making: Vec::new(),
+        device_checkpointing: Vec::new(),
         images: 0,
         peak,
         rate,
     };
     for run in 0..settings.runs {
         if run > 0 {
-            reconfigure(&standby, &CALM)?;
+            reconfigure(&standby, &NO_CHECKPOINTS)?;
         }
         let alone = format!("{ROOT}/alone-{run}");
-        let one_run = one(cluster, admin, settings, &alone, rate, false).await?;
-        beside.alone.push(one_run.calls);
-        beside.device_alone.push(one_run.device);
+        let one_run = measure_run(cluster, admin, settings, &alone, rate, false).await?;
+        checkpoint_impact.alone.push(one_run.calls);
+        checkpoint_impact.device_alone.push(one_run.device);
         phases.ended("alone");
-        reconfigure(&standby, &EAGER)?;
-        let making = format!("{ROOT}/beside-{run}");
-        let one_run = one(cluster, admin, settings, &making, rate, true).await?;
-        beside.making.push(one_run.calls);
-        beside.device_making.push(one_run.device);
-        beside.images += one_run.images;
+        reconfigure(&standby, &FREQUENT_CHECKPOINTS)?;
+        let checkpointing = format!("{ROOT}/beside-{run}");
+        let one_run = measure_run(cluster, admin, settings, &checkpointing, rate, true).await?;
+        checkpoint_impact.checkpointing.push(one_run.calls);
+        checkpoint_impact.device_checkpointing.push(one_run.device);
+        checkpoint_impact.images += one_run.images;
         phases.ended("images");
     }
-    Ok(beside)
+    Ok(checkpoint_impact)
 }
 
-/// The result of one run that contributes to [`Beside`].
-struct One {
+/// The result of one run that contributes to [`CheckpointImpact`].
+struct RunResult {
     calls: Run,
     device: Run,
     images: u64,
@@ -276,14 +276,14 @@ struct One {
 
 /// Measures the p99 of mkdirs on the active NameNode for one run. If `images` is set, the run
 /// continues until the active has received at least one image.
-async fn one(
+async fn measure_run(
     cluster: &Cluster,
     admin: &Dfs,
     settings: &Settings,
     base: &str,
     rate: f64,
     images: bool,
-) -> Result<One> {
+) -> Result<RunResult> {
     let time = settings.time;
     let (active, standby) = cluster.settled(admin).await?;
     admin.mkdirs(base, 0o755, true).await?;
@@ -300,7 +300,7 @@ async fn one(
     let mut arrived = 0;
     while begun.elapsed() < time || (images && arrived == 0) {
         ensure!(
-            begun.elapsed() < time + IMAGE_WAIT,
+            begun.elapsed() < time + IMAGE_TIMEOUT,
             "{standby} makes no image"
         );
         tokio::time::sleep(10 * PAUSE).await;
@@ -309,7 +309,7 @@ async fn one(
         last = now;
     }
     ensure!(images || arrived == 0, "{standby} made an image");
-    Ok(One {
+    Ok(RunResult {
         calls: p99(load.end().await?),
         device: p99(probe.end().await?),
         images: arrived,
@@ -384,7 +384,7 @@ impl Phases {
         self.took.push((name, took));
     }
 
-    fn in_words(&self) -> String {
+    fn describe(&self) -> String {
         let seconds =
             |(name, took): &(&str, Duration)| format!("{name} {:.0} s", took.as_secs_f64());
         let all: Vec<String> = self.took.iter().map(seconds).collect();
@@ -513,7 +513,7 @@ mod tests {
 
     /// A caller that was delayed catches up, and the delay counts as latency.
     #[tokio::test]
-    async fn late_calls_count_from_when_they_were_due() {
+    async fn late_calls_are_timed_from_their_scheduled_start() {
         let mut schedule = Schedule::new(100.0, 1, 0);
         let first = schedule.due;
         schedule.due -= Duration::from_secs(1);

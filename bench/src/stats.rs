@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_is_the_middle_or_between_the_two_middle_ones() {
+    fn median_handles_odd_and_even_lengths() {
         assert_eq!(median(&[]), None);
         assert_eq!(median(&[7.0]), Some(7.0));
         assert_eq!(median(&[9.0, 1.0, 5.0]), Some(5.0));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_spread_is_a_share_of_the_median() {
+    fn spread_is_relative_to_the_median() {
         assert_eq!(spread(&[]), None);
         assert_eq!(spread(&[0.0, 0.0]), None);
         assert_eq!(spread(&[5.0]), Some(0.0));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_come_from_all_runs_together() {
+    fn quantiles_cover_all_merged_runs() {
         let (mut a, mut b) = (Latencies::default(), Latencies::default());
         assert!(a.quantiles().is_none());
         (1..=500).for_each(|us| a.record(Duration::from_micros(us)));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_latency_over_the_bound_is_kept_at_the_bound() {
+    fn out_of_range_latency_is_clamped() {
         let mut latencies = Latencies::default();
         latencies.record(Duration::from_secs(100_000));
         latencies.record(Duration::ZERO);

@@ -1,6 +1,6 @@
 //! `tokens`: the cost of signing a block token on the NameNode and verifying it on a DataNode.
 
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::Result;
 use hadal_proto::client::BlockToken;
@@ -16,7 +16,7 @@ const USER: &str = "somebody";
 ///
 /// # Errors
 /// Fails if a token is rejected.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let now = Tick(0);
     let mut number = 0;
     let signer = Signer::new(now, 3_600_000, || {
@@ -30,12 +30,12 @@ pub fn run(settings: &Settings) -> Result<Question> {
         let began = Instant::now();
         let sign = |id| signer.sign(now, USER, BlockId(id), Access::Read);
         let tokens: Vec<BlockToken> = (0..TOKENS).map(sign).collect();
-        let signed = each(began);
+        let signed = per_token(began);
         let began = Instant::now();
         for (id, token) in (0..).zip(&tokens) {
             verifier.verify(now, token, BlockId(id), Access::Read, Some(USER))?;
         }
-        let verified = each(began);
+        let verified = per_token(began);
         if round > 0 {
             all[0].push(signed);
             all[1].push(verified);
@@ -44,7 +44,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     let unit = ("ns", Better::Lower);
     let rows = ["sign", "verify"].into_iter().zip(&all);
     let rows = rows.map(|(figure, runs)| Row::new(figure, "one core", unit, "", runs));
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "tokens".into(),
         notes: vec![
             "in process: a NameNode signs one token for each block in an answer, a DataNode verifies one for each stream or call".into(),
@@ -54,7 +54,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
 }
 
 /// Returns the average time per token since `began`.
-fn each(began: Instant) -> Run {
+fn per_token(began: Instant) -> Run {
     Run {
         value: began.elapsed().as_nanos() as f64 / TOKENS as f64,
         ..Run::default()

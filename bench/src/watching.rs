@@ -2,7 +2,7 @@
 
 use crate::image::{self, WALL_MS};
 use crate::namespace;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result, ensure};
 use hadal_config::config::{Audit, OnFull};
@@ -23,7 +23,7 @@ const CALLERS: usize = 64;
 /// Calls per batch written by the audit log's writer. This corresponds to 100,000 calls per second.
 const CALLS: usize = 1_000;
 /// Batches per run.
-const VISITS: u32 = 300;
+const BATCHES: u32 = 300;
 /// The NameNode's default threshold for slow calls.
 const SLOW_CALL_MS: u64 = 1_000;
 /// Builds the request for a path.
@@ -71,7 +71,7 @@ const FIGURES: [Figure; 5] = [
 /// # Errors
 /// Returns an error if the cluster does not start, a call fails, or the audit log cannot be
 /// written.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     // Measure the baseline here and now, because the speed of shared machines varies from day to
     // day.
     let operations = OPERATIONS.iter().map(|(name, _)| (*name).to_owned());
@@ -80,10 +80,10 @@ pub fn run(settings: &Settings) -> Result<Question> {
         operations: operations.collect(),
         ..settings.clone()
     })?;
-    compare(settings, VISITS, &calls)
+    compare(settings, BATCHES, &calls)
 }
 
-fn compare(settings: &Settings, visits: u32, calls: &Question) -> Result<Question> {
+fn compare(settings: &Settings, batches: u32, calls: &BenchmarkResult) -> Result<BenchmarkResult> {
     let namesystem = image::build(CALLS);
     let mut rows = Vec::new();
     let mut times = Vec::new();
@@ -92,7 +92,7 @@ fn compare(settings: &Settings, visits: u32, calls: &Question) -> Result<Questio
         times.push(format!("{operation} {:.1} us", call / 1e3));
         let mut costs = Vec::new();
         for round in 0..=settings.runs {
-            let cost = measure(visits, request, &namesystem, &settings.dir)?;
+            let cost = measure(batches, request, &namesystem, &settings.dir)?;
             if round > 0 {
                 costs.push(cost);
             }
@@ -107,7 +107,7 @@ fn compare(settings: &Settings, visits: u32, calls: &Question) -> Result<Questio
             rows.push(Row::new(figure, operation, unit, "", &runs)?);
         }
     }
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "watching".into(),
         notes: vec![
             format!(
@@ -122,7 +122,7 @@ fn compare(settings: &Settings, visits: u32, calls: &Question) -> Result<Questio
 }
 
 /// Returns the CPU time per call in nanoseconds, summed over all processes.
-fn call_ns(calls: &Question, operation: &str) -> Result<f64> {
+fn call_ns(calls: &BenchmarkResult, operation: &str) -> Result<f64> {
     let callers = format!("{CALLERS} callers");
     let mut rows = calls.rows.iter();
     let row = rows.find(|row| row.figure == operation && row.load.starts_with(&callers));
@@ -135,7 +135,7 @@ fn call_ns(calls: &Question, operation: &str) -> Result<f64> {
 /// Runs calls through all of the NameNode's instrumentation. The audit log is written to a
 /// temporary directory under `dir`.
 fn measure(
-    visits: u32,
+    batches: u32,
     request: fn(String) -> Request,
     namesystem: &Namesystem,
     dir: &Path,
@@ -174,7 +174,7 @@ fn measure(
     let mut lines = AuditLines::new(audit.clone(), &settings, "nn1");
     let log = CallLog::new(SLOW_CALL_MS, Some(audit.clone()));
     let (mut handling, mut writing) = (Duration::ZERO, Duration::ZERO);
-    for _ in 0..visits {
+    for _ in 0..batches {
         // The namespace reads the clock anyway, so this is not counted.
         let evaluated = clock.now();
         let audited = Some((namesystem, namesystem.newest_inode()));
@@ -200,14 +200,14 @@ fn measure(
 
     let (times, tag, evaluated) = (CallTimes::default(), calls[0].request.tag(), clock.now());
     let began = Instant::now();
-    for _ in 0..visits {
+    for _ in 0..batches {
         for _ in 0..CALLS {
             times.answered(tag, evaluated, clock.now());
         }
     }
     let counting = began.elapsed();
 
-    let each = |time: Duration| time.as_nanos() as f64 / (f64::from(visits) * CALLS as f64);
+    let each = |time: Duration| time.as_nanos() as f64 / (f64::from(batches) * CALLS as f64);
     Ok(Cost {
         metrics: each(counting),
         audit: each(handling.saturating_sub(counting)),
@@ -221,16 +221,16 @@ mod tests {
     use crate::report::Document;
 
     #[test]
-    fn every_operation_is_compared_with_the_time_of_a_call() {
+    fn overhead_is_reported_for_every_operation() {
         let goals = Path::new(env!("CARGO_MANIFEST_DIR")).join("results/goals.json");
         let goals = Document::load(&goals).unwrap();
         let mut questions = goals.questions.iter();
-        let calls = questions.find(|question| question.name == "namespace");
+        let calls = questions.find(|benchmark| benchmark.name == "namespace");
         let settings = Settings::new(std::env::temp_dir());
         // With fewer batches, a single pause of this thread could outlast everything being
         // measured.
-        let question = compare(&settings, 20, calls.unwrap()).unwrap();
-        assert_eq!(question.rows.len(), OPERATIONS.len() * FIGURES.len());
-        assert!(question.rows.iter().all(|row| row.median > 0.0));
+        let benchmark = compare(&settings, 20, calls.unwrap()).unwrap();
+        assert_eq!(benchmark.rows.len(), OPERATIONS.len() * FIGURES.len());
+        assert!(benchmark.rows.iter().all(|row| row.median > 0.0));
     }
 }

@@ -24,7 +24,7 @@ fn allocated() -> f64 {
 /// Checks bytes per file after replaying edits and after a restart. The numbers that the NameNode
 /// reports must agree with the allocator's.
 #[test]
-fn bytes_per_file_stay_within_bounds_and_are_published() {
+fn bytes_per_file_are_bounded_and_reported_accurately() {
     let before = allocated();
     let namesystem = grown(FILES).unwrap();
     let grown = (allocated() - before) / FILES as f64;

@@ -16,7 +16,7 @@ pub(super) const CALLERS: usize = 16;
 pub(super) const WORK: &str =
     "mkdirs and getFileInfo in turn, every eighth time a file written and read back";
 /// The run fails if the cluster does not accept writes again within this time.
-const GIVE_UP: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each caller writes one file for every this many directories.
 const FILE_EVERY: u64 = 8;
 /// The number of concurrent checks.
@@ -24,7 +24,7 @@ const CHECKS: usize = 64;
 
 /// What the callers observed.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct Observations {
     /// When each change was acknowledged.
     pub(super) acknowledged: Vec<Instant>,
     /// The highest latency of any call.
@@ -38,7 +38,7 @@ pub(super) struct Seen {
 
 /// A set of running callers.
 pub(super) struct Load {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Observations>>,
     stop: Arc<AtomicBool>,
     callers: JoinSet<()>,
 }
@@ -62,7 +62,7 @@ impl Load {
     pub(super) async fn start(cluster: &Cluster, base: &str) -> Result<Self> {
         let clients = cluster.clients(CALLERS, true)?;
         clients[0].mkdirs(base, 0o755, true).await?;
-        let seen = Arc::new(Mutex::new(Seen::default()));
+        let seen = Arc::new(Mutex::new(Observations::default()));
         let stop = Arc::new(AtomicBool::new(false));
         let mut callers = JoinSet::new();
         for (caller, dfs) in clients.into_iter().enumerate() {
@@ -76,20 +76,20 @@ impl Load {
         })
     }
 
-    pub(super) fn forget_longest(&self) {
+    pub(super) fn reset_longest(&self) {
         lock(&self.seen).longest = Duration::ZERO;
     }
 
     pub(super) async fn wait_for_write_after(&self, after: Instant) -> Result<()> {
-        let give_up = Instant::now() + GIVE_UP;
+        let deadline = Instant::now() + WRITE_TIMEOUT;
         loop {
             if first_after(&lock(&self.seen).acknowledged, after).is_ok() {
                 return Ok(());
             }
-            if Instant::now() > give_up {
+            if Instant::now() > deadline {
                 bail!(
                     "no write was acknowledged within {} s of the strike: {:?}",
-                    GIVE_UP.as_secs(),
+                    WRITE_TIMEOUT.as_secs(),
                     lock(&self.seen).errors.first()
                 );
             }
@@ -98,7 +98,7 @@ impl Load {
     }
 
     /// Stops the callers. Returns an error if any of their calls failed.
-    pub(super) async fn end(mut self) -> Result<Seen> {
+    pub(super) async fn end(mut self) -> Result<Observations> {
         self.stop.store(true, Ordering::Relaxed);
         while let Some(ended) = self.callers.join_next().await {
             ended.context("a caller panicked")?;
@@ -111,7 +111,7 @@ impl Load {
     }
 }
 
-impl Seen {
+impl Observations {
     /// Checks that every acknowledged path exists and that every file has the expected content.
     pub(super) async fn verify(&self, cluster: &Cluster) -> Result<()> {
         let dfs = cluster.clients(1, true)?.remove(0);
@@ -152,12 +152,12 @@ fn content_of(path: &str) -> Vec<u8> {
     path.repeat(100).into_bytes()
 }
 
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+fn lock(seen: &Mutex<Observations>) -> MutexGuard<'_, Observations> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs one caller until `stop` is set.
-async fn call(dfs: Dfs, own: String, seen: Arc<Mutex<Seen>>, stop: Arc<AtomicBool>) {
+async fn call(dfs: Dfs, own: String, seen: Arc<Mutex<Observations>>, stop: Arc<AtomicBool>) {
     let mut number: u64 = 0;
     while !stop.load(Ordering::Relaxed) {
         number += 1;
@@ -176,7 +176,7 @@ async fn call(dfs: Dfs, own: String, seen: Arc<Mutex<Seen>>, stop: Arc<AtomicBoo
 
 /// Awaits a call and records its latency.
 async fn timed<T>(
-    seen: &Mutex<Seen>,
+    seen: &Mutex<Observations>,
     call: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
     let start = Instant::now();
@@ -186,7 +186,7 @@ async fn timed<T>(
     outcome
 }
 
-async fn directory(dfs: &Dfs, path: &str, seen: &Mutex<Seen>) -> Result<()> {
+async fn directory(dfs: &Dfs, path: &str, seen: &Mutex<Observations>) -> Result<()> {
     timed(seen, dfs.mkdirs(path, 0o755, true)).await?;
     {
         let mut seen = lock(seen);
@@ -198,7 +198,7 @@ async fn directory(dfs: &Dfs, path: &str, seen: &Mutex<Seen>) -> Result<()> {
     Ok(())
 }
 
-async fn file(dfs: &Dfs, path: &str, seen: &Mutex<Seen>) -> Result<()> {
+async fn file(dfs: &Dfs, path: &str, seen: &Mutex<Observations>) -> Result<()> {
     let content = content_of(path);
     let mut out = timed(seen, dfs.create(path, &CreateOptions::default())).await?;
     timed(seen, out.write_all(&content)).await?;
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_gap_and_the_first_write_are_those_after_the_strike() {
+    fn gap_and_first_write_are_measured_after_the_trigger() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let acknowledged = [at(0), at(50), at(60), at(900), at(910)];

@@ -6,7 +6,7 @@ mod split;
 
 use crate::cluster::{Cluster, runtime};
 use crate::fill;
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::{Latencies, median};
 use anyhow::{Context, Result, ensure};
@@ -22,13 +22,13 @@ const FILES: usize = 1_000;
 /// follows.
 const STEADY: Duration = Duration::from_millis(1_500);
 /// How long after the NameNode's death an in-flight response may still arrive.
-const UNDER_WAY: Duration = Duration::from_millis(10);
+const IN_FLIGHT_GRACE: Duration = Duration::from_millis(10);
 
 /// Runs the benchmark with a thousand files, and again with `files` files if that number is larger.
 ///
 /// # Errors
 /// Returns an error if the cluster does not start, a call fails, or an acknowledged write is lost.
-pub fn run(settings: &Settings) -> Result<Question> {
+pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
         "failover kills NameNodes: it measures a cluster of its own, not --cluster"
@@ -37,77 +37,77 @@ pub fn run(settings: &Settings) -> Result<Question> {
     let runtime = runtime()?;
     let asked = settings.files.unwrap_or(FILES);
     let least = asked.min(FILES);
-    let mut question = Question {
+    let mut result = BenchmarkResult {
         name: "failover".into(),
-        ..Question::default()
+        ..BenchmarkResult::default()
     };
-    let strikes = |strike| runtime.block_on(strikes(&cluster, settings.runs, strike));
+    let run_failovers = |trigger| runtime.block_on(run_failovers(&cluster, settings.runs, trigger));
     runtime.block_on(filled(&cluster, 0, least))?;
-    let killed = strikes(Strike::Kill(least))?;
-    let ordered = strikes(Strike::Order(least))?;
-    report_kills(&mut question, &killed, least)?;
-    report_orders(&mut question, &ordered, least)?;
+    let killed = run_failovers(Trigger::Kill(least))?;
+    let graceful = run_failovers(Trigger::Graceful(least))?;
+    report_kills(&mut result, &killed, least)?;
+    report_graceful(&mut result, &graceful, least)?;
     if asked > least {
         runtime.block_on(filled(&cluster, least, asked))?;
-        let many = strikes(Strike::Kill(asked))?;
-        report_kills(&mut question, &many, asked)?;
-        let middle = |struck: &Struck| {
-            let values: Vec<f64> = struck.first.iter().map(|run| run.value).collect();
+        let many = run_failovers(Trigger::Kill(asked))?;
+        report_kills(&mut result, &many, asked)?;
+        let middle = |timings: &Timings| {
+            let values: Vec<f64> = timings.first.iter().map(|run| run.value).collect();
             median(&values).context("no run was measured")
         };
-        question.notes.push(format!(
+        result.notes.push(format!(
             "kill: the median first write with {asked} files takes {:.2} times that with {least}",
             middle(&many)? / middle(&killed)?
         ));
     }
-    question.notes.push(
+    result.notes.push(
         "detect: from the signal to the lease; claim: epoch and recovery of the journal; catch up: applying what was recovered; \
          then write: to the first acknowledged write. detect and then write by the clock of the day, the others to the millisecond"
             .into(),
     );
-    question.notes.push(
+    result.notes.push(
         "no call failed with the client's default retries, and everything acknowledged was there at the end, files with their content"
             .into(),
     );
-    question.notes.push(cluster.values()?);
-    Ok(question)
+    result.notes.push(cluster.values()?);
+    Ok(result)
 }
 
 fn load_of(files: usize) -> String {
     format!("{CALLERS} callers, {WORK}, {files} files there")
 }
 
-fn report_kills(question: &mut Question, struck: &Struck, files: usize) -> Result<()> {
-    question.notes.push(format!(
+fn report_kills(result: &mut BenchmarkResult, timings: &Timings, files: usize) -> Result<()> {
+    result.notes.push(format!(
         "kill with {files} files: SIGKILL of the active, {} times; first write: from the signal to the next acknowledged write of any caller; worst {:.0} ms; longest stall of any call {:.0} ms",
-        struck.first.len(),
-        worst(&struck.first),
-        worst(&struck.longest)
+        timings.first.len(),
+        worst(&timings.first),
+        worst(&timings.longest)
     ));
     for (figure, runs) in [
-        ("kill: first write", &struck.first),
-        ("kill: detect", &struck.detect),
-        ("kill: claim and recover", &struck.claim),
-        ("kill: catch up", &struck.catch_up),
-        ("kill: then write", &struck.then_write),
-        ("kill: longest call", &struck.longest),
+        ("kill: first write", &timings.first),
+        ("kill: detect", &timings.detect),
+        ("kill: claim and recover", &timings.claim),
+        ("kill: catch up", &timings.catch_up),
+        ("kill: then write", &timings.then_write),
+        ("kill: longest call", &timings.longest),
     ] {
-        question.rows.push(row(figure, files, runs)?);
+        result.rows.push(row(figure, files, runs)?);
     }
     Ok(())
 }
 
-fn report_orders(question: &mut Question, struck: &Struck, files: usize) -> Result<()> {
-    question.notes.push(format!(
+fn report_graceful(result: &mut BenchmarkResult, timings: &Timings, files: usize) -> Result<()> {
+    result.notes.push(format!(
         "order: haadmin -failover, {} times; longest gap between two acknowledged writes; worst {:.0} ms",
-        struck.first.len(),
-        worst(&struck.first)
+        timings.first.len(),
+        worst(&timings.first)
     ));
     for (figure, runs) in [
-        ("order: gap", &struck.first),
-        ("order: longest call", &struck.longest),
+        ("order: gap", &timings.first),
+        ("order: longest call", &timings.longest),
     ] {
-        question.rows.push(row(figure, files, runs)?);
+        result.rows.push(row(figure, files, runs)?);
     }
     Ok(())
 }
@@ -123,13 +123,13 @@ fn worst(runs: &[Run]) -> f64 {
 
 /// How the failover is triggered.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Strike {
+enum Trigger {
     Kill(usize),
-    Order(usize),
+    Graceful(usize),
 }
 
 #[derive(Default)]
-struct Struck {
+struct Timings {
     first: Vec<Run>,
     longest: Vec<Run>,
     detect: Vec<Run>,
@@ -163,61 +163,63 @@ async fn filled(cluster: &Cluster, from: usize, to: usize) -> Result<()> {
     cluster.settled(&dfs).await.map(|_| ())
 }
 
-async fn strikes(cluster: &Cluster, runs: usize, strike: Strike) -> Result<Struck> {
-    let mut struck = Struck::default();
+async fn run_failovers(cluster: &Cluster, runs: usize, trigger: Trigger) -> Result<Timings> {
+    let mut timings = Timings::default();
     let admin = cluster.clients(1, true)?.remove(0);
     for round in 0..runs {
-        one(cluster, &admin, strike, round, &mut struck).await?;
+        one(cluster, &admin, trigger, round, &mut timings).await?;
     }
-    Ok(struck)
+    Ok(timings)
 }
 
 async fn one(
     cluster: &Cluster,
     admin: &Dfs,
-    strike: Strike,
+    trigger: Trigger,
     round: usize,
-    struck: &mut Struck,
+    timings: &mut Timings,
 ) -> Result<()> {
-    let base = match strike {
-        Strike::Kill(files) => format!("{ROOT}/kill-{files}-{round}"),
-        Strike::Order(files) => format!("{ROOT}/order-{files}-{round}"),
+    let base = match trigger {
+        Trigger::Kill(files) => format!("{ROOT}/kill-{files}-{round}"),
+        Trigger::Graceful(files) => format!("{ROOT}/order-{files}-{round}"),
     };
     let (active, standby) = cluster.settled(admin).await?;
     let load = Load::start(cluster, &base).await?;
     tokio::time::sleep(STEADY).await;
     let pid = tokio::task::block_in_place(|| cluster.pid(&active))?;
-    load.forget_longest();
+    load.reset_longest();
     let (at, clock) = (Instant::now(), SystemTime::now());
-    match strike {
-        Strike::Kill(_) => nix::sys::signal::kill(pid, nix::sys::signal::SIGKILL)?,
-        Strike::Order(_) => tokio::task::block_in_place(|| cluster.failover(&active, &standby))?,
+    match trigger {
+        Trigger::Kill(_) => nix::sys::signal::kill(pid, nix::sys::signal::SIGKILL)?,
+        Trigger::Graceful(_) => {
+            tokio::task::block_in_place(|| cluster.failover(&active, &standby))?
+        }
     }
-    load.wait_for_write_after(at + UNDER_WAY).await?;
+    load.wait_for_write_after(at + IN_FLIGHT_GRACE).await?;
     tokio::time::sleep(STEADY).await;
     let seen = load.end().await?;
-    struck.longest.push(figure(seen.longest));
-    match strike {
-        Strike::Kill(_) => {
-            let first = first_after(&seen.acknowledged, at + UNDER_WAY)? - at;
-            struck.first.push(figure(first));
+    timings.longest.push(figure(seen.longest));
+    match trigger {
+        Trigger::Kill(_) => {
+            let first = first_after(&seen.acknowledged, at + IN_FLIGHT_GRACE)? - at;
+            timings.first.push(figure(first));
             let split = Split::read(&cluster.log(&standby)?)?;
             // The two timestamps come from different processes but share the same clock.
             let until_serving = split.serving.duration_since(clock).unwrap_or_default();
             let detect = until_serving.saturating_sub(split.claim + split.catch_up);
-            struck.detect.push(figure(detect));
-            struck.claim.push(figure(split.claim));
-            struck.catch_up.push(figure(split.catch_up));
+            timings.detect.push(figure(detect));
+            timings.claim.push(figure(split.claim));
+            timings.catch_up.push(figure(split.catch_up));
             let then_write = first.saturating_sub(until_serving);
-            struck.then_write.push(figure(then_write));
+            timings.then_write.push(figure(then_write));
         }
-        Strike::Order(_) => {
+        Trigger::Graceful(_) => {
             let gap = longest_gap(&seen.acknowledged, at);
-            struck.first.push(figure(gap));
+            timings.first.push(figure(gap));
         }
     }
     seen.verify(cluster).await?;
-    if let Strike::Kill(_) = strike {
+    if let Trigger::Kill(_) = trigger {
         tokio::task::block_in_place(|| cluster.start_again(&active))?;
     }
     cluster.settled(admin).await.map(|_| ())

@@ -26,7 +26,7 @@ impl Split {
             .rev()
             .find(|line| line.contains(SERVES) && line.contains("catch-up "))
             .context("the new active's log does not say how long the failover took")?;
-        let ms_behind = |word: &str| -> Result<Duration> {
+        let ms_after = |word: &str| -> Result<Duration> {
             let rest = line.split(word).nth(1).context("no such time")?;
             let digits = rest.split(' ').next().unwrap_or_default();
             let ms = digits.parse().with_context(|| format!("`{digits}' ms"))?;
@@ -34,8 +34,8 @@ impl Split {
         };
         Ok(Self {
             serving: time_of(line).context("a line of the log begins with its time")?,
-            claim: ms_behind(", claim ")?,
-            catch_up: ms_behind(", catch-up ")?,
+            claim: ms_after(", claim ")?,
+            catch_up: ms_after(", catch-up ")?,
         })
     }
 }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_failover_of_a_log_is_read() {
+    fn reads_last_failover_in_log() {
         let log = "\
 \u{1b}[2m2026-11-21T12:45:10.000001Z\u{1b}[0m \u{1b}[32m INFO\u{1b}[0m active in epoch 3: lease with no other NameNode heard of, claim 1 ms, catch-up 2 ms
 \u{1b}[2m2026-11-21T12:45:16.123456Z\u{1b}[0m \u{1b}[32m INFO\u{1b}[0m active in epoch 4: lease 612 ms after the last renewal of another NameNode, claim 13 ms, catch-up 40 ms

@@ -70,7 +70,7 @@ pub(super) const REPORTS: Workload = Workload::new("block-report", "report", 3, 
 /// Removes the files left over from a round.
 pub(super) const CLEAN: Workload = Workload::new("clean", "clean", 1, 1, 0);
 
-const OF_CALLS: [Workload; 15] = [
+const CALL_WORKLOADS: [Workload; 15] = [
     Workload::new("write", "write", 1, 1, 768 * MIB),
     Workload::new("read", "read", 1, 1, 768 * MIB).after("write"),
     Workload::new("write-8", "write", 8, 8, 64 * MIB),
@@ -92,12 +92,12 @@ const OF_DATA: [&str; 4] = ["write", "read", "pread-4k", "hflush"];
 /// These workloads run in several setups, so they use a smaller file.
 const DATA_BYTES_MAX: u64 = 256 * MIB;
 
-const OF_SPARK: [Workload; 2] = [
+const SPARK_WORKLOADS: [Workload; 2] = [
     Workload::new("parquet-write", "write", 4, 2_000_000, 0),
     Workload::new("parquet-scan", "scan", 4, 2_000_000, 0).after("parquet-write"),
 ];
 
-const OF_HBASE: [Workload; 2] = [
+const HBASE_WORKLOADS: [Workload; 2] = [
     Workload::new("hbase-write", "randomWrite", 4, 12_000, 4 * KIB),
     Workload::new("hbase-read", "randomRead", 4, 12_000, 4 * KIB).after("hbase-write"),
 ];
@@ -143,7 +143,13 @@ impl Section {
 /// Returns the setups to run. `names` restricts them to those workloads and their dependencies, and
 /// `mtu` restricts them to one network.
 pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
-    let all: Vec<_> = [&OF_CALLS[..], &OF_SPARK, &OF_HBASE, &[REPORTS]].concat();
+    let all: Vec<_> = [
+        &CALL_WORKLOADS[..],
+        &SPARK_WORKLOADS,
+        &HBASE_WORKLOADS,
+        &[REPORTS],
+    ]
+    .concat();
     if let Some(unknown) = names
         .iter()
         .find(|name| all.iter().all(|workload| workload.name != *name))
@@ -177,7 +183,7 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
         sections: sections.into_iter().flatten().collect(),
         has_reports: false,
     };
-    let of_data: Vec<_> = OF_CALLS
+    let data_workloads: Vec<_> = CALL_WORKLOADS
         .into_iter()
         .filter(|it| OF_DATA.contains(&it.name))
         .map(|it| Workload {
@@ -191,15 +197,15 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
         } else {
             &LOCAL_CALLS
         };
-        section(program, host, &of_data)
+        section(program, host, &data_workloads)
     };
     let usual = vec![
-        section(&CALLS, Host::CLIENT, &OF_CALLS),
+        section(&CALLS, Host::CLIENT, &CALL_WORKLOADS),
         data_on(Host::FIRST),
     ];
     let applications = vec![
-        section(&SPARK, Host::FIRST, &OF_SPARK),
-        section(&HBASE, Host::FIRST, &OF_HBASE),
+        section(&SPARK, Host::FIRST, &SPARK_WORKLOADS),
+        section(&HBASE, Host::FIRST, &HBASE_WORKLOADS),
     ];
     let mut setups = vec![
         Setup {
@@ -225,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_selected_workload_brings_the_one_that_makes_its_data() {
+    fn selecting_a_workload_includes_its_dependency() {
         let [setup] = &setups(&["list-1000".into()], None).unwrap()[..] else {
             panic!("one setup has listings")
         };

@@ -2,7 +2,7 @@
 
 use crate::hosts::{Host, Hosts, Process, finish};
 use crate::quic::{Ends, send_for, with_pair};
-use crate::report::{Better, Question, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result};
 use hadal_quic::TransportOptions;
@@ -50,7 +50,7 @@ const LINKS: [Link; 7] = [
     link(20_000, 0, 100),
 ];
 
-pub(super) fn run(settings: &Settings, dir: &Path) -> Result<Question> {
+pub(super) fn run(settings: &Settings, dir: &Path) -> Result<BenchmarkResult> {
     let cable = dir.join("cable");
     finish(
         Command::new("cc")
@@ -60,7 +60,7 @@ pub(super) fn run(settings: &Settings, dir: &Path) -> Result<Question> {
     let hosts = Hosts::create(1500)?;
     let mut rows = Vec::new();
     for link in &LINKS {
-        let _cable = lay(&hosts, &cable, link)?;
+        let _cable = connect_hosts(&hosts, &cable, link)?;
         let load = format!(
             "round trip {} ms, {} % loss, {} us skew",
             f64::from(link.round_trip_us) / 1e3,
@@ -73,7 +73,7 @@ pub(super) fn run(settings: &Settings, dir: &Path) -> Result<Question> {
             rows.push(Row::new(name, &load, ("MB/s", Better::Higher), "", &runs)?);
         }
     }
-    Ok(Question {
+    Ok(BenchmarkResult {
         name: "network: links".into(),
         notes: vec![
             "MTU 1500; one stream; both use CUBIC; only QUIC is encrypted; skew reorders packets as a bonded link does".into(),
@@ -84,7 +84,7 @@ pub(super) fn run(settings: &Settings, dir: &Path) -> Result<Question> {
 }
 
 /// Connects the two hosts with an emulated link, which lasts as long as the returned process.
-fn lay(hosts: &Hosts, cable: &Path, link: &Link) -> Result<Process> {
+fn connect_hosts(hosts: &Hosts, cable: &Path, link: &Link) -> Result<Process> {
     let taps = ["cable0", "cable1"];
     let numbers = [link.round_trip_us / 2, link.loss_ppm, link.skew_us].map(|it| it.to_string());
     let mut command = hosts.command(Host::SWITCH, cable);
