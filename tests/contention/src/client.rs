@@ -1,9 +1,11 @@
 //! A client that runs a sequence of operations on paths it shares with other clients.
 
 use crate::content::MARK;
-use crate::habits::Habits;
 use crate::lease::Refusal;
-use crate::ledger::{Broken, ClientNumber, Ledger, Moment, Outcome, SessionNumber, SharedLedger};
+use crate::ledger::{
+    ClientNumber, Ledger, Moment, Outcome, SessionNumber, SharedLedger, ViolationKind,
+};
+use crate::operation_mix::OperationMix;
 use hadal_client::{
     AppendOptions, ClientError, CreateOptions, DfsOutputStream, DistributedFileSystem, FaultClass,
     WrittenFile, inode_path,
@@ -21,7 +23,7 @@ pub const DIR: &str = "/contention";
 /// Maximum number of parts in which a file is written.
 const PARTS_MAX: u64 = 6;
 /// How long a client waits for a mid-block truncation to finish, in ms.
-const CUT_LIMIT_MS: u64 = 10_000;
+const TRUNCATE_TIMEOUT_MS: u64 = 10_000;
 /// How many times to try recovering a file's lease at the end of a run, and the delay between
 /// attempts in ms.
 const RECOVER_ATTEMPTS: u32 = 120;
@@ -51,7 +53,7 @@ pub struct Client<R: Runtime, M> {
     machine: M,
     ledger: SharedLedger,
     number: ClientNumber,
-    habits: Habits,
+    operation_mix: OperationMix,
     /// Once set, no new operations start.
     stop: Rc<Cell<bool>>,
     /// Counter for generating temporary names.
@@ -71,7 +73,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             dfs,
             machine,
             number: opened.client(),
-            habits: opened.habits,
+            operation_mix: opened.operation_mix,
             ledger: Rc::clone(ledger),
             stop: Rc::clone(stop),
             next: Cell::new(0),
@@ -108,11 +110,11 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     }
 
     async fn pause(&self) {
-        self.wait_ms(self.below(self.habits.pause_ms)).await;
+        self.wait_ms(self.below(self.operation_mix.pause_ms)).await;
     }
 
     fn some_path(&self) -> String {
-        format!("{DIR}/name{}", self.below(self.habits.names))
+        format!("{DIR}/name{}", self.below(self.operation_mix.names))
     }
 
     fn note(&self, what: &str, result: &Result<impl Sized, ClientError>) {
@@ -130,7 +132,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             && error.class() == Some(FaultClass::Internal)
         {
             self.ledger()
-                .broken(Broken::Error, what, &error.to_string());
+                .broken(ViolationKind::Error, what, &error.to_string());
         }
     }
 
@@ -143,10 +145,10 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                 47..70 => self.read().await,
                 70..78 => self.rename().await,
                 78..86 => self.replace().await,
-                86..91 if self.habits.cuts => self.cut().await,
-                91..94 if self.habits.removes => self.delete().await,
+                86..91 if self.operation_mix.cuts => self.cut().await,
+                91..94 if self.operation_mix.removes => self.delete().await,
                 94..98 => self.remove_one().await,
-                98 if self.habits.recovers => self.recover().await,
+                98 if self.operation_mix.recovers => self.recover().await,
                 _ => {}
             }
             self.pause().await;
@@ -160,20 +162,23 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             must_exist: false,
             create_parent: false,
             replication: Some(2),
-            block_size: Some(self.habits.block_bytes),
+            block_size: Some(self.operation_mix.block_bytes),
             first_block: self.chance(2),
         }
     }
 
     async fn create(&self) {
-        let (path, overwrite) = (self.some_path(), self.habits.removes && self.chance(3));
-        if let Some((stream, session)) = self.make(&path, overwrite).await {
+        let (path, overwrite) = (
+            self.some_path(),
+            self.operation_mix.removes && self.chance(3),
+        );
+        if let Some((stream, session)) = self.create_file(&path, overwrite).await {
             self.write(stream, session, &path, true).await;
         }
     }
 
     /// Creates a file.
-    async fn make(
+    async fn create_file(
         &self,
         path: &str,
         overwrite: bool,
@@ -252,7 +257,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         mut stream: DfsOutputStream<R>,
         session: SessionNumber,
         path: &str,
-        is_maker: bool,
+        is_creator: bool,
     ) -> Option<WrittenFile> {
         let inode = stream.written_file().inode;
         let written = self.write_parts(&mut stream, session).await;
@@ -274,10 +279,10 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                 return Some(file);
             }
             Ok(()) if forgets => {}
-            Ok(()) => self.give_up(&file, session, is_maker).await,
+            Ok(()) => self.give_up(&file, session, is_creator).await,
             Err(error) => {
                 self.ledger().check_lost_lease(session, path, &error);
-                self.give_up(&file, session, is_maker).await;
+                self.give_up(&file, session, is_creator).await;
             }
         }
         None
@@ -289,7 +294,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         session: SessionNumber,
     ) -> Result<(), ClientError> {
         for _ in 0..self.below(PARTS_MAX) {
-            let marks = 1 + self.below(self.habits.block_bytes / MARK);
+            let marks = 1 + self.below(self.operation_mix.block_bytes / MARK);
             let bytes = self.ledger().hand(session, marks * MARK);
             stream.write_all(&bytes).await?;
             if self.chance(2) {
@@ -304,8 +309,8 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
 
     /// Removes an unfinished file if this client created it. Removal is by inode, so a different
     /// file that has since taken the name is not affected.
-    async fn give_up(&self, file: &WrittenFile, session: SessionNumber, is_maker: bool) {
-        if !is_maker {
+    async fn give_up(&self, file: &WrittenFile, session: SessionNumber, is_creator: bool) {
+        if !is_creator {
             return;
         }
         self.ledger().gives_up(session);
@@ -325,7 +330,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         let (name, next) = (path.trim_start_matches(DIR), self.next.get());
         let name = name.trim_start_matches('/');
         let temporary = format!("{DIR}/.{name}.{}-{next}._COPYING_", self.number.0);
-        let Some((stream, session)) = self.make(&temporary, false).await else {
+        let Some((stream, session)) = self.create_file(&temporary, false).await else {
             return;
         };
         if let Some(file) = self.write(stream, session, &temporary, true).await
@@ -343,7 +348,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     }
 
     async fn move_to(&self, from: &str, to: &str) -> bool {
-        let overwrite = self.habits.removes;
+        let overwrite = self.operation_mix.removes;
         let removal = overwrite.then(|| self.ledger().removal_begins());
         let result = self.dfs.rename(from, to, overwrite).await;
         if let Some(removal) = removal {
@@ -388,10 +393,10 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         } else {
             path
         };
-        let cut = self.ledger().cut_begins(length);
+        let cut = self.ledger().truncation_begins(length);
         let result = self
             .dfs
-            .truncate_and_wait(&target, length, CUT_LIMIT_MS)
+            .truncate_and_wait(&target, length, TRUNCATE_TIMEOUT_MS)
             .await;
         let outcome = match outcome(&result) {
             Outcome::Done if matches!(result, Ok(false)) => Outcome::Unknown,
@@ -401,7 +406,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             }
             outcome => outcome,
         };
-        self.ledger().cut_ended(cut, outcome);
+        self.ledger().truncation_ended(cut, outcome);
         self.note(&format!("cuts {target} to {length}"), &result);
     }
 
@@ -418,8 +423,8 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         let path = self.some_path();
         let pause_ms = match self.below(3) {
             0 => 0,
-            1 => self.habits.pause_ms,
-            _ => 3 * self.habits.pause_ms,
+            1 => self.operation_mix.pause_ms,
+            _ => 3 * self.operation_mix.pause_ms,
         };
         self.read_path(&path, None, pause_ms).await;
     }
@@ -444,12 +449,12 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                 }
                 Err(error) => {
                     // An unreachable NameNode says nothing about the state of the file.
-                    let tells = !matches!(error, ClientError::Unreachable { .. });
+                    let is_conclusive = !matches!(error, ClientError::Unreachable { .. });
                     let is_gone = matches!(error, ClientError::FileGone { .. });
-                    let words = error.to_string();
+                    let message = error.to_string();
                     self.note(&format!("reads {path}"), &Err::<(), _>(error));
-                    if tells {
-                        self.ledger().read_failed(reading, is_gone, words);
+                    if is_conclusive {
+                        self.ledger().read_failed(reading, is_gone, message);
                     }
                     return false;
                 }
@@ -474,10 +479,11 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             self.ledger().saw(file.inode, began);
             there.insert(file.inode);
             let path = format!("{DIR}/{}", file.name);
-            self.close_for_good(&path).await?;
+            self.recover_until_closed(&path).await?;
             if !self.read_path(&path, Some(file.inode), 0).await {
-                let words = format!("{path} (inode {}) cannot be read in the end", file.inode);
-                self.ledger().broken(Broken::Unreadable, &path, &words);
+                let message = format!("{path} (inode {}) cannot be read in the end", file.inode);
+                self.ledger()
+                    .broken(ViolationKind::Unreadable, &path, &message);
             }
         }
         self.ledger().count("files in the end", files.len() as u64);
@@ -485,7 +491,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         Ok(())
     }
 
-    async fn close_for_good(&self, path: &str) -> Result<(), String> {
+    async fn recover_until_closed(&self, path: &str) -> Result<(), String> {
         let mut last = String::new();
         for _ in 0..RECOVER_ATTEMPTS {
             match self.dfs.recover_lease(path).await {

@@ -32,7 +32,7 @@ mod tests {
     use super::{MARK, bytes, parse};
 
     #[test]
-    fn each_mark_names_its_writer_and_its_place() {
+    fn each_mark_encodes_its_writer_and_offset() {
         let all = bytes(7, 3 * MARK, 5 * MARK);
         assert_eq!(all.len() as u64, 5 * MARK);
         let marks = all.as_chunks::<{ MARK as usize }>().0;

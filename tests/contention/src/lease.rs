@@ -1,6 +1,6 @@
 //! Checks that leases are kept and lost only when they should be.
 
-use crate::ledger::{Broken, ClientNumber, Ledger, Moment, SessionNumber};
+use crate::ledger::{ClientNumber, Ledger, Moment, SessionNumber, ViolationKind};
 use hadal_client::{ClientError, FaultClass};
 use hadal_types::InodeId;
 
@@ -31,22 +31,22 @@ impl Ledger {
             return;
         }
         self.count("writers refused", 1);
-        let words = refusal.error.to_string();
+        let message = refusal.error.to_string();
         let lived = |left: Option<(Moment, u64)>| left.is_none_or(|(left, _)| left > refusal.began);
-        if words.contains(OWN_LEASE) {
+        if message.contains(OWN_LEASE) {
             let mut own = self.sessions().filter(|it| it.client == refusal.client);
             let has_one = own.any(|session| lived(session.left));
             if !has_one && !self.opened_meanwhile(Some(refusal.client), refusal.began) {
-                let words = format!(
-                    "client {} has no stream and is refused for its own lease: {words}",
+                let message = format!(
+                    "client {} has no stream and is refused for its own lease: {message}",
                     refusal.client.0
                 );
-                self.broken(Broken::Lease, refusal.path, &words);
+                self.broken(ViolationKind::Lease, refusal.path, &message);
             }
             return;
         }
         let Some(inode) = refusal.inode else { return };
-        let timeout_ms = self.habits.soft_limit_ms + MARGIN_MS;
+        let timeout_ms = self.operation_mix.soft_limit_ms + MARGIN_MS;
         let renewed_ms = self.leases_renewed_ms;
         let holds = |left: Option<(Moment, u64)>| {
             left.is_none_or(|(_, ms)| ms.max(renewed_ms) + timeout_ms > refusal.began_ms)
@@ -56,11 +56,11 @@ impl Ledger {
             && !writers.any(|session| holds(session.left))
             && !self.opened_meanwhile(None, refusal.began)
         {
-            let words = format!(
-                "inode {inode} had no writer for {timeout_ms} ms, client {} is refused: {words}",
+            let message = format!(
+                "inode {inode} had no writer for {timeout_ms} ms, client {} is refused: {message}",
                 refusal.client.0
             );
-            self.broken(Broken::Lease, refusal.path, &words);
+            self.broken(ViolationKind::Lease, refusal.path, &message);
         }
     }
 
@@ -83,11 +83,11 @@ impl Ledger {
         let disturbed = self.disturbed.get(&session.client);
         let excused = disturbed.is_some_and(|at| *at > since) || self.was_taken(since);
         if !excused {
-            let words = format!(
+            let message = format!(
                 "client {} lives and lost {path} ({number}): {error}",
                 session.client.0
             );
-            self.broken(Broken::Lease, path, &words);
+            self.broken(ViolationKind::Lease, path, &message);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Records the clients' operations and their results, and checks them for consistency.
 
 use crate::content;
-use crate::habits::Habits;
+use crate::operation_mix::OperationMix;
 use crate::reading::{FailedReading, Reading};
 use hadal_types::InodeId;
 use std::cell::RefCell;
@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 /// How many events are kept, and how many are printed with a violation.
 const HISTORY_MAX: usize = 400;
-const TOLD_MAX: usize = 24;
+const PRINTED_MAX: usize = 24;
 
 /// A ledger shared by all clients in a run. The clients run on a single thread.
 pub type SharedLedger = Rc<RefCell<Ledger>>;
@@ -42,7 +42,7 @@ impl fmt::Display for SessionNumber {
 
 /// The guarantee that was violated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Broken {
+pub enum ViolationKind {
     /// A reader saw bytes from another file, or bytes that were never written at that offset.
     WrongBytes,
     /// Acknowledged bytes are missing even though the file was not truncated or removed.
@@ -114,16 +114,16 @@ impl Effect {
 
 /// A call that truncates a file.
 #[derive(Clone, Copy, Debug)]
-struct Cut {
+struct Truncation {
     effect: Effect,
     length: u64,
 }
 
-type OnBroken = Box<dyn Fn(Broken, &str)>;
+type OnViolation = Box<dyn Fn(ViolationKind, &str)>;
 
 /// The ledger for one run. See the crate documentation for what it checks.
 pub struct Ledger {
-    pub(crate) habits: Habits,
+    pub(crate) operation_mix: OperationMix,
     moment: u64,
     clients: usize,
     sessions: Vec<Session>,
@@ -136,7 +136,7 @@ pub struct Ledger {
     removed: BTreeSet<InodeId>,
     /// Sessions that created a file and then discarded it.
     given_up: BTreeSet<SessionNumber>,
-    cuts: Vec<Cut>,
+    cuts: Vec<Truncation>,
     /// Calls that recover a lease from a file's writer.
     recoveries: Vec<Effect>,
     /// Calls that open a file for writing, along with the clients that made them.
@@ -150,17 +150,20 @@ pub struct Ledger {
     pub(crate) leases_renewed_ms: u64,
     pub(crate) failed_readings: Vec<FailedReading>,
     history: VecDeque<String>,
-    on_broken: OnBroken,
+    on_violation: OnViolation,
     counts: BTreeMap<&'static str, u64>,
 }
 
 impl Ledger {
-    /// Creates an empty ledger. `on_broken` is called with the kind and description of each
+    /// Creates an empty ledger. `on_violation` is called with the kind and description of each
     /// violation.
     #[must_use]
-    pub fn shared(habits: Habits, on_broken: impl Fn(Broken, &str) + 'static) -> SharedLedger {
+    pub fn shared(
+        operation_mix: OperationMix,
+        on_violation: impl Fn(ViolationKind, &str) + 'static,
+    ) -> SharedLedger {
         Rc::new(RefCell::new(Self {
-            habits,
+            operation_mix,
             moment: 0,
             clients: 0,
             sessions: Vec::new(),
@@ -177,7 +180,7 @@ impl Ledger {
             leases_renewed_ms: 0,
             failed_readings: Vec::new(),
             history: VecDeque::new(),
-            on_broken: Box::new(on_broken),
+            on_violation: Box::new(on_violation),
             counts: BTreeMap::new(),
         }))
     }
@@ -213,11 +216,11 @@ impl Ledger {
     }
 
     /// Reports a violation, along with the recorded events that mention the path `about`.
-    pub(crate) fn broken(&self, broken: Broken, about: &str, words: &str) {
+    pub(crate) fn broken(&self, broken: ViolationKind, about: &str, message: &str) {
         let about = self.history.iter().filter(|line| line.contains(about));
-        let told: Vec<&str> = about.map(String::as_str).collect();
-        let last = told[told.len().saturating_sub(TOLD_MAX)..].join("\n  ");
-        (self.on_broken)(broken, &format!("{words}; before that:\n  {last}"));
+        let related: Vec<&str> = about.map(String::as_str).collect();
+        let last = related[related.len().saturating_sub(PRINTED_MAX)..].join("\n  ");
+        (self.on_violation)(broken, &format!("{message}; before that:\n  {last}"));
     }
 
     /// Registers an instance of the client library.
@@ -414,16 +417,16 @@ impl Ledger {
     }
 
     /// Records the start of a call that truncates whichever file is at a path to `length` bytes.
-    pub fn cut_begins(&mut self, length: u64) -> usize {
+    pub fn truncation_begins(&mut self, length: u64) -> usize {
         let began = self.now();
         let until = Moment::NEVER;
         let effect = Effect { began, until };
-        self.cuts.push(Cut { effect, length });
+        self.cuts.push(Truncation { effect, length });
         self.cuts.len() - 1
     }
 
     /// Records the outcome of a truncation.
-    pub fn cut_ended(&mut self, cut: usize, outcome: Outcome) {
+    pub fn truncation_ended(&mut self, cut: usize, outcome: Outcome) {
         let now = self.now();
         self.cuts[cut].effect.end(outcome, now);
     }
@@ -432,8 +435,8 @@ impl Ledger {
     /// data, written from offset `start`, only up to offset `kept`. Truncations that finished
     /// before `since` are ignored. A reader can see more than the new length while DataNodes are
     /// still truncating a block.
-    fn was_cut(&self, start: u64, kept: u64, since: Moment, read: Moment) -> bool {
-        let fits = |cut: &Cut| {
+    fn was_truncated(&self, start: u64, kept: u64, since: Moment, read: Moment) -> bool {
+        let fits = |cut: &Truncation| {
             let is_over = cut.effect.until < read;
             if is_over && kept > start {
                 cut.length == kept
@@ -446,7 +449,7 @@ impl Ledger {
     }
 
     /// Returns whether any truncation was in progress between these moments.
-    fn was_cut_between(&self, from: Moment, to: Moment) -> bool {
+    fn was_truncated_between(&self, from: Moment, to: Moment) -> bool {
         let mut cuts = self.cuts.iter();
         cuts.any(|cut| cut.effect.until > from && cut.effect.began < to)
     }
@@ -460,13 +463,13 @@ impl Ledger {
             };
             let run = reading.runs.iter().find(|run| run.session == *number);
             if let Some(run) = run.filter(|run| run.from != session.start)
-                && !self.was_cut_between(reading.began, Moment::NEVER)
+                && !self.was_truncated_between(reading.began, Moment::NEVER)
             {
-                let words = format!(
+                let message = format!(
                     "{} (inode {inode}): the bytes of {number} begin at {}, it wrote them from {} on",
                     reading.path, run.from, session.start
                 );
-                return self.broken(Broken::LostBytes, &reading.path, &words);
+                return self.broken(ViolationKind::LostBytes, &reading.path, &message);
             }
             let kept = run.map_or(session.start, |run| run.to);
             let lost = session
@@ -474,13 +477,13 @@ impl Ledger {
                 .iter()
                 .find(|ack| ack.upto > kept && ack.ended < reading.began);
             if let Some(ack) = lost
-                && !self.was_cut(session.start, kept, ack.began, reading.began)
+                && !self.was_truncated(session.start, kept, ack.began, reading.began)
             {
-                let words = format!(
+                let message = format!(
                     "{} (inode {inode}) has lost bytes {kept}..{} of {number}, client {}, which were acknowledged; it holds {:?}",
                     reading.path, ack.upto, session.client.0, reading.runs
                 );
-                return self.broken(Broken::LostBytes, &reading.path, &words);
+                return self.broken(ViolationKind::LostBytes, &reading.path, &message);
             }
             checked += 1;
         }
@@ -491,10 +494,10 @@ impl Ledger {
     /// acknowledged in it.
     fn is_given_up(&self, inode: InodeId) -> bool {
         let numbers = self.of_inode.get(&inode).into_iter().flatten();
-        let (makers, others): (Vec<&SessionNumber>, Vec<_>) =
+        let (creators, others): (Vec<&SessionNumber>, Vec<_>) =
             numbers.partition(|number| self.given_up.contains(number));
         let mut others = others.into_iter().filter_map(|it| self.session(*it));
-        !makers.is_empty() && others.all(|session| session.acks.is_empty())
+        !creators.is_empty() && others.all(|session| session.acks.is_empty())
     }
 
     /// Checks that every file missing from `there` is explained by a removal. Call this after all
@@ -515,11 +518,15 @@ impl Ledger {
         for (place, (seen, inode)) in vanished.iter().enumerate() {
             if removals.get(place).is_none_or(|until| until < seen) {
                 let writers: Vec<_> = self.sessions_of(*inode).collect();
-                let words = format!(
+                let message = format!(
                     "inode {inode} is gone, and nobody removed it: {} files vanished since, {place} calls can have removed one; it was written by {writers:?}",
                     place + 1,
                 );
-                return self.broken(Broken::LostBytes, &format!("inode {inode}"), &words);
+                return self.broken(
+                    ViolationKind::LostBytes,
+                    &format!("inode {inode}"),
+                    &message,
+                );
             }
         }
         self.count("files that vanished", vanished.len() as u64);
@@ -529,27 +536,30 @@ impl Ledger {
     fn check_failed_readings(&mut self, there: &BTreeSet<InodeId>) {
         for failed in &self.failed_readings {
             let FailedReading {
-                path, inode, words, ..
+                path,
+                inode,
+                message,
+                ..
             } = failed;
             let is_there = there.contains(inode);
             // A truncation explains the error. So does a recent NameNode restart, because the
             // NameNode does not know the replica locations yet.
-            if self.was_cut_between(failed.began, failed.until)
+            if self.was_truncated_between(failed.began, failed.until)
                 || self.namenode_started > failed.began
             {
                 continue;
             }
             if is_there {
-                let words = format!(
-                    "a reader of {path} (inode {inode}) failed, the file is there: {words}"
+                let message = format!(
+                    "a reader of {path} (inode {inode}) failed, the file is there: {message}"
                 );
-                return self.broken(Broken::Unreadable, path, &words);
+                return self.broken(ViolationKind::Unreadable, path, &message);
             }
             if !is_there && !failed.is_gone {
-                let words = format!(
-                    "a reader of {path} (inode {inode}) was not told that the file is gone: {words}"
+                let message = format!(
+                    "a reader of {path} (inode {inode}) was not told that the file is gone: {message}"
                 );
-                return self.broken(Broken::Error, path, &words);
+                return self.broken(ViolationKind::Error, path, &message);
             }
         }
         self.count(

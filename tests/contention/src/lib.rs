@@ -21,12 +21,14 @@
 
 mod client;
 pub mod content;
-mod habits;
 mod lease;
 mod ledger;
+mod operation_mix;
 mod reading;
 
 pub use client::{Client, DIR};
-pub use habits::Habits;
-pub use ledger::{Broken, ClientNumber, Ledger, Moment, Outcome, SessionNumber, SharedLedger};
+pub use ledger::{
+    ClientNumber, Ledger, Moment, Outcome, SessionNumber, SharedLedger, ViolationKind,
+};
+pub use operation_mix::OperationMix;
 pub use reading::Reading;

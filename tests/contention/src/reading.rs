@@ -1,7 +1,7 @@
 //! Checks the data that a reader sees as it reads through a file.
 
 use crate::content::{MARK, parse};
-use crate::ledger::{Broken, Ledger, Moment, SessionNumber};
+use crate::ledger::{Ledger, Moment, SessionNumber, ViolationKind};
 use hadal_types::InodeId;
 
 /// A contiguous range of bytes written by one session.
@@ -62,11 +62,11 @@ impl Ledger {
             .session(number)
             .filter(|session| offset == at && session.start <= at && at < session.handed);
         let Some(session) = session else {
-            let words = format!(
+            let message = format!(
                 "a reader of {path} sees a mark of {number} for byte {offset} at byte {at}, where that wrote none; before it {:?}",
                 reading.runs
             );
-            self.broken(Broken::WrongBytes, path, &words);
+            self.broken(ViolationKind::WrongBytes, path, &message);
             return false;
         };
         if let Some(run) = reading.runs.last_mut().filter(|run| run.session == number) {
@@ -77,10 +77,10 @@ impl Ledger {
         if let (Some(opened), Some(inode)) = (reading.inode, inode)
             && opened != inode
         {
-            let words = format!(
+            let message = format!(
                 "a reader of {path} opened inode {opened} and sees bytes of inode {inode} from byte {at} on"
             );
-            self.broken(Broken::WrongBytes, path, &words);
+            self.broken(ViolationKind::WrongBytes, path, &message);
             return false;
         }
         reading.inode = reading.inode.or(inode);
@@ -110,11 +110,11 @@ impl Ledger {
     pub fn read_whole(&mut self, reading: &Reading, length: u64) {
         let end = reading.position + reading.rest.len() as u64;
         if end != length {
-            let words = format!(
+            let message = format!(
                 "a reader of {} was told of {length} bytes and read {end}",
                 reading.path
             );
-            return self.broken(Broken::LostBytes, &reading.path, &words);
+            return self.broken(ViolationKind::LostBytes, &reading.path, &message);
         }
         self.count_reading(length);
         let Some(inode) = reading.inode else { return };
@@ -123,7 +123,7 @@ impl Ledger {
 
     /// Records a read error. The error is checked at the end of the run, once it is known whether
     /// the file still exists.
-    pub fn read_failed(&mut self, reading: Reading, is_gone: bool, words: String) {
+    pub fn read_failed(&mut self, reading: Reading, is_gone: bool, message: String) {
         if let Some(inode) = reading.inode {
             let until = self.now();
             self.failed_readings.push(FailedReading {
@@ -132,7 +132,7 @@ impl Ledger {
                 began: reading.began,
                 until,
                 is_gone,
-                words,
+                message,
             });
         }
     }
@@ -147,5 +147,5 @@ pub(crate) struct FailedReading {
     pub(crate) until: Moment,
     /// Whether the error said that the file was replaced or deleted.
     pub(crate) is_gone: bool,
-    pub(crate) words: String,
+    pub(crate) message: String,
 }

@@ -1,6 +1,6 @@
 //! Tests that the ledger reports real violations and has no false positives.
 
-use contention::{Broken, Habits, Ledger, Outcome, SessionNumber, SharedLedger};
+use contention::{Ledger, OperationMix, Outcome, SessionNumber, SharedLedger, ViolationKind};
 use hadal_types::InodeId;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -11,15 +11,17 @@ const OTHER: InodeId = InodeId(12);
 
 struct Scene {
     ledger: SharedLedger,
-    broken: Rc<RefCell<Vec<Broken>>>,
+    broken: Rc<RefCell<Vec<ViolationKind>>>,
 }
 
 impl Scene {
     fn new() -> Self {
-        let broken: Rc<RefCell<Vec<Broken>>> = Rc::default();
-        let told = Rc::clone(&broken);
-        let habits = Habits::of(0, 1 << 10, 1_000);
-        let ledger = Ledger::shared(habits, move |what, _| told.borrow_mut().push(what));
+        let broken: Rc<RefCell<Vec<ViolationKind>>> = Rc::default();
+        let reported = Rc::clone(&broken);
+        let operation_mix = OperationMix::of(0, 1 << 10, 1_000);
+        let ledger = Ledger::shared(operation_mix, move |what, _| {
+            reported.borrow_mut().push(what)
+        });
         Self { ledger, broken }
     }
 
@@ -45,8 +47,8 @@ impl Scene {
 
     fn cut(&self, length: u64, outcome: Outcome) {
         let mut ledger = self.ledger.borrow_mut();
-        let cut = ledger.cut_begins(length);
-        ledger.cut_ended(cut, outcome);
+        let cut = ledger.truncation_begins(length);
+        ledger.truncation_ended(cut, outcome);
     }
 
     fn only(&self, inode: InodeId) {
@@ -54,13 +56,13 @@ impl Scene {
         self.ledger.borrow_mut().check_names(&there);
     }
 
-    fn broken(&self) -> Vec<Broken> {
+    fn broken(&self) -> Vec<ViolationKind> {
         self.broken.take()
     }
 }
 
 #[test]
-fn a_reader_may_see_one_file_only() {
+fn reader_must_see_only_one_file() {
     let scene = Scene::new();
     let (_, one) = scene.write(ONE, 0, 80);
     let (_, other) = scene.write(OTHER, 0, 160);
@@ -68,19 +70,19 @@ fn a_reader_may_see_one_file_only() {
     scene.read(&other);
     assert_eq!(scene.broken(), []);
     scene.read(&[&one[..], &other[80..]].concat());
-    assert_eq!(scene.broken()[0], Broken::WrongBytes);
+    assert_eq!(scene.broken()[0], ViolationKind::WrongBytes);
     scene.read(&[0; 16]);
-    assert_eq!(scene.broken()[0], Broken::WrongBytes);
+    assert_eq!(scene.broken()[0], ViolationKind::WrongBytes);
 }
 
 #[test]
-fn acknowledged_bytes_may_go_only_by_a_cut_that_fits() {
+fn only_a_matching_truncation_explains_missing_acknowledged_bytes() {
     for (cut, outcome, lost) in [
-        (None, Outcome::Done, vec![Broken::LostBytes]),
+        (None, Outcome::Done, vec![ViolationKind::LostBytes]),
         (Some(40), Outcome::Done, vec![]),
         (Some(40), Outcome::Unknown, vec![]),
-        (Some(40), Outcome::Refused, vec![Broken::LostBytes]),
-        (Some(48), Outcome::Done, vec![Broken::LostBytes]),
+        (Some(40), Outcome::Refused, vec![ViolationKind::LostBytes]),
+        (Some(48), Outcome::Done, vec![ViolationKind::LostBytes]),
     ] {
         let scene = Scene::new();
         let (_, bytes) = scene.write(ONE, 0, 80);
@@ -93,7 +95,7 @@ fn acknowledged_bytes_may_go_only_by_a_cut_that_fits() {
 }
 
 #[test]
-fn what_was_cut_and_written_again_is_of_both_writers() {
+fn truncated_and_appended_file_holds_bytes_from_both_writers() {
     let scene = Scene::new();
     let (_, first) = scene.write(ONE, 0, 80);
     scene.cut(40, Outcome::Done);
@@ -101,15 +103,15 @@ fn what_was_cut_and_written_again_is_of_both_writers() {
     scene.read(&[&first[..40], &second].concat());
     assert_eq!(scene.broken(), []);
     scene.read(&first[..40]);
-    assert_eq!(scene.broken(), [Broken::LostBytes]);
+    assert_eq!(scene.broken(), [ViolationKind::LostBytes]);
 }
 
 #[test]
-fn a_file_may_vanish_only_if_somebody_removed_it() {
+fn file_may_vanish_only_if_it_was_removed() {
     for (removals, outcome, lost) in [
-        (0, Outcome::Done, vec![Broken::LostBytes]),
-        (1, Outcome::Done, vec![Broken::LostBytes]),
-        (2, Outcome::Refused, vec![Broken::LostBytes]),
+        (0, Outcome::Done, vec![ViolationKind::LostBytes]),
+        (1, Outcome::Done, vec![ViolationKind::LostBytes]),
+        (2, Outcome::Refused, vec![ViolationKind::LostBytes]),
         (2, Outcome::Unknown, vec![]),
         (2, Outcome::Done, vec![]),
     ] {
@@ -128,13 +130,13 @@ fn a_file_may_vanish_only_if_somebody_removed_it() {
 }
 
 #[test]
-fn a_maker_may_remove_its_own_bytes_and_no_others() {
+fn creator_may_remove_only_its_own_bytes() {
     let scene = Scene::new();
-    let (maker, _) = scene.write(ONE, 0, 8);
-    scene.ledger.borrow_mut().gives_up(maker);
+    let (creator, _) = scene.write(ONE, 0, 8);
+    scene.ledger.borrow_mut().gives_up(creator);
     scene.only(OTHER);
     assert_eq!(scene.broken(), []);
     scene.write(ONE, 8, 8);
     scene.only(OTHER);
-    assert_eq!(scene.broken(), [Broken::LostBytes]);
+    assert_eq!(scene.broken(), [ViolationKind::LostBytes]);
 }

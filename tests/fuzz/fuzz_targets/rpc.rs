@@ -35,8 +35,8 @@ fn frames(buffer: &mut BytesMut) -> (Vec<Frame>, usize) {
         match take_frame(buffer) {
             Ok(Some(frame)) => found.push(frame),
             Ok(None) => {
-                let promised = frame_length(buffer).expect("taking the frame found it in order");
-                assert!(promised.is_none_or(|length| length <= FRAME_LEN_MAX + 4));
+                let declared = frame_length(buffer).expect("taking the frame found it in order");
+                assert!(declared.is_none_or(|length| length <= FRAME_LEN_MAX + 4));
                 return (found, buffer.len());
             }
             Err(error) => {

@@ -14,17 +14,17 @@ fuzz_target!(|bytes: &[u8]| {
         return;
     };
     match &operation {
-        Operation::WriteBlock(asked) => {
-            let base = &asked.header.base_header;
+        Operation::WriteBlock(request) => {
+            let base = &request.header.base_header;
             drop((base.block.block(), base.block.pool()));
             drop(base.token.as_ref().map(TokenProto::block_token));
-            if let Ok(checksum) = DataChecksum::parse(&asked.requested_checksum) {
+            if let Ok(checksum) = DataChecksum::parse(&request.requested_checksum) {
                 assert!(checksum.verify(bytes, &checksum.compute(bytes)).is_ok());
             }
-            for target in &asked.targets {
+            for target in &request.targets {
                 drop(target.target(StorageUuid(0)));
             }
-            for storage in &asked.target_storage_ids {
+            for storage in &request.target_storage_ids {
                 let _ = parse_storage(storage);
             }
         }

@@ -14,7 +14,7 @@ pub fn hadal() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| match std::env::var_os("HADAL_BIN") {
         Some(path) => path.into(),
-        None => beside_this_test(),
+        None => from_build_dir(),
     })
 }
 
@@ -43,7 +43,7 @@ pub fn example(package: &str, name: &str) -> PathBuf {
     )
 }
 
-fn beside_this_test() -> PathBuf {
+fn from_build_dir() -> PathBuf {
     program("hadal", &["-p", "hadal"])
 }
 

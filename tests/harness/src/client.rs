@@ -182,7 +182,7 @@ impl TestClient {
     /// respond.
     #[must_use]
     pub fn states(&self, dfs: &Dfs) -> Vec<(String, Option<HaState>)> {
-        let asked = self.config.cluster.namenodes.iter().map(async |member| {
+        let queries = self.config.cluster.namenodes.iter().map(async |member| {
             let expect = Expect::node(Role::Namenode, member.id.clone());
             let call = dfs.admin(member.address, &expect, &Request::GetStatus);
             let answer = tokio::time::timeout(Duration::from_millis(STATE_WAIT_MS), call).await;
@@ -192,7 +192,7 @@ impl TestClient {
             };
             (member.id.clone(), state)
         });
-        self.block_on(futures_util::future::join_all(asked))
+        self.block_on(futures_util::future::join_all(queries))
     }
 }
 

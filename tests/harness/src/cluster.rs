@@ -344,7 +344,7 @@ impl TestCluster {
         processes(&self.root())
     }
 
-    fn tell_logs(&self) {
+    fn print_logs(&self) {
         for id in self.ids() {
             let text = self.log(&id);
             let lines: Vec<&str> = text.lines().collect();
@@ -359,7 +359,7 @@ impl Drop for TestCluster {
         if std::thread::panicking() {
             // Let the reaper kill the nodes. A graceful shutdown could hang and hide the original
             // failure.
-            self.tell_logs();
+            self.print_logs();
         } else {
             self.dev(&["down"]);
         }

@@ -174,17 +174,17 @@ async fn step(
     number: u64,
     seen: &Mutex<Seen>,
 ) -> Result<(), (String, ClientError)> {
-    let told = |what: String| move |error| (what, error);
+    let context = |what: String| move |error| (what, error);
     let changed = |start: Instant| lock(seen).changes.push((start, Instant::now()));
     let wrong = |what: String| lock(seen).errors.push(what);
     let path = format!("{own}/d{number}");
     let start = Instant::now();
     let made = dfs.mkdirs(&path, 0o755, false).await;
-    made.map_err(told(format!("mkdirs {path}")))?;
+    made.map_err(context(format!("mkdirs {path}")))?;
     changed(start);
     lock(seen).there.insert(path.clone());
     let status = dfs.try_file_status(&path).await;
-    if status.map_err(told(format!("status {path}")))?.is_none() {
+    if status.map_err(context(format!("status {path}")))?.is_none() {
         wrong(format!("{path} is not there after it was acknowledged"));
     }
     if !number.is_multiple_of(FILE_EVERY) {
@@ -196,30 +196,30 @@ async fn step(
     let mut out = dfs
         .create(&new, &CreateOptions::default())
         .await
-        .map_err(told(format!("create {new}")))?;
+        .map_err(context(format!("create {new}")))?;
     changed(start);
     let written = out.write_all(content.as_bytes()).await;
-    written.map_err(told(format!("write {new}")))?;
+    written.map_err(context(format!("write {new}")))?;
     let start = Instant::now();
-    out.close().await.map_err(told(format!("close {new}")))?;
+    out.close().await.map_err(context(format!("close {new}")))?;
     changed(start);
     let start = Instant::now();
     let renamed = dfs.rename(&new, &kept, false).await;
-    renamed.map_err(told(format!("rename {new}")))?;
+    renamed.map_err(context(format!("rename {new}")))?;
     changed(start);
     lock(seen).there.insert(kept.clone());
     let mut file = dfs
         .open(&kept)
         .await
-        .map_err(told(format!("open {kept}")))?;
+        .map_err(context(format!("open {kept}")))?;
     let read = file.read_to_end().await;
-    if read.map_err(told(format!("read {kept}")))? != content.as_bytes() {
+    if read.map_err(context(format!("read {kept}")))? != content.as_bytes() {
         wrong(format!("{kept} has another content than was written"));
     }
     if number.is_multiple_of(2 * FILE_EVERY) {
         let start = Instant::now();
         let deleted = dfs.delete(&kept, false).await;
-        if !deleted.map_err(told(format!("delete {kept}")))? {
+        if !deleted.map_err(context(format!("delete {kept}")))? {
             wrong(format!("{kept} was gone when it was deleted"));
         }
         changed(start);

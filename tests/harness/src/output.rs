@@ -61,8 +61,8 @@ pub fn run(command: &mut Command) -> Output {
         if Instant::now() > deadline {
             child.kill().expect("kill");
             child.wait().expect("the child's status");
-            let told = String::from_utf8_lossy(&read(&mut err)).into_owned();
-            panic!("{command:?} does not end; it said: {told}");
+            let stderr_text = String::from_utf8_lossy(&read(&mut err)).into_owned();
+            panic!("{command:?} does not end; it said: {stderr_text}");
         }
         std::thread::sleep(POLL);
     };

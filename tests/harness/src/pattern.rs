@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_part_is_a_part_of_the_whole() {
+    fn any_range_matches_the_full_pattern() {
         let pattern = Pattern(7);
         let all = pattern.bytes(0, 100);
         for from in 0..50 {

@@ -11,7 +11,7 @@ const RANGE: u16 = 100;
 const USUAL: Range<u16> = 21_000..29_000;
 const ANY: Range<u16> = 10_000..65_000;
 /// Linux's default ephemeral port range.
-const CLIENTS: (u16, u16) = (32_768, 60_999);
+const EPHEMERAL: (u16, u16) = (32_768, 60_999);
 
 /// A range of 100 ports, reserved until dropped. All of them were free when the range was reserved,
 /// and a lock file keeps tests in other processes from using them.
@@ -28,9 +28,9 @@ impl Ports {
     ///
     /// Panics if no range is free.
     pub fn take() -> Self {
-        let told = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
-        let clients = told.ok().as_deref().and_then(parse).unwrap_or(CLIENTS);
-        let mut bases = bases(clients);
+        let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
+        let ephemeral = text.ok().as_deref().and_then(parse).unwrap_or(EPHEMERAL);
+        let mut bases = bases(ephemeral);
         let start = std::process::id() as usize % bases.len();
         bases.rotate_left(start);
         let found = bases.iter().copied().find_map(Self::try_take);
@@ -62,8 +62,8 @@ impl Ports {
 }
 
 /// Parses the bounds of the ephemeral port range.
-fn parse(told: &str) -> Option<(u16, u16)> {
-    let (low, high) = told.trim().split_once(char::is_whitespace)?;
+fn parse(text: &str) -> Option<(u16, u16)> {
+    let (low, high) = text.trim().split_once(char::is_whitespace)?;
     Some((low.parse().ok()?, high.trim().parse().ok()?))
 }
 
@@ -87,10 +87,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_of_clients_are_left_to_them() {
-        assert_eq!(parse("32768\t60999\n"), Some(CLIENTS));
+    fn ephemeral_ports_are_avoided() {
+        assert_eq!(parse("32768\t60999\n"), Some(EPHEMERAL));
         assert_eq!(parse("many"), None);
-        let usual = bases(CLIENTS);
+        let usual = bases(EPHEMERAL);
         assert_eq!((usual.len(), usual[0], usual[79]), (80, 21_000, 28_900));
         let below = bases((15_000, 65_535));
         assert_eq!((below[0], below.last()), (10_000, Some(&14_900)));

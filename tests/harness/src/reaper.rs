@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_the_directory_ends_with_the_reaper_and_nothing_else() {
+    fn dropping_the_reaper_kills_only_matching_processes() {
         let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let reaper = Reaper::over(own.path());
         let (mut killed, mut left) = (endless(own.path()), endless(other.path()));

@@ -39,8 +39,8 @@ impl TestCluster {
             let located = located.map_err(|error| error.to_string())?;
             let mut found = Vec::new();
             for id in self.datanode_ids() {
-                let told = self.debug(&["dn-replicas", "--id", &id])?;
-                let all = told["replicas"].as_array().cloned().unwrap_or_default();
+                let response = self.debug(&["dn-replicas", "--id", &id])?;
+                let all = response["replicas"].as_array().cloned().unwrap_or_default();
                 found.extend(all.iter().map(|replica| Replica {
                     block: replica["block"].as_u64().expect("an id"),
                     stamp: replica["generation_stamp"].as_u64().expect("a stamp"),
@@ -53,12 +53,12 @@ impl TestCluster {
             found.sort();
             for block in located.blocks.iter().map(|located| located.block) {
                 let of_it: Vec<_> = found.iter().filter(|r| r.block == block.id.0).collect();
-                let as_told = |replica: &&Replica| {
+                let matches_block = |replica: &&Replica| {
                     replica.stamp == block.generation_stamp.0
                         && replica.length == block.length
                         && replica.state.eq_ignore_ascii_case("FINALIZED")
                 };
-                if of_it.len() != count || !of_it.iter().all(as_told) {
+                if of_it.len() != count || !of_it.iter().all(matches_block) {
                     return Err(format!("the NameNode has {block}, the DataNodes {of_it:?}"));
                 }
             }

@@ -64,12 +64,12 @@ impl<'a> Roles<'a> {
     /// waiting for DataNode reports.
     pub fn hand_over(&self, options: &[&str], from: &str, to: &str) {
         eventually("the active role is handed over", SOON, || {
-            let order = ["haadmin", "-failover", from, to];
-            let told = self.cluster.run(&[options, &order].concat());
+            let command = ["haadmin", "-failover", from, to];
+            let output = self.cluster.run(&[options, &command].concat());
             // A command that timed out may still have taken effect.
             let is_active = || self.states().contains(&(to.into(), Some(HaState::Active)));
-            let is_done = told.stdout.contains("successful") || is_active();
-            is_done.then_some(()).ok_or(told.stderr)
+            let is_done = output.stdout.contains("successful") || is_active();
+            is_done.then_some(()).ok_or(output.stderr)
         });
     }
 

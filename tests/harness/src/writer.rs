@@ -10,9 +10,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 #[derive(Debug)]
 pub struct Writer {
     process: Child,
-    orders: ChildStdin,
+    commands: ChildStdin,
     /// The process's output lines, forwarded by a thread that exits when the process does.
-    answers: Receiver<String>,
+    responses: Receiver<String>,
 }
 
 impl Writer {
@@ -59,22 +59,22 @@ impl Writer {
             .spawn()
             .expect("harness-writer starts");
         let output = BufReader::new(process.stdout.take().expect("piped"));
-        let (said, answers) = channel();
+        let (tx, responses) = channel();
         std::thread::spawn(move || {
             let lines = output.lines().map_while(Result::ok);
-            lines.map(|line| said.send(line)).all(|sent| sent.is_ok())
+            lines.map(|line| tx.send(line)).all(|sent| sent.is_ok())
         });
         let mut writer = Self {
-            orders: process.stdin.take().expect("piped"),
-            answers,
+            commands: process.stdin.take().expect("piped"),
+            responses,
             process,
         };
-        let opened = writer.answer();
+        let opened = writer.read_response();
         (writer, opened)
     }
 
-    fn answer(&mut self) -> Result<u64, String> {
-        let line = match self.answers.recv_timeout(LIMIT) {
+    fn read_response(&mut self) -> Result<u64, String> {
+        let line = match self.responses.recv_timeout(LIMIT) {
             Ok(line) => line,
             Err(RecvTimeoutError::Timeout) => {
                 panic!("the writer does not answer within {} s", LIMIT.as_secs())
@@ -98,9 +98,9 @@ impl Writer {
     ///
     /// Panics if the process has exited or does not respond.
     #[track_caller]
-    pub fn order(&mut self, line: &str) -> Result<u64, String> {
-        writeln!(self.orders, "{line}").expect("the writer lives");
-        self.answer()
+    pub fn command(&mut self, line: &str) -> Result<u64, String> {
+        writeln!(self.commands, "{line}").expect("the writer lives");
+        self.read_response()
     }
 
     /// Writes `length` bytes and flushes them with `hflush` or `hsync`. Returns the writer's
@@ -111,8 +111,8 @@ impl Writer {
     /// Panics if the write or the flush fails.
     #[track_caller]
     pub fn write(&mut self, length: usize, flush: &str) -> u64 {
-        self.order(&format!("write {length}")).expect("written");
-        self.order(flush).expect("flushed")
+        self.command(&format!("write {length}")).expect("written");
+        self.command(flush).expect("flushed")
     }
 
     /// Kills the writer with SIGKILL.

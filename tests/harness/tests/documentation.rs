@@ -91,7 +91,7 @@ fn links_lead_to_files_and_tests_that_exist() {
 }
 
 #[test]
-fn every_page_is_two_links_away_from_the_first() {
+fn every_page_is_within_two_links_of_the_readme() {
     let pages: BTreeMap<PathBuf, String> = files(&["md"])
         .into_iter()
         .map(|(page, text)| (page.canonicalize().expect("it was read"), text))
@@ -116,22 +116,22 @@ fn every_page_is_two_links_away_from_the_first() {
 }
 
 #[test]
-fn each_promise_has_an_id_of_its_own_and_comments_cite_no_other() {
-    let mut promises: BTreeMap<String, PathBuf> = BTreeMap::new();
+fn guarantee_ids_are_unique_and_cited_ids_exist() {
+    let mut guarantees: BTreeMap<String, PathBuf> = BTreeMap::new();
     for (page, text) in files(&["md"]) {
         let rows = text.lines().filter_map(|line| line.strip_prefix("| "));
         for id in rows.filter_map(|row| ids(row.split(" |").next()?).next()) {
-            if let Some(other) = promises.insert(id.to_owned(), page.clone()) {
+            if let Some(other) = guarantees.insert(id.to_owned(), page.clone()) {
                 panic!("{id} is in {} and in {}", other.display(), page.display());
             }
         }
     }
-    assert!(promises.len() > 100, "only {} promises", promises.len());
+    assert!(guarantees.len() > 100, "only {} promises", guarantees.len());
     let mut unknown = Vec::new();
     for (file, text) in files(&["rs"]) {
         let cited = comments(&text).flat_map(ids);
-        let strangers = cited.filter(|id| !promises.contains_key(*id));
-        unknown.extend(strangers.map(|id| format!("{}: {id}", file.display())));
+        let undefined = cited.filter(|id| !guarantees.contains_key(*id));
+        unknown.extend(undefined.map(|id| format!("{}: {id}", file.display())));
     }
     assert!(unknown.is_empty(), "{}", unknown.join("\n"));
 }

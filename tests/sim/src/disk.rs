@@ -57,7 +57,7 @@ use crate::node::NodeId;
 use crate::report::Counters;
 use crate::rng::{Rng, Stream};
 use crate::trace::{Tag, hash_name};
-use crate::world::{Fire, Handle, Shared};
+use crate::world::{Fire, Handle, WorldState};
 use buf::Pool;
 use content::WriteOp;
 use hadal_env::{ALIGN, DirEntry, Disk, DiskError, File, OpenOptions, Space};
@@ -133,7 +133,7 @@ pub(crate) fn complete(handle: &Handle, cell: &DiskCell, op: OpKey) {
 /// A node's handle to its disk, including the fault injection controls.
 #[derive(Clone)]
 pub struct SimDisk {
-    shared: Rc<Shared>,
+    shared: Rc<WorldState>,
     cell: Rc<DiskCell>,
     node: NodeId,
     incarnation: u32,
@@ -145,7 +145,7 @@ type Outcome = (Result<Reply, DiskError>, Option<SimBuf>);
 
 impl SimDisk {
     pub(crate) fn new(
-        shared: Rc<Shared>,
+        shared: Rc<WorldState>,
         cell: Rc<DiskCell>,
         node: NodeId,
         incarnation: u32,
@@ -162,7 +162,7 @@ impl SimDisk {
 
     /// Submits an operation and waits for its result. Never returns if the calling process has
     /// exited.
-    async fn ask(&self, path: &Path, request: Request, buf: Option<SimBuf>) -> Outcome {
+    async fn perform_op(&self, path: &Path, request: Request, buf: Option<SimBuf>) -> Outcome {
         if !self.shared.alive(self.node, self.incarnation) {
             return std::future::pending().await;
         }
@@ -200,7 +200,7 @@ impl SimDisk {
     }
 
     async fn done(&self, path: &Path, request: Request) -> Result<(), DiskError> {
-        self.ask(path, request, None).await.0.map(|_| ())
+        self.perform_op(path, request, None).await.0.map(|_| ())
     }
 }
 
@@ -258,7 +258,7 @@ impl Disk for SimDisk {
             path: path.to_path_buf(),
             options,
         };
-        match self.ask(path, request, None).await.0? {
+        match self.perform_op(path, request, None).await.0? {
             Reply::Opened(inode) => Ok(SimFile {
                 disk: self.clone(),
                 path: path.to_path_buf(),
@@ -281,7 +281,7 @@ impl Disk for SimDisk {
 
     async fn read_dir(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError> {
         match self
-            .ask(
+            .perform_op(
                 path,
                 Request::ReadDir {
                     path: path.to_path_buf(),
@@ -339,7 +339,7 @@ impl Disk for SimDisk {
 
     async fn exists(&self, path: &Path) -> Result<bool, DiskError> {
         match self
-            .ask(
+            .perform_op(
                 path,
                 Request::Exists {
                     path: path.to_path_buf(),
@@ -355,7 +355,7 @@ impl Disk for SimDisk {
     }
 
     async fn space(&self, path: &Path) -> Result<Space, DiskError> {
-        match self.ask(path, Request::Space, None).await.0? {
+        match self.perform_op(path, Request::Space, None).await.0? {
             Reply::Space(space) => Ok(space),
             other => mismatch(&other),
         }
@@ -363,7 +363,7 @@ impl Disk for SimDisk {
 
     async fn lock(&self, path: &Path) -> Result<SimLock, DiskError> {
         match self
-            .ask(
+            .perform_op(
                 path,
                 Request::Lock {
                     path: path.to_path_buf(),
@@ -463,7 +463,7 @@ impl File for SimFile {
             range,
             offset,
         };
-        let (outcome, buf) = self.disk.ask(&self.path, request, Some(buf)).await;
+        let (outcome, buf) = self.disk.perform_op(&self.path, request, Some(buf)).await;
         let outcome = outcome.map(|reply| match reply {
             Reply::Read(count) => count,
             other => mismatch(&other),
@@ -491,7 +491,7 @@ impl File for SimFile {
             direct,
             dsync,
         };
-        let (outcome, buf) = self.disk.ask(&self.path, request, Some(buf)).await;
+        let (outcome, buf) = self.disk.perform_op(&self.path, request, Some(buf)).await;
         (outcome.map(|_| ()), returned(buf))
     }
 
@@ -533,7 +533,7 @@ impl File for SimFile {
     async fn length(&self) -> Result<u64, DiskError> {
         match self
             .disk
-            .ask(&self.path, Request::Length { inode: self.inode }, None)
+            .perform_op(&self.path, Request::Length { inode: self.inode }, None)
             .await
             .0?
         {

@@ -4,9 +4,9 @@
 use crate::disk::SimDisk;
 use crate::network::SimNet;
 use crate::node::NodeId;
-use crate::report::Promise;
+use crate::report::Invariant;
 use crate::timers::TimerKey;
-use crate::world::{Handle, Shared, disarm, poll_until};
+use crate::world::{Handle, WorldState, disarm, poll_until};
 use hadal_env::{Clock, Compute, Env, Random, Runtime};
 use hadal_types::Tick;
 use std::future::Future;
@@ -18,7 +18,7 @@ use std::task::{Context, Poll};
 /// anything they send is dropped, and their futures never complete.
 #[derive(Clone)]
 pub struct SimEnv {
-    pub(crate) shared: Rc<Shared>,
+    pub(crate) shared: Rc<WorldState>,
     pub(crate) node: NodeId,
     pub(crate) incarnation: u32,
     net: SimNet,
@@ -153,14 +153,14 @@ impl Env for SimEnv {
         if length > most {
             let name = world.name(self.node);
             let detail = format!("{length} {queue} wait at {name}, {most} are the most");
-            world.violate(Promise::P9, detail);
+            world.violate(Invariant::P9, detail);
         }
     }
 }
 
 /// A future that sleeps until a deadline on the machine's own clock.
 struct Sleep {
-    shared: Rc<Shared>,
+    shared: Rc<WorldState>,
     machine: usize,
     deadline: Tick,
     timer: Option<TimerKey>,

@@ -210,7 +210,7 @@ mod tests {
 
     /// The totals in the README must match the table. If they do not, run `sim --figures`.
     #[test]
-    fn readme_shows_the_sums_of_the_record() {
+    fn readme_totals_match_the_recorded_runs() {
         let read = |name| fs::read_to_string(root().join(name)).expect(name);
         let readme = read("README.md");
         assert_eq!(

@@ -63,6 +63,6 @@ pub use env::SimEnv;
 pub use logged::logged;
 pub use network::{NetConfig, SimConn, SimListener, SimNet, SimRecv, SimSend, SimStream};
 pub use node::{Crash, NodeId, NodeSpec, Status};
-pub use report::{Counters, Promise, Violation};
+pub use report::{Counters, Invariant, Violation};
 pub use rng::{Rng, Stream};
 pub use world::{Handle, World, WorldConfig};

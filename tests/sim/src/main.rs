@@ -199,7 +199,7 @@ fn choose(options: &Options) -> Option<&'static dyn Scenario> {
     found
 }
 
-fn say(failure: &Failure) {
+fn print_failure(failure: &Failure) {
     println!(
         "FAILED seed {}: {}\n  repeat with: {}",
         failure.seed, failure.violation, failure.repeat
@@ -216,7 +216,7 @@ fn run(scenario: &'static dyn Scenario, options: &Options) -> ExitCode {
         planted,
         planted.is_some(),
         options.threads(),
-        &say,
+        &print_failure,
     );
     let (passed, failed) = (summary.passed, summary.failures.len());
     println!(
@@ -311,7 +311,7 @@ fn trace(scenario: &dyn Scenario, seed: u64, options: &Options) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(violation) => {
-            say(&Failure {
+            print_failure(&Failure {
                 seed,
                 violation,
                 repeat: run.repeat,

@@ -159,7 +159,7 @@ impl Nemesis {
                 .await;
             self.restart_some();
             if let Some(fault) = self.rng.pick(&self.faults).copied() {
-                self.strike(fault);
+                self.inject(fault);
             }
         }
         make_whole(&self.handle, &self.nodes);
@@ -206,7 +206,7 @@ impl Nemesis {
         disk.fail_op(k, fault);
     }
 
-    fn strike(&mut self, fault: Fault) {
+    fn inject(&mut self, fault: Fault) {
         let Some(node) = self.rng.pick(&self.nodes).copied() else {
             return;
         };

@@ -47,7 +47,7 @@ pub use tcp::{SimListener, SimStream};
 
 use crate::node::{NodeId, Status};
 use crate::trace::Tag;
-use crate::world::{Handle, Shared};
+use crate::world::{Handle, WorldState};
 use events::{wait_in, wake_all};
 use hadal_env::{Expect, Net, NetError, NetErrorKind};
 use hadal_types::{FormatRange, Principal};
@@ -101,7 +101,7 @@ impl Default for NetConfig {
 /// A network endpoint that belongs to one of a node's processes.
 #[derive(Clone)]
 pub struct SimNet {
-    shared: Rc<Shared>,
+    shared: Rc<WorldState>,
     node: NodeId,
     incarnation: u32,
     endpoint: usize,
@@ -115,7 +115,12 @@ enum Attempt {
 }
 
 impl SimNet {
-    pub(crate) fn new(shared: Rc<Shared>, node: NodeId, incarnation: u32, endpoint: usize) -> Self {
+    pub(crate) fn new(
+        shared: Rc<WorldState>,
+        node: NodeId,
+        incarnation: u32,
+        endpoint: usize,
+    ) -> Self {
         Self {
             shared,
             node,
@@ -160,11 +165,11 @@ impl SimNet {
                 format!("{addr}: the dial failed (injected)"),
             ));
         }
-        if let Err(words) = fits(&principal, expect) {
+        if let Err(message) = fits(&principal, expect) {
             net.counters.refused += 1;
             return Attempt::Refused(NetError::new(
                 NetErrorKind::Untrusted,
-                format!("{addr}: {words}"),
+                format!("{addr}: {message}"),
             ));
         }
         let is_revoked = net.revoked.contains(&peer) || net.revoked.contains(&self.node);

@@ -16,7 +16,7 @@ const PLANTED: Range<u64> = 0..300;
 const PLANTED_MINUTES: u64 = 2;
 /// The scenarios that run in addition to the full cluster, with the number of seeds for each. Each
 /// seed runs for one virtual minute.
-const BESIDE: [(&str, u64); 4] = [
+const OTHER_SCENARIOS: [(&str, u64); 4] = [
     ("duel", 500),
     ("contention", 2000),
     ("quic", 2000),
@@ -52,7 +52,7 @@ impl Nightly {
         };
         let mut good = is_deterministic(cluster, self.share(DETERMINISM));
         good &= finds_planted(self.threads);
-        for (name, seeds) in BESIDE {
+        for (name, seeds) in OTHER_SCENARIOS {
             let scenario = find(Some(name)).expect("it is in the registry");
             good &= sweep_and_record(scenario, self.share(seeds), 1, self.threads);
         }
@@ -80,7 +80,7 @@ fn sweep_and_record(
         None,
         false,
         threads,
-        &crate::say,
+        &crate::print_failure,
     );
     let failed = summary.failures.len() as u64;
     let runs = (summary.passed + failed).max(1);
@@ -112,10 +112,10 @@ fn hash_of(scenario: &dyn Scenario, seed: u64) -> u64 {
 
 fn is_deterministic(scenario: &dyn Scenario, seeds: Range<u64>) -> bool {
     let range = format!("{}..{}", seeds.start, seeds.end);
-    let asked = range.clone();
+    let seeds_arg = range.clone();
     let elsewhere = std::thread::spawn(move || {
         Command::new(std::env::current_exe()?)
-            .args(["--hashes", "--minutes", "1", "--seeds", &asked])
+            .args(["--hashes", "--minutes", "1", "--seeds", &seeds_arg])
             .output()
     });
     let here: Vec<(u64, u64, u64)> = seeds
@@ -132,9 +132,9 @@ fn is_deterministic(scenario: &dyn Scenario, seeds: Range<u64>) -> bool {
     let differing: Vec<u64> = here
         .into_iter()
         .filter(|(seed, once, again)| {
-            let told = format!("seed {seed} trace hash {once:#018x} ");
+            let expected = format!("seed {seed} trace hash {once:#018x} ");
             let line = lines.next();
-            once != again || !line.is_some_and(|line| line.starts_with(&told))
+            once != again || !line.is_some_and(|line| line.starts_with(&expected))
         })
         .map(|(seed, _, _)| seed)
         .collect();
@@ -162,7 +162,7 @@ fn finds_planted(threads: usize) -> bool {
                     "planted {bug} in {}: seed {}, {}",
                     scenario.name(),
                     failure.seed,
-                    failure.violation.promise
+                    failure.violation.invariant
                 ),
                 None => missed.push(format!("{bug} in {}", scenario.name())),
             }

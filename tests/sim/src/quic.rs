@@ -25,7 +25,7 @@ pub use socket::{DatagramCounters, DatagramFaults};
 use crate::disk::SimDisk;
 use crate::env::SimEnv;
 use crate::rng::{Rng, Stream};
-use crate::world::{Handle, Shared};
+use crate::world::{Handle, WorldState};
 use hadal_env::{Clock, Compute, Env, Random, Runtime};
 use hadal_quic::{Identity, QuicNet, TransportError, TransportOptions};
 use hadal_types::Tick;
@@ -46,7 +46,7 @@ thread_local! {
 /// A world's datagram network.
 pub(crate) struct Hub {
     index: usize,
-    shared: Weak<Shared>,
+    shared: Weak<WorldState>,
     state: RefCell<State>,
 }
 
@@ -55,7 +55,7 @@ impl Hub {
     ///
     /// # Panics
     /// Panics if called on a thread other than the world's.
-    pub(crate) fn find(index: usize) -> Option<(Rc<Self>, Rc<Shared>)> {
+    pub(crate) fn find(index: usize) -> Option<(Rc<Self>, Rc<WorldState>)> {
         let hub = HUBS.with(|hubs| {
             let hubs = hubs.borrow();
             let hub = hubs

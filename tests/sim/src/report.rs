@@ -6,7 +6,7 @@ use std::fmt;
 
 /// The invariants that a run checks. See `README.md` for details.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Promise {
+pub enum Invariant {
     /// Namespace operations are linearizable, and each takes effect at most once.
     P1,
     /// No acknowledged edit is lost.
@@ -29,7 +29,7 @@ pub enum Promise {
     P10,
 }
 
-impl fmt::Display for Promise {
+impl fmt::Display for Invariant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
@@ -39,14 +39,14 @@ impl fmt::Display for Promise {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
     /// The invariant that was violated.
-    pub promise: Promise,
+    pub invariant: Invariant,
     /// A human-readable description of what was observed.
     pub detail: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.promise, self.detail)
+        write!(f, "{}: {}", self.invariant, self.detail)
     }
 }
 
@@ -95,16 +95,16 @@ impl fmt::Display for Counters {
 
 thread_local! {
     static CAUGHT: Cell<bool> = const { Cell::new(false) };
-    static WORDS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    static PANIC_MESSAGES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Reports that a task panicked. The message includes the seed and the command that reproduces the
 /// run.
-pub(crate) fn panicked(words: &str) {
+pub(crate) fn panicked(message: &str) {
     if CAUGHT.get() {
-        WORDS.with_borrow_mut(|all| all.push(words.to_owned()));
+        PANIC_MESSAGES.with_borrow_mut(|all| all.push(message.to_owned()));
     } else {
-        eprintln!("{words}");
+        eprintln!("{message}");
     }
 }
 
@@ -112,10 +112,10 @@ pub(crate) fn panicked(words: &str) {
 pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     install_hook();
     CAUGHT.set(true);
-    WORDS.with_borrow_mut(Vec::clear);
+    PANIC_MESSAGES.with_borrow_mut(Vec::clear);
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
     CAUGHT.set(false);
-    result.map_err(|_| WORDS.with_borrow_mut(|all| std::mem::take(all).join("; ")))
+    result.map_err(|_| PANIC_MESSAGES.with_borrow_mut(|all| std::mem::take(all).join("; ")))
 }
 
 /// Installs a hook that records panics inside [`catch`] and prints all other panics as usual.
@@ -125,7 +125,7 @@ fn install_hook() {
         let usual = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
             if CAUGHT.get() {
-                WORDS.with_borrow_mut(|all| all.push(info.to_string()));
+                PANIC_MESSAGES.with_borrow_mut(|all| all.push(info.to_string()));
             } else {
                 usual(info);
             }

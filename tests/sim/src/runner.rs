@@ -46,7 +46,7 @@ const SEEDS_MIN: u64 = 300;
 /// A counter that stayed below its floor, meaning that the sweep did not exercise the event often
 /// enough.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Short {
+pub struct Shortfall {
     /// The name of the counter.
     pub name: &'static str,
     /// The value that the counter reached.
@@ -58,14 +58,19 @@ pub struct Short {
 /// Returns the counters that are below their floors after `seeds` runs of `minutes` virtual minutes
 /// each. Returns an empty list if there were too few seeds to tell.
 #[must_use]
-pub fn short(scenario: &dyn Scenario, counters: &Counters, seeds: u64, minutes: u64) -> Vec<Short> {
+pub fn short(
+    scenario: &dyn Scenario,
+    counters: &Counters,
+    seeds: u64,
+    minutes: u64,
+) -> Vec<Shortfall> {
     if seeds < SEEDS_MIN {
         return Vec::new();
     }
     let floor = FLOOR * seeds * minutes / (FULL_SEEDS * FULL_MINUTES);
     let names = scenario.exercised().iter();
     names
-        .map(|name| Short {
+        .map(|name| Shortfall {
             name,
             count: counters.get(name),
             floor,
@@ -83,8 +88,8 @@ pub fn is_full(seeds: u64, minutes: u64) -> bool {
 /// Returns the CPU time used by this thread, in seconds.
 fn cpu_seconds() -> f64 {
     static START: OnceLock<Instant> = OnceLock::new();
-    let told = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
-    let nanos = told.and_then(|text| text.split(' ').next()?.parse::<f64>().ok());
+    let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
+    let nanos = schedstat.and_then(|text| text.split(' ').next()?.parse::<f64>().ok());
     nanos.map_or_else(
         || START.get_or_init(Instant::now).elapsed().as_secs_f64(),
         |nanos| nanos / 1e9,

@@ -1,7 +1,7 @@
 //! The interface for scenarios, which define what a simulation runs.
 
 use crate::disk::Omissions;
-use crate::report::{Counters, Promise, Violation, catch};
+use crate::report::{Counters, Invariant, Violation, catch};
 use crate::world::{Handle, World, WorldConfig};
 use std::io::Write;
 use std::time::Duration;
@@ -195,10 +195,10 @@ pub fn find(name: Option<&str>) -> Option<&'static dyn Scenario> {
 pub fn run_caught(scenario: &dyn Scenario, run: &mut Run<'_>) -> Result<Counters, Violation> {
     #[cfg(planted_faults)]
     let _planted = run.planted.map(crate::planted::plant);
-    catch(|| scenario.run(run)).unwrap_or_else(|words| {
+    catch(|| scenario.run(run)).unwrap_or_else(|message| {
         Err(Violation {
-            promise: Promise::P10,
-            detail: format!("panic: {words}"),
+            invariant: Invariant::P10,
+            detail: format!("panic: {message}"),
         })
     })
 }

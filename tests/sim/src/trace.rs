@@ -36,7 +36,7 @@ impl Trace {
         self.hash = (self.hash.rotate_left(5) ^ value).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
 
-    /// Adds an event to the hash. `words` is called only if logging is enabled.
+    /// Adds an event to the hash. `describe` is called only if logging is enabled.
     #[inline]
     pub(crate) fn event(
         &mut self,
@@ -44,7 +44,7 @@ impl Trace {
         tag: Tag,
         a: u64,
         b: u64,
-        words: impl FnOnce() -> String,
+        describe: impl FnOnce() -> String,
     ) {
         self.events += 1;
         self.fold(now);
@@ -52,7 +52,7 @@ impl Trace {
         self.fold(b);
         if let Some(log) = &mut self.log {
             // Ignore write errors, because logging must not affect the run.
-            let _ = writeln!(log, "{:>15.6} {:?} {}", now as f64 / 1e9, tag, words());
+            let _ = writeln!(log, "{:>15.6} {:?} {}", now as f64 / 1e9, tag, describe());
         }
     }
 

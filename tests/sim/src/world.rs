@@ -5,7 +5,7 @@ use crate::disk::{DiskCell, DiskConfig, OpKey};
 use crate::executor::{Executor, Running, TaskFuture};
 use crate::network::{NetConfig, NetEvent, NetState};
 use crate::node::{Machine, Node, NodeId, Status};
-use crate::report::{self, Counters, Promise, Violation};
+use crate::report::{self, Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::timers::{TimerKey, Timers};
 use crate::trace::{Tag, Trace, hash_name};
@@ -59,7 +59,7 @@ pub(crate) enum Fire {
 
 /// The entire state of a world. Its cells are borrowed only briefly, and never while a task is
 /// running.
-pub(crate) struct Shared {
+pub(crate) struct WorldState {
     pub(crate) config: WorldConfig,
     pub(crate) now: Cell<u64>,
     pub(crate) executor: RefCell<Executor>,
@@ -80,12 +80,12 @@ pub(crate) struct Shared {
     counters: RefCell<Counters>,
 }
 
-impl Shared {
+impl WorldState {
     #[inline]
-    pub(crate) fn note(&self, tag: Tag, a: u64, b: u64, words: impl FnOnce() -> String) {
+    pub(crate) fn note(&self, tag: Tag, a: u64, b: u64, describe: impl FnOnce() -> String) {
         self.trace
             .borrow_mut()
-            .event(self.now.get(), tag, a, b, words);
+            .event(self.now.get(), tag, a, b, describe);
     }
 
     pub(crate) fn arm(&self, at: u64, fire: Fire) -> TimerKey {
@@ -137,7 +137,7 @@ impl Shared {
 /// A handle to the world, for the controllers, checkers and fault schedules that run inside it.
 #[derive(Clone)]
 pub struct Handle {
-    pub(crate) shared: Rc<Shared>,
+    pub(crate) shared: Rc<WorldState>,
 }
 
 /// A simulated world. Dereferences to [`Handle`], which provides the methods that control it.
@@ -184,7 +184,7 @@ impl World {
     #[must_use]
     pub fn with_config(config: WorldConfig) -> Self {
         let seed = config.seed;
-        let shared = Rc::new(Shared {
+        let shared = Rc::new(WorldState {
             now: Cell::new(0),
             executor: RefCell::new(Executor::new()),
             timers: RefCell::new(Timers::new()),
@@ -300,11 +300,11 @@ impl Handle {
 
     /// Records an invariant violation and stops the run immediately, even when called from a task.
     /// Only the first violation is kept.
-    pub fn violate(&self, promise: Promise, detail: impl Into<String>) {
+    pub fn violate(&self, invariant: Invariant, detail: impl Into<String>) {
         let mut slot = self.shared.violation.borrow_mut();
         if slot.is_none() {
             *slot = Some(Violation {
-                promise,
+                invariant,
                 detail: detail.into(),
             });
         }
@@ -506,7 +506,7 @@ impl Handle {
 
 /// A future that completes at a given world time.
 struct WorldSleep {
-    shared: Rc<Shared>,
+    shared: Rc<WorldState>,
     at: u64,
     timer: Option<TimerKey>,
 }
@@ -527,7 +527,7 @@ impl Drop for WorldSleep {
 
 /// Returns `Ready` once world time has reached `at`. Otherwise arms or refreshes the timer.
 pub(crate) fn poll_until(
-    shared: &Shared,
+    shared: &WorldState,
     at: u64,
     timer: &mut Option<TimerKey>,
     cx: &mut Context<'_>,
@@ -552,7 +552,7 @@ pub(crate) fn poll_until(
 }
 
 /// Cancels a timer.
-pub(crate) fn disarm(shared: &Shared, timer: &mut Option<TimerKey>) {
+pub(crate) fn disarm(shared: &WorldState, timer: &mut Option<TimerKey>) {
     if let Some(key) = timer.take() {
         let fire = shared.timers.borrow_mut().cancel(key);
         drop(fire);

@@ -19,7 +19,7 @@ type Dfs = DistributedFileSystem<SimEnv>;
 
 /// How a scripted NameNode responds to calls.
 #[derive(Clone)]
-enum Behaviour {
+enum Behavior {
     Active,
     Standby(&'static str),
     /// Active, but every call fails with this fault.
@@ -29,7 +29,7 @@ enum Behaviour {
     /// Active, but never finishes a call.
     Overloaded,
     /// Active, but loses and then regains the active role during every call.
-    Toppled,
+    LosesActiveRole,
     /// Active, but every call takes this many milliseconds.
     Slow(u64),
 }
@@ -37,7 +37,7 @@ enum Behaviour {
 /// A scripted NameNode.
 #[derive(Clone)]
 struct Fake {
-    behaviour: Rc<RefCell<Behaviour>>,
+    behavior: Rc<RefCell<Behavior>>,
     /// The calls received, excluding service state queries.
     calls: Rc<RefCell<Vec<CallId>>>,
     connections: Rc<Cell<usize>>,
@@ -46,17 +46,17 @@ struct Fake {
 }
 
 impl Fake {
-    fn new(behaviour: Behaviour) -> Self {
+    fn new(behavior: Behavior) -> Self {
         Self {
-            behaviour: Rc::new(RefCell::new(behaviour)),
+            behavior: Rc::new(RefCell::new(behavior)),
             calls: Rc::default(),
             connections: Rc::default(),
             txid: Rc::new(Cell::new(TxId(1))),
         }
     }
 
-    fn set(&self, behaviour: Behaviour) {
-        *self.behaviour.borrow_mut() = behaviour;
+    fn set(&self, behavior: Behavior) {
+        *self.behavior.borrow_mut() = behavior;
     }
 
     fn answer(
@@ -66,8 +66,8 @@ impl Fake {
         responder: Responder<ClientProtocol>,
         kept: &mut Vec<Responder<ClientProtocol>>,
     ) {
-        let asks_state = matches!(call.request, Request::GetServiceState);
-        if !asks_state {
+        let is_state_query = matches!(call.request, Request::GetServiceState);
+        if !is_state_query {
             self.calls.borrow_mut().push(call.call);
         }
         let reply = |response| {
@@ -76,23 +76,23 @@ impl Fake {
                 response,
             })
         };
-        let behaviour = self.behaviour.borrow().clone();
+        let behavior = self.behavior.borrow().clone();
         let state = |state, active: &str| Response::ServiceState {
             state,
             active: active.into(),
         };
-        let answer = match behaviour {
-            Behaviour::Mute => return kept.push(responder),
-            Behaviour::Standby(active) if asks_state => reply(state(HaState::Standby, active)),
-            Behaviour::Standby(active) => {
+        let answer = match behavior {
+            Behavior::Mute => return kept.push(responder),
+            Behavior::Standby(active) if is_state_query => reply(state(HaState::Standby, active)),
+            Behavior::Standby(active) => {
                 Err(Fault::new(FaultClass::Standby, "not active").with_hint(active))
             }
-            _ if asks_state => reply(state(HaState::Active, "")),
-            Behaviour::Overloaded => return kept.push(responder),
-            Behaviour::Toppled => Err(Fault::interrupted("lost the active role")),
-            Behaviour::Failing(class) => Err(Fault::new(class, "jn2 and jn3 do not answer")),
-            Behaviour::Active => reply(Response::Flag { value: true }),
-            Behaviour::Slow(ms) => {
+            _ if is_state_query => reply(state(HaState::Active, "")),
+            Behavior::Overloaded => return kept.push(responder),
+            Behavior::LosesActiveRole => Err(Fault::interrupted("lost the active role")),
+            Behavior::Failing(class) => Err(Fault::new(class, "jn2 and jn3 do not answer")),
+            Behavior::Active => reply(Response::Flag { value: true }),
+            Behavior::Slow(ms) => {
                 let answer = reply(Response::Flag { value: true });
                 let (clock, at) = (env.clone(), env.now().after_ms(ms));
                 return hadal_env::Env::spawn(env, "slow call", async move {
@@ -135,9 +135,9 @@ struct Scene {
     dfs: Dfs,
 }
 
-fn scene(behaviours: &[Behaviour]) -> Scene {
+fn scene(behaviors: &[Behavior]) -> Scene {
     let world = World::new(7);
-    let fakes: Vec<Fake> = behaviours.iter().cloned().map(Fake::new).collect();
+    let fakes: Vec<Fake> = behaviors.iter().cloned().map(Fake::new).collect();
     let address = |index: usize| SocketAddr::from(([10, 0, 1, index as u8 + 1], 8020));
     let name = |index: usize| format!("nn{}", index + 1);
     let nodes = fakes
@@ -152,7 +152,7 @@ fn scene(behaviours: &[Behaviour]) -> Scene {
         .collect();
     let client = world.add_client("alice");
     let options =
-        ClientOptions::new((0..behaviours.len()).map(|index| (name(index), address(index))));
+        ClientOptions::new((0..behaviors.len()).map(|index| (name(index), address(index))));
     let (dfs, background) = Dfs::new(world.env_of(client), options);
     world.spawn_on(client, "background", background.run());
     Scene {
@@ -183,8 +183,8 @@ impl Scene {
 }
 
 #[test]
-fn the_hint_of_a_standby_is_followed_and_remembered() {
-    let scene = scene(&[Behaviour::Standby("nn2"), Behaviour::Active]);
+fn client_follows_and_remembers_standby_hint() {
+    let scene = scene(&[Behavior::Standby("nn2"), Behavior::Active]);
     scene.succeeds_within(20);
     scene.succeeds_within(20);
     assert_eq!(scene.fakes[0].calls.borrow().len(), 1);
@@ -197,19 +197,19 @@ fn the_hint_of_a_standby_is_followed_and_remembered() {
 }
 
 #[test]
-fn a_connection_on_which_a_call_timed_out_is_not_used_again() {
-    let scene = scene(&[Behaviour::Mute]);
+fn connection_is_not_reused_after_call_timeout() {
+    let scene = scene(&[Behavior::Mute]);
     assert!(scene.mkdirs().0.is_err());
     scene.world.run_for(Duration::from_secs(1));
     assert_eq!(scene.fakes[0].connections.get(), 0);
-    scene.fakes[0].set(Behaviour::Active);
+    scene.fakes[0].set(Behavior::Active);
     scene.succeeds_within(20);
 }
 
 /// A client connects to a real network shard while the NameNode is still starting. That startup
 /// fails, for example because the namespace is not formatted yet, and the next one succeeds.
 #[test]
-fn a_call_that_reached_a_namenode_whose_start_failed_is_retried() {
+fn call_is_retried_after_namenode_startup_fails() {
     let world = World::new(7);
     let address = SocketAddr::from(([10, 0, 1, 1], 8020));
     world.add_node("nn1", Role::Namenode, address, |env: SimEnv| {
@@ -218,7 +218,7 @@ fn a_call_that_reached_a_namenode_whose_start_failed_is_retried() {
             let shard = Box::pin(hadal_namenode::receive(env.clone(), 1, sender, None));
             select(shard, pin!(env.sleep_until(env.now().after_ms(100)))).await;
             drop(arrivals);
-            Fake::new(Behaviour::Active).serve(env).await;
+            Fake::new(Behavior::Active).serve(env).await;
         })
     });
     let client = world.add_client("alice");
@@ -230,8 +230,8 @@ fn a_call_that_reached_a_namenode_whose_start_failed_is_retried() {
 }
 
 #[test]
-fn a_dead_namenode_does_not_hold_up_the_question_to_the_other() {
-    let scene = scene(&[Behaviour::Active, Behaviour::Active]);
+fn dead_namenode_does_not_delay_calling_its_peer() {
+    let scene = scene(&[Behavior::Active, Behavior::Active]);
     scene.world.crash(scene.nodes[0], Crash::Process);
     // Dialing the dead NameNode takes 3 s to fail. The client tries the other one after a short
     // delay.
@@ -239,23 +239,23 @@ fn a_dead_namenode_does_not_hold_up_the_question_to_the_other() {
 }
 
 #[test]
-fn a_stopped_active_is_left_once_another_is_active() {
-    let scene = scene(&[Behaviour::Active, Behaviour::Standby("nn1")]);
+fn client_leaves_paused_namenode_once_peer_is_active() {
+    let scene = scene(&[Behavior::Active, Behavior::Standby("nn1")]);
     scene.succeeds_within(20);
     scene.world.pause(scene.nodes[0]);
     let promoted = scene.fakes[1].clone();
     let promotion = Duration::from_millis(2_000);
     scene
         .world
-        .at(promotion, move |_| promoted.set(Behaviour::Active));
+        .at(promotion, move |_| promoted.set(Behavior::Active));
     scene.succeeds_within(2_600);
     // The client remembers the active NameNode, so the next call is fast.
     scene.succeeds_within(20);
 }
 
 #[test]
-fn an_unanswered_call_goes_to_the_next_active_under_the_same_id() {
-    let scene = scene(&[Behaviour::Mute, Behaviour::Active]);
+fn unanswered_call_fails_over_with_same_call_id() {
+    let scene = scene(&[Behavior::Mute, Behavior::Active]);
     scene.succeeds_within(600);
     assert_eq!(
         *scene.fakes[0].calls.borrow(),
@@ -266,11 +266,11 @@ fn an_unanswered_call_goes_to_the_next_active_under_the_same_id() {
 /// Such an expensive call may be what killed the NameNode, so the client must not try it on every
 /// NameNode in turn.
 #[test]
-fn a_count_of_a_large_tree_is_repeated_once() {
+fn content_summary_is_retried_only_once() {
     let scene = scene(&[
-        Behaviour::Overloaded,
-        Behaviour::Overloaded,
-        Behaviour::Overloaded,
+        Behavior::Overloaded,
+        Behavior::Overloaded,
+        Behavior::Overloaded,
     ]);
     let dfs = scene.dfs.clone();
     let counted = scene.world.block_on(
@@ -284,9 +284,9 @@ fn a_count_of_a_large_tree_is_repeated_once() {
 }
 
 #[test]
-fn long_calls_that_topple_namenodes_are_given_up() {
-    for behaviour in [Behaviour::Toppled, Behaviour::Overloaded] {
-        let scene = scene(&[behaviour.clone(), behaviour]);
+fn client_abandons_long_calls_that_bring_down_namenodes() {
+    for behavior in [Behavior::LosesActiveRole, Behavior::Overloaded] {
+        let scene = scene(&[behavior.clone(), behavior]);
         let calls = || -> usize {
             let calls = scene.fakes.iter().map(|fake| fake.calls.borrow().len());
             calls.sum()
@@ -306,9 +306,9 @@ fn long_calls_that_topple_namenodes_are_given_up() {
 /// NameNodes that were already unresponsive were not brought down by this call, so they must not
 /// count against its retry limit.
 #[test]
-fn a_recursive_delete_passes_namenodes_that_were_not_active() {
-    let standby = Behaviour::Standby("");
-    let scene = scene(&[Behaviour::Mute, Behaviour::Mute, standby]);
+fn recursive_delete_skips_namenodes_that_were_not_active() {
+    let standby = Behavior::Standby("");
+    let scene = scene(&[Behavior::Mute, Behavior::Mute, standby]);
     for ms in [100, 200, 300, 400] {
         let (world, client, nodes) = (scene.world.handle(), scene.client, scene.nodes.clone());
         scene.world.at(Duration::from_millis(ms), move |_| {
@@ -321,7 +321,7 @@ fn a_recursive_delete_passes_namenodes_that_were_not_active() {
     let promotion = Duration::from_millis(1_000);
     scene
         .world
-        .at(promotion, move |_| promoted.set(Behaviour::Active));
+        .at(promotion, move |_| promoted.set(Behavior::Active));
     let dfs = scene.dfs.clone();
     let delete = async move { dfs.delete("/small", true).await };
     let deleted = scene.world.block_on(scene.client, delete);
@@ -329,8 +329,8 @@ fn a_recursive_delete_passes_namenodes_that_were_not_active() {
 }
 
 #[test]
-fn a_slow_active_is_waited_for_while_no_other_is_active() {
-    let scene = scene(&[Behaviour::Active, Behaviour::Standby("nn1")]);
+fn client_waits_for_slow_namenode_while_no_peer_is_active() {
+    let scene = scene(&[Behavior::Active, Behavior::Standby("nn1")]);
     scene.succeeds_within(20);
     scene.world.pause(scene.nodes[0]);
     let (world, node) = (scene.world.handle(), scene.nodes[0]);
@@ -347,44 +347,44 @@ fn a_slow_active_is_waited_for_while_no_other_is_active() {
 }
 
 #[test]
-fn a_lost_connection_sends_the_call_to_the_other_at_once() {
-    let scene = scene(&[Behaviour::Active, Behaviour::Standby("nn1")]);
+fn lost_connection_fails_over_immediately() {
+    let scene = scene(&[Behavior::Active, Behavior::Standby("nn1")]);
     scene.succeeds_within(20);
-    scene.fakes[0].set(Behaviour::Standby("nn2"));
-    scene.fakes[1].set(Behaviour::Active);
+    scene.fakes[0].set(Behavior::Standby("nn2"));
+    scene.fakes[1].set(Behavior::Active);
     scene.world.reset_connections(scene.client, scene.nodes[0]);
     scene.succeeds_within(20);
 }
 
 #[test]
-fn both_standby_is_told_when_the_window_closes() {
-    let scene = scene(&[Behaviour::Standby(""), Behaviour::Standby("")]);
+fn standby_error_is_returned_when_failover_window_ends() {
+    let scene = scene(&[Behavior::Standby(""), Behavior::Standby("")]);
     let (outcome, took) = scene.mkdirs();
     assert_eq!(
         outcome.expect_err("nobody is active").class(),
         Some(FaultClass::Standby)
     );
     assert!((14_000..=15_100).contains(&took), "gave up after {took} ms");
-    let asked: usize = scene
+    let attempts: usize = scene
         .fakes
         .iter()
         .map(|fake| fake.calls.borrow().len())
         .sum();
-    assert!((20..200).contains(&asked), "asked {asked} times");
+    assert!((20..200).contains(&attempts), "asked {attempts} times");
 }
 
 #[test]
-fn the_last_fault_is_told_when_the_window_closes_in_silence() {
+fn last_fault_is_returned_when_namenode_goes_silent() {
     for namenodes in [1, 2] {
-        let behaviours = [
-            Behaviour::Failing(FaultClass::JournalUnavailable),
-            Behaviour::Standby("nn1"),
+        let behaviors = [
+            Behavior::Failing(FaultClass::JournalUnavailable),
+            Behavior::Standby("nn1"),
         ];
-        let scene = scene(&behaviours[..namenodes]);
+        let scene = scene(&behaviors[..namenodes]);
         let mute = scene.fakes[0].clone();
         scene
             .world
-            .at(Duration::from_secs(5), move |_| mute.set(Behaviour::Mute));
+            .at(Duration::from_secs(5), move |_| mute.set(Behavior::Mute));
         let (outcome, took) = scene.mkdirs();
         let error = outcome.expect_err("no majority of JournalNodes");
         assert_eq!(error.class(), Some(FaultClass::JournalUnavailable));
@@ -397,10 +397,10 @@ fn the_last_fault_is_told_when_the_window_closes_in_silence() {
 /// Some calls, such as deleting a very large tree, take minutes. The client waits for as long as
 /// the NameNode is responsive, but no longer.
 #[test]
-fn a_long_call_is_waited_for_while_its_namenode_is_active() {
-    for other in [None, Some(Behaviour::Standby("nn1")), Some(Behaviour::Mute)] {
-        let behaviours = [Some(Behaviour::Slow(400_000)), other];
-        let scene = scene(&behaviours.into_iter().flatten().collect::<Vec<_>>());
+fn client_waits_for_long_call_while_namenode_is_active() {
+    for other in [None, Some(Behavior::Standby("nn1")), Some(Behavior::Mute)] {
+        let behaviors = [Some(Behavior::Slow(400_000)), other];
+        let scene = scene(&behaviors.into_iter().flatten().collect::<Vec<_>>());
         scene.succeeds_within(400_100);
         assert_eq!(scene.fakes[0].calls.borrow().len(), 1);
 
@@ -418,8 +418,8 @@ fn a_long_call_is_waited_for_while_its_namenode_is_active() {
 }
 
 #[test]
-fn when_nobody_can_be_reached_each_is_named() {
-    let scene = scene(&[Behaviour::Active, Behaviour::Active]);
+fn error_names_every_unreachable_namenode() {
+    let scene = scene(&[Behavior::Active, Behavior::Active]);
     for node in &scene.nodes {
         scene.world.crash(*node, Crash::Process);
     }
@@ -435,8 +435,8 @@ fn when_nobody_can_be_reached_each_is_named() {
 }
 
 #[test]
-fn a_closed_client_leaves_no_connection_behind() {
-    let scene = scene(&[Behaviour::Standby("nn2"), Behaviour::Active]);
+fn disconnect_closes_all_connections() {
+    let scene = scene(&[Behavior::Standby("nn2"), Behavior::Active]);
     scene.succeeds_within(20);
     assert_eq!(scene.fakes[1].connections.get(), 1);
     scene.dfs.disconnect();
@@ -452,14 +452,14 @@ fn a_closed_client_leaves_no_connection_behind() {
 }
 
 #[test]
-fn a_dropped_client_leaves_no_connection_behind() {
+fn dropping_client_closes_all_connections() {
     let Scene {
         world,
         fakes,
         dfs,
         client,
         ..
-    } = scene(&[Behaviour::Active]);
+    } = scene(&[Behavior::Active]);
     let using = dfs.clone();
     let made = world.block_on(client, async move { using.mkdirs("/a", 0o755, true).await });
     assert!(made.expect("it is active"));
@@ -471,8 +471,8 @@ fn a_dropped_client_leaves_no_connection_behind() {
 
 /// Otherwise, reads from standbys would wait for a transaction that no longer exists.
 #[test]
-fn a_client_forgets_transactions_that_a_restored_namenode_never_had() {
-    let scene = scene(&[Behaviour::Active]);
+fn client_lowers_seen_txid_after_namenode_is_restored() {
+    let scene = scene(&[Behavior::Active]);
     for txid in [TxId(900), TxId(40)] {
         scene.fakes[0].txid.set(txid);
         scene.mkdirs().0.expect("a NameNode is active");

@@ -82,7 +82,7 @@ fn every_planted_bug_is_found_within_300_seeds() {
 }
 
 /// Runs a `cluster` seed that once failed.
-fn keeps_its_promises(seed: u64, minutes: u64) {
+fn assert_cluster_seed_passes(seed: u64, minutes: u64) {
     let cluster = find(Some("cluster")).expect("the whole cluster");
     let mut run = Run::new(cluster.name(), seed, minutes, None);
     run_caught(cluster, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
@@ -91,46 +91,46 @@ fn keeps_its_promises(seed: u64, minutes: u64) {
 /// After a partition, a NameNode heard from the first of four DataNodes, considered the rest dead,
 /// and dropped a block that two of them held. Synced bytes were lost.
 #[test]
-fn seed_620_no_block_is_dropped_while_datanodes_still_come() {
-    keeps_its_promises(620, 10);
+fn seed_620_block_is_not_dropped_while_datanodes_reconnect() {
+    assert_cluster_seed_passes(620, 10);
 }
 
 /// After a failover, the new active NameNode knew about only one of a pipeline's two nodes, the one
 /// that had lost power. It recovered the block from that replica alone, losing flushed bytes that
 /// the other node still had.
 #[test]
-fn seed_758_restarted_replicas_wait_for_better_ones() {
-    keeps_its_promises(758, 10);
+fn seed_758_recovery_waits_for_better_replicas() {
+    assert_cluster_seed_passes(758, 10);
 }
 
 /// A NameNode rejected DataNode reports while it was stepping down, then became active again and
 /// dropped a block that had never been reported to it. Synced bytes were lost.
 #[test]
-fn seed_434_no_block_is_dropped_before_all_reported_to_the_active() {
-    keeps_its_promises(434, 10);
+fn seed_434_block_is_not_dropped_before_all_datanodes_report() {
+    assert_cluster_seed_passes(434, 10);
 }
 
 /// A NameNode lost the active role during an upload. On becoming active again, it immediately
 /// requested the next upload, and the cycle repeated forever.
 #[test]
-fn seed_344_an_active_orders_no_uploads() {
-    keeps_its_promises(344, 10);
+fn seed_344_active_namenode_does_not_request_uploads() {
+    assert_cluster_seed_passes(344, 10);
 }
 
 /// All nodes lost power while a flush was waiting for a NameNode, after its bytes had reached the
 /// DataNodes. The durability ledger wrongly assumed that the nodes had been running continuously
 /// since the flush. This was a bug in the ledger.
 #[test]
-fn seed_13_who_ended_during_a_flush_does_not_live_on_since() {
-    keeps_its_promises(13, 1);
+fn seed_13_restart_during_flush_does_not_count_as_still_running() {
+    assert_cluster_seed_passes(13, 1);
 }
 
 /// Transferred replicas that could not be finalized on a full disk stayed TEMPORARY and blocked all
 /// later transfers, so the block remained under-replicated forever.
 #[test]
-fn seed_22_a_copy_that_met_a_full_disk_is_made_again() {
+fn seed_22_transfer_is_retried_after_full_disk() {
     for seed in [22, 94, 96, 130] {
-        keeps_its_promises(seed, 1);
+        assert_cluster_seed_passes(seed, 1);
     }
 }
 
@@ -140,15 +140,15 @@ fn seed_22_a_copy_that_met_a_full_disk_is_made_again() {
 /// This seed later exposed a DataNode that denied having a replica after its volume failed, which
 /// made a reader treat the block as empty.
 #[test]
-fn seed_16_a_replica_is_not_given_up_for_a_read_that_fails_now_and_then() {
-    keeps_its_promises(16, 1);
+fn seed_16_replica_survives_transient_read_errors() {
+    assert_cluster_seed_passes(16, 1);
 }
 
 /// A power failure destroyed an open replica on the only pipeline node that the new active NameNode
 /// knew about. A reader treated the block as empty and returned none of the flushed bytes.
 #[test]
-fn seed_22_a_replica_that_is_gone_is_no_empty_block() {
-    keeps_its_promises(22, 2);
+fn seed_22_missing_replica_is_not_read_as_empty() {
+    assert_cluster_seed_passes(22, 2);
 }
 
 /// A power failure destroyed the flushed bytes of an open block on two nodes, and the run's final
@@ -156,15 +156,15 @@ fn seed_22_a_replica_that_is_gone_is_no_empty_block() {
 /// wait for the third node. The check wrongly attributed guaranteed bytes from the previous block
 /// to this one.
 #[test]
-fn seed_36_an_open_block_of_which_nothing_is_owed_may_wait_for_its_node() {
-    keeps_its_promises(36, 2);
+fn seed_36_recovery_may_wait_if_no_bytes_are_guaranteed() {
+    assert_cluster_seed_passes(36, 2);
 }
 
 /// One JournalNode was rolled back, and another held an uncommitted tail. The audit mistook that
 /// tail for the acknowledged edits.
 #[test]
-fn seed_1000_a_tail_is_not_taken_for_what_was_acknowledged() {
-    keeps_its_promises(1000, 1);
+fn seed_1000_uncommitted_tail_is_not_mistaken_for_acknowledged_edits() {
+    assert_cluster_seed_passes(1000, 1);
 }
 
 /// One JournalNode was rolled back and so could not vote, and a second lost power in the middle of
@@ -174,8 +174,8 @@ fn seed_1000_a_tail_is_not_taken_for_what_was_acknowledged() {
 /// This seed has since taken a different course and passes even without the fix. A test in
 /// `nodes/core/qjournal` covers the rule directly.
 #[test]
-fn seed_70_a_torn_journal_beside_one_that_forgot_is_recovered() {
-    keeps_its_promises(70, 2);
+fn seed_70_torn_journal_is_recovered_despite_rolled_back_peer() {
+    assert_cluster_seed_passes(70, 2);
 }
 
 /// The counter for edits from a deposed writer that a JournalNode rejected.
@@ -212,7 +212,7 @@ fn bugs_planted_in_the_cluster_are_found_within_300_seeds() {
 
 /// The cluster upholds its invariants, and the sweep actually exercises what it checks.
 #[test]
-fn the_whole_cluster_keeps_its_promises() {
+fn cluster_upholds_invariants() {
     let cluster = find(Some("cluster")).expect("the whole cluster");
     let summary = sweep(cluster, 1000..1040, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
@@ -239,7 +239,7 @@ fn the_whole_cluster_keeps_its_promises() {
 /// The cluster keeps running while nodes, disks, certificates and software are replaced one at a
 /// time.
 #[test]
-fn a_cluster_lives_for_a_year() {
+fn cluster_survives_a_year_of_operation() {
     let year = find(Some("year")).expect("a year of a cluster's life");
     let summary = sweep(year, 1000..1004, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
@@ -252,7 +252,7 @@ fn a_cluster_lives_for_a_year() {
 
 /// Clients that contend for the same few paths never lose data or see bytes from the wrong file.
 #[test]
-fn files_keep_apart_whoever_works_on_their_names() {
+fn files_stay_isolated_under_path_contention() {
     let contention = find(Some("contention")).expect("clients on the same names");
     let summary = sweep(contention, 1012..1030, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
@@ -264,7 +264,7 @@ fn files_keep_apart_whoever_works_on_their_names() {
 }
 
 /// Runs a `contention` seed that once failed.
-fn keeps_files_apart(seed: u64) {
+fn assert_contention_seed_passes(seed: u64) {
     let contention = find(Some("contention")).expect("clients on the same names");
     let mut run = Run::new(contention.name(), seed, 1, None);
     run_caught(contention, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
@@ -274,40 +274,40 @@ fn keeps_files_apart(seed: u64) {
 /// file and the same client had reopened it. The client ended up with two streams for one file, and
 /// one of them removed what the other had written.
 #[test]
-fn a_client_has_one_stream_for_a_file() {
+fn client_has_at_most_one_stream_per_file() {
     for seed in [2, 27, 1011] {
-        keeps_files_apart(seed);
+        assert_contention_seed_passes(seed);
     }
 }
 
 /// A client that is recovering one of its own files must not take it away from another client that
 /// has opened it in the meantime.
 #[test]
-fn a_client_recovers_no_file_that_another_one_writes() {
-    keeps_files_apart(22);
+fn client_does_not_recover_file_that_another_client_is_writing() {
+    assert_contention_seed_passes(22);
 }
 
 /// A writer that had been unresponsive flushed into a block that lease recovery had already
 /// dropped.
 #[test]
 fn a_flush_is_not_acknowledged_once_the_block_is_dropped() {
-    keeps_files_apart(40);
+    assert_contention_seed_passes(40);
 }
 
 #[test]
-fn the_ledger_keeps_its_promises_and_every_fault_strikes() {
+fn ledger_upholds_invariants_under_every_fault() {
     let ledger = find(Some("ledger")).expect("the ledger");
     let summary = sweep(ledger, 1000..1060, 2, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
     });
     assert!(summary.failures.is_empty());
     let records = find(Some("records")).expect("the records");
-    let of_records = sweep(records, 1000..1030, 2, None, false, 2, &|failure| {
+    let records_summary = sweep(records, 1000..1030, 2, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
     });
-    assert!(of_records.failures.is_empty());
+    assert!(records_summary.failures.is_empty());
     for name in records.floors() {
-        assert!(of_records.counters.get(name) > 0, "{name} is zero");
+        assert!(records_summary.counters.get(name) > 0, "{name} is zero");
     }
     for name in ledger.floors() {
         assert!(summary.counters.get(name) > 0, "{name} is zero");
@@ -323,7 +323,7 @@ fn the_ledger_keeps_its_promises_and_every_fault_strikes() {
 /// A counter below its floor is reported only if there are enough seeds to tell. The floor scales
 /// with the number of seeds and minutes.
 #[test]
-fn a_counter_below_its_floor_is_named() {
+fn counter_below_its_floor_is_reported() {
     let cluster = find(Some("cluster")).expect("the whole cluster");
     let mut counters = Counters::default();
     for name in cluster.exercised() {
@@ -343,14 +343,14 @@ fn a_counter_below_its_floor_is_named() {
 }
 
 #[test]
-fn every_disk_bug_leaves_something_out() {
+fn every_disk_bug_skips_a_step() {
     for bug in DISK_BUGS {
         assert_ne!(omissions(Some(bug)), sim::Omissions::default(), "{bug}");
     }
 }
 
 #[test]
-fn the_command_line_keeps_its_contract() {
+fn command_line_output_and_exit_codes_are_stable() {
     let run = |args: &[&str]| {
         Command::new(env!("CARGO_BIN_EXE_sim"))
             .args(args)
@@ -418,7 +418,7 @@ fn timers_fire_in_order_and_time_jumps_to_them() {
 }
 
 #[test]
-fn dropped_sleeps_leave_nothing_behind() {
+fn dropped_sleeps_cancel_their_timers() {
     let world = World::new(2);
     let node = idle(&world, "dn1", 1);
     let env = world.env_of(node);
@@ -433,7 +433,7 @@ fn dropped_sleeps_leave_nothing_behind() {
 }
 
 #[test]
-fn clocks_run_fast_slow_and_apart() {
+fn machine_clocks_drift_independently() {
     let world = World::new(3);
     let fast = idle(&world, "fast", 1);
     let slow = idle(&world, "slow", 2);
@@ -504,7 +504,7 @@ fn processes_stop_crash_restart_and_pause() {
 
 #[test]
 #[should_panic(expected = "task 'spinner' of dn1 spins")]
-fn spinning_is_a_bug() {
+fn spinning_task_fails_the_run() {
     let world = World::new(5);
     let node = idle(&world, "dn1", 1);
     let spin = std::future::poll_fn(|cx| -> std::task::Poll<()> {
@@ -576,7 +576,7 @@ fn logging_does_not_change_the_run() {
 
 /// Tasks, timers and start closures must not keep their world alive through the handles they hold.
 #[test]
-fn a_dropped_world_leaves_nothing() {
+fn dropping_world_leaks_nothing() {
     let token = Rc::new(());
     let world = World::new(12);
     let (kept, handle) = (Rc::clone(&token), world.handle());

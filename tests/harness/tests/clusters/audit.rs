@@ -1,10 +1,10 @@
 //! Tests the audit log of a real NameNode.
 
-use crate::console::ask;
+use crate::console::http_request;
 use harness::{SOON, TestClient, TestCluster, eventually, take_turn};
 
 #[test]
-fn the_audit_log_tells_who_was_allowed_what_and_from_where() {
+fn audit_log_records_user_operation_address_and_outcome() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let admin = TestClient::new(&cluster);
@@ -17,7 +17,7 @@ fn the_audit_log_tells_who_was_allowed_what_and_from_where() {
     assert!(made.is_err(), "only the superuser may");
     for (user, status) in [("bob", 403), (superuser, 200)] {
         let head = format!("GET /webhdfs/v1/private?op=LISTSTATUS&user.name={user}");
-        let answer = ask(&cluster, "nn1", &head, "").expect("an answer");
+        let answer = http_request(&cluster, "nn1", &head, "").expect("an answer");
         assert_eq!(answer.0, status, "{}", answer.1);
     }
 

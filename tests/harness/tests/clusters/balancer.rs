@@ -78,15 +78,15 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     await_rack(&cluster, "dn3", "/b");
     cluster.await_healthy("/", SOON);
     // The balancer relies on usage statistics from heartbeats.
-    let all_told = |id: &str| {
+    let await_usage = |id: &str| {
         eventually("the NameNode knows what is used", SOON, || {
             let used = used(&cluster, id);
             let all = FILES * BYTES as u64;
             (used >= all).then_some(used).ok_or(format!("{id}: {used}"))
         })
     };
-    let before = all_told("dn1");
-    all_told("dn2");
+    let before = await_usage("dn1");
+    await_usage("dn2");
 
     let balancer = |words: &[&str]| {
         let all = [&["balancer", "-D", "balancer.min_block_size=1"], words].concat();
@@ -104,10 +104,10 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
 
     let done = balancer(&["-threshold", "15", "--json"]);
     assert_eq!(done.code, 0, "{done:?}");
-    let told: Value = serde_json::from_str(&done.stdout).expect("JSON");
-    assert_eq!(told["result"], "balanced", "{told}");
-    assert!(told["moves"].as_u64() >= Some(4), "{told}");
-    assert!(told["bytes_moved"].as_u64() >= Some(4 << 20), "{told}");
+    let output: Value = serde_json::from_str(&done.stdout).expect("JSON");
+    assert_eq!(output["result"], "balanced", "{output}");
+    assert!(output["moves"].as_u64() >= Some(4), "{output}");
+    assert!(output["bytes_moved"].as_u64() >= Some(4 << 20), "{output}");
     let again = balancer(&["-threshold", "15"]);
     assert_eq!(again.code, 0, "the lock is gone: {again:?}");
     assert!(again.stdout.contains("The cluster is balanced. Exiting..."));
@@ -138,11 +138,11 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     assert_eq!(set.stdout, "Balancer bandwidth is set to 5242880\n");
     for id in cluster.datanode_ids() {
         eventually("the bandwidth is known", SOON, || {
-            let told = cluster.run(&["dfsadmin", "-getBalancerBandwidth", &id]);
-            if told.stdout == "Balancer bandwidth is 5242880 bytes per second.\n" {
+            let output = cluster.run(&["dfsadmin", "-getBalancerBandwidth", &id]);
+            if output.stdout == "Balancer bandwidth is 5242880 bytes per second.\n" {
                 Ok(())
             } else {
-                Err(format!("{told:?}"))
+                Err(format!("{output:?}"))
             }
         });
     }
@@ -158,7 +158,7 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
 /// balance and then exits, so a second run moves nothing. It reports when blocks are too small to
 /// move, and it releases its lock when it is terminated.
 #[test]
-fn large_blocks_are_not_moved_to_and_fro_and_a_terminated_balancer_gives_its_lock_back() {
+fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     const MIB: usize = 1 << 20;
     let _turn = take_turn();
     let mut cluster = TestCluster::start(1);
@@ -186,9 +186,12 @@ fn large_blocks_are_not_moved_to_and_fro_and_a_terminated_balancer_gives_its_loc
         let words = ["balancer", "-D", &least, "-threshold", "1", "--json"];
         let done = cluster.run(&words);
         assert_eq!(done.code, 254, "{done:?}");
-        let told: Value = serde_json::from_str(&done.stdout).expect("JSON");
-        let moves = told["moves"].as_u64().expect("a number");
-        (moves, told["reason"].as_str().expect("a reason").to_owned())
+        let output: Value = serde_json::from_str(&done.stdout).expect("JSON");
+        let moves = output["moves"].as_u64().expect("a number");
+        (
+            moves,
+            output["reason"].as_str().expect("a reason").to_owned(),
+        )
     };
     let (moves, reason) = balance("17m");
     assert_eq!(moves, 0);
@@ -202,8 +205,8 @@ fn large_blocks_are_not_moved_to_and_fro_and_a_terminated_balancer_gives_its_loc
 
     // With an empty DataNode and very little bandwidth, the balancer would run for minutes.
     cluster.grow(4);
-    let order = ["dfsadmin", "-setBalancerBandwidth", "100k"];
-    cluster.run(&order).ok();
+    let command = ["dfsadmin", "-setBalancerBandwidth", "100k"];
+    cluster.run(&command).ok();
     let mut slow = without_settings();
     let slow = slow.env("HADAL_CONFIG", cluster.root().join("client.toml"));
     let mut slow = slow

@@ -48,7 +48,7 @@ fn replicas(cluster: &TestCluster, id: &str) -> Vec<(PathBuf, u64)> {
 /// Stores files with replication 2 on three DataNodes, then corrupts one replica and deletes the
 /// file of another. The scanners detect both problems, and the blocks are re-replicated.
 #[test]
-fn replicas_that_rot_or_vanish_at_rest_are_replaced_without_a_reader() {
+fn scanners_replace_corrupt_and_missing_replicas() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     cluster.write_local("small", "small and sound\n".repeat(2_000));
@@ -86,11 +86,11 @@ fn replicas_that_rot_or_vanish_at_rest_are_replaced_without_a_reader() {
     file.write_all_at(&[0; 512], offset + 1024).expect("writes");
     std::fs::remove_file(gone).expect("removed");
     eventually("both are replaced", SOON, || {
-        let said = |needle: &str| {
+        let logged = |needle: &str| {
             let ids = cluster.datanode_ids();
             ids.iter().any(|id| cluster.log(id).contains(needle))
         };
-        if said("does not verify") && said("is gone") {
+        if logged("does not verify") && logged("is gone") {
             Ok(())
         } else {
             Err("the scanners have not said so".into())

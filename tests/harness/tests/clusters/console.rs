@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 /// Sends an HTTP request to node `id` and returns the response status and body.
-pub(crate) fn ask(
+pub(crate) fn http_request(
     cluster: &TestCluster,
     id: &str,
     head: &str,
@@ -37,7 +37,7 @@ pub(crate) fn ask(
 /// Polls `path` until the response has this status and its body contains `text`.
 fn expect(cluster: &TestCluster, id: &str, path: &str, status: u16, text: &str) -> String {
     eventually(&format!("{path} of {id}"), SOON, || {
-        let (code, body) = ask(cluster, id, &format!("GET {path}"), "")?;
+        let (code, body) = http_request(cluster, id, &format!("GET {path}"), "")?;
         let is_right = code == status && body.contains(text);
         is_right
             .then(|| body.clone())
@@ -46,7 +46,7 @@ fn expect(cluster: &TestCluster, id: &str, path: &str, status: u16, text: &str) 
 }
 
 #[test]
-fn page_numbers_and_health_are_there_and_follow_a_failover() {
+fn web_ui_metrics_and_health_checks_follow_a_failover() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 1);
     let client = TestClient::new(&cluster);
@@ -63,7 +63,8 @@ fn page_numbers_and_health_are_there_and_follow_a_failover() {
     // The web UI also works on a standby, because its server finds the active NameNode.
     let head = "PUT /webhdfs/v1/note?op=CREATE&data=true&user.name=ann";
     cluster.dfs(&["-chmod", "777", "/"]).ok();
-    let (status, body) = ask(&cluster, standby, head, "from a browser").expect("an answer");
+    let (status, body) =
+        http_request(&cluster, standby, head, "from a browser").expect("an answer");
     assert_eq!(status, 201, "{body}");
     assert_eq!(
         cluster.dfs(&["-cat", "/note"]).ok().stdout,
@@ -84,20 +85,20 @@ fn page_numbers_and_health_are_there_and_follow_a_failover() {
     cluster.kill_node(&active);
     expect(&cluster, standby, "/isActive", 200, "");
     let failover = eventually("the failover and its phases", SOON, || {
-        let (_, state) = ask(&cluster, standby, "GET /api/overview", "")?;
+        let (_, state) = http_request(&cluster, standby, "GET /api/overview", "")?;
         let state: Value = serde_json::from_str(&state).map_err(|error| error.to_string())?;
         let changes = state["changes"].as_array().ok_or("no changes")?;
         let last = changes
             .last()
             .filter(|change| change["active"] == standby.as_str());
-        let told = last.filter(|change| change["phases"]["claimMs"].is_u64());
-        told.cloned().ok_or_else(|| format!("{changes:?}"))
+        let with_phases = last.filter(|change| change["phases"]["claimMs"].is_u64());
+        with_phases.cloned().ok_or_else(|| format!("{changes:?}"))
     });
     assert_eq!(failover["before"], active.as_str());
 }
 
 #[test]
-fn without_hadoops_protocols_the_page_stays() {
+fn web_ui_works_with_hadoop_protocols_disabled() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let config = cluster.config("nn1");

@@ -3,7 +3,7 @@
 //! simulator runs them for longer.
 
 use contention::content::MARK;
-use contention::{Broken, Client, ClientNumber, DIR, Habits, Ledger, SharedLedger};
+use contention::{Client, ClientNumber, DIR, Ledger, OperationMix, SharedLedger, ViolationKind};
 use futures_util::future::join_all;
 use hadal_env::{Clock, Random};
 use hadal_types::Tick;
@@ -140,7 +140,7 @@ async fn ended(process: &mut Child) -> bool {
 }
 
 #[test]
-fn nobody_meets_or_loses_bytes_of_another_file() {
+fn contending_clients_never_lose_or_mix_up_data() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     let limit = format!("\"{}s\"", SOFT_LIMIT.as_secs());
@@ -151,12 +151,12 @@ fn nobody_meets_or_loses_bytes_of_another_file() {
         random: Rc::default(),
     };
     let soft_limit_ms = u64::try_from(SOFT_LIMIT.as_millis()).expect("seconds");
-    let habits = Habits::of(machine.random_u64(), BLOCK_BYTES, soft_limit_ms);
-    println!("{habits:?}");
-    let ledger = Ledger::shared(habits, |broken, words| {
+    let operation_mix = OperationMix::of(machine.random_u64(), BLOCK_BYTES, soft_limit_ms);
+    println!("{operation_mix:?}");
+    let ledger = Ledger::shared(operation_mix, |broken, words| {
         // Ignore lease violations, because a client on a busy machine can be as slow as a paused
         // one. The simulator checks leases instead.
-        assert!(broken == Broken::Lease, "{broken:?}: {words}");
+        assert!(broken == ViolationKind::Lease, "{broken:?}: {words}");
     });
     let admin = client.dfs();
     let made = client.block_on(admin.mkdirs(DIR, 0o777, true));
@@ -173,7 +173,7 @@ fn nobody_meets_or_loses_bytes_of_another_file() {
         .map(|_| Putter {
             cluster: &cluster,
             ledger: &ledger,
-            names: habits.names,
+            names: operation_mix.names,
             machine: machine.clone(),
         })
         .collect();

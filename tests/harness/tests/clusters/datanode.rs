@@ -8,8 +8,8 @@ use std::path::PathBuf;
 /// Only that replica is searched, because deleted replicas may have left the same bytes in other
 /// files.
 fn find(cluster: &TestCluster, id: &str, block: u64, pattern: &[u8]) -> Option<(PathBuf, usize)> {
-    let told = cluster.debug(&["dn-replicas", "--id", id]).ok()?;
-    let replicas = told["replicas"].as_array()?;
+    let response = cluster.debug(&["dn-replicas", "--id", id]).ok()?;
+    let replicas = response["replicas"].as_array()?;
     let replica = replicas.iter().find(|replica| replica["block"] == block)?;
     let path = PathBuf::from(replica["file"].as_str()?);
     let start = usize::try_from(replica["file_offset"].as_u64()?).ok()?;
@@ -56,7 +56,7 @@ fn blocks_outlive_their_datanodes() {
 /// Corrupts one or two of a block's three replicas on disk. Readers still get the correct data. The
 /// corrupt replicas are detected, reported and replaced until `fsck` shows three good ones.
 #[test]
-fn rotten_replicas_are_found_by_readers_and_replaced() {
+fn corrupt_replicas_are_found_by_readers_and_replaced() {
     let _turn = take_turn();
     let cluster = TestCluster::start(4);
     let mut random = Random::default();

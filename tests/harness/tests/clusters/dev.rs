@@ -78,7 +78,7 @@ fn another_shell_in_the_same_directory_needs_no_configuration() {
 
 /// The cluster directory records the set of nodes and preserves manual edits in `conf`.
 #[test]
-fn a_cluster_comes_back_as_it_was() {
+fn restarted_cluster_keeps_its_nodes_and_configuration() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 4);
     cluster.configure("dn4", &[("rack", "\"/by-hand\"")]);
@@ -88,9 +88,9 @@ fn a_cluster_comes_back_as_it_was() {
         (&["--port-base", "1024"], "has the ports from"),
         (&["--namenodes", "1"], "has 2 NameNodes"),
     ];
-    for (arguments, told) in contradictions {
+    for (arguments, message) in contradictions {
         let refused = cluster.dev(&[&["--detach"], arguments].concat());
-        refused.fails(1, &[arguments[0], told, "--fresh"]);
+        refused.fails(1, &[arguments[0], message, "--fresh"]);
     }
     assert_eq!(cluster.processes(), [""; 0], "nothing was started");
     cluster.dev(&["--detach"]).ok();
@@ -100,7 +100,7 @@ fn a_cluster_comes_back_as_it_was() {
 }
 
 #[test]
-fn a_start_that_gives_up_names_the_missing_node_and_leaves_the_others() {
+fn failed_startup_names_the_node_and_leaves_the_others_running() {
     let _turn = take_turn();
     let cluster = TestCluster::start(2);
     cluster.dfs(&["-mkdir", "/kept"]).ok();
@@ -123,7 +123,7 @@ fn a_start_that_gives_up_names_the_missing_node_and_leaves_the_others() {
 }
 
 #[test]
-fn fresh_throws_away_nothing_but_a_cluster() {
+fn fresh_only_deletes_cluster_directories() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("thesis"), "").unwrap();
     let named = dir.path().to_str().unwrap();

@@ -29,8 +29,8 @@ fn start_refused(cluster: &TestCluster, id: &str, words: &[&str]) {
         let log = cluster.log(id);
         let report = cluster.run(&["dfsadmin", "-report"]).stdout;
         let has_words = |line: &str| words.iter().all(|word| line.contains(word));
-        let is_told = log.lines().any(has_words) && report.contains("mismatch");
-        is_told.then_some(()).ok_or(log + &report)
+        let is_reported = log.lines().any(has_words) && report.contains("mismatch");
+        is_reported.then_some(()).ok_or(log + &report)
     });
     cluster.kill_node(id);
 }
@@ -39,7 +39,7 @@ fn start_refused(cluster: &TestCluster, id: &str, words: &[&str]) {
 /// was written by a newer version. The error describes the mismatch, and the directory is left
 /// unchanged. Nodes also reject a data path that is not a directory.
 #[test]
-fn a_datanode_refuses_the_directory_of_another_cluster_or_version() {
+fn datanode_rejects_directory_from_another_cluster_or_version() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.write_local("hello", "hello\n");
@@ -114,7 +114,7 @@ fn change_record(path: &Path, change: impl Fn(&mut [u8])) {
 
 /// NameNodes and JournalNodes reject a directory written by a newer version and leave it unchanged.
 #[test]
-fn a_newer_version_is_refused_by_name() {
+fn directory_from_a_newer_version_is_rejected() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/kept"]).ok();
@@ -169,7 +169,7 @@ impl Drop for Swapped<'_> {
 /// with an error that names both. One JournalNode from another cluster is reported but does not
 /// prevent startup, while two do.
 #[test]
-fn a_directory_of_another_cluster_is_refused_by_name() {
+fn directory_from_another_cluster_is_rejected() {
     let _turn = take_turn();
     let other = TestCluster::start(1);
     other.dev(&["down"]).ok();
@@ -254,7 +254,7 @@ fn a_directory_of_another_cluster_is_refused_by_name() {
 /// A daemon whose directory is not writable exits at startup with an error that names the
 /// directory. `doctor` also reports the problem.
 #[test]
-fn directories_that_are_not_writable_are_named() {
+fn read_only_directory_is_named_in_the_error() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/kept"]).ok();

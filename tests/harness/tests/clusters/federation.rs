@@ -1,6 +1,6 @@
 //! Tests two nameservices that share the same DataNodes.
 
-use crate::console::ask;
+use crate::console::http_request;
 use harness::{Output, SOON, TestCluster, eventually, take_turn};
 
 /// The URI of the second nameservice.
@@ -19,9 +19,9 @@ fn decommission_status(cluster: &TestCluster, fs: &str, datanode: &str) -> Resul
 /// Returns the IDs of all blocks that a DataNode stores for one nameservice.
 fn blocks(cluster: &TestCluster, fs: &str, datanode: &str) -> Vec<u64> {
     let words = ["--fs", fs, "debug", "dn-replicas", "--id", datanode];
-    let told = cluster.run(&words).ok().stdout;
-    let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
-    let replicas = told["replicas"].as_array().expect("a list").iter();
+    let text = cluster.run(&words).ok().stdout;
+    let text: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+    let replicas = text["replicas"].as_array().expect("a list").iter();
     let mut ids: Vec<u64> = replicas
         .map(|replica| replica["block"].as_u64().expect("an id"))
         .collect();
@@ -32,8 +32,8 @@ fn blocks(cluster: &TestCluster, fs: &str, datanode: &str) -> Vec<u64> {
 fn await_content(what: &str, content: &str, read: impl Fn() -> Output) {
     eventually(what, SOON, || {
         let found = read();
-        let told = || found.stdout.clone() + &found.stderr;
-        (found.stdout == content).then_some(()).ok_or_else(told)
+        let text = || found.stdout.clone() + &found.stderr;
+        (found.stdout == content).then_some(()).ok_or_else(text)
     });
 }
 
@@ -54,8 +54,8 @@ fn nameservices_share_datanodes_and_nothing_else() {
         eventually("every DataNode has the block", SOON, || {
             let count = |id: &String| blocks(&cluster, fs, id).len();
             let counts: Vec<usize> = cluster.datanode_ids().iter().map(count).collect();
-            let told = format!("{counts:?}");
-            (counts == [1, 1, 1]).then_some(()).ok_or(told)
+            let text = format!("{counts:?}");
+            (counts == [1, 1, 1]).then_some(()).ok_or(text)
         });
     }
     assert_eq!(
@@ -68,9 +68,9 @@ fn nameservices_share_datanodes_and_nothing_else() {
     // In WebHDFS, the NameNode's redirect tells the DataNode which nameservice to use.
     for (nameservice, content) in [("hadal-dev", "lake"), ("hadal-dev-2", "pond")] {
         let path = "GET /webhdfs/v1/water?op=OPEN&user.name=ann&namenoderpcaddress=";
-        let answer = ask(&cluster, "dn1", &format!("{path}{nameservice}"), "");
+        let answer = http_request(&cluster, "dn1", &format!("{path}{nameservice}"), "");
         assert_eq!(answer, Ok((200, format!("water of the {content}\n"))));
-        let (_, page) = ask(&cluster, "dn1", "GET /api/datanode", "").expect("an answer");
+        let (_, page) = http_request(&cluster, "dn1", "GET /api/datanode", "").expect("an answer");
         let shown = format!("\"nameservice\":\"{nameservice}\"");
         assert!(page.contains(&shown), "{page}");
     }

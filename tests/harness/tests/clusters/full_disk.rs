@@ -33,7 +33,7 @@ fn get_onto_a_full_disk_is_an_error() {
 /// A DataNode that is out of space rejects new blocks with an error instead of hanging. Its
 /// existing blocks remain readable, and it accepts new ones once space is freed.
 #[test]
-fn a_datanode_on_a_full_disk_refuses_blocks_and_goes_on_with_space() {
+fn full_datanode_rejects_blocks_until_space_is_freed() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let mut random = Random::default();
@@ -75,7 +75,7 @@ fn a_datanode_on_a_full_disk_refuses_blocks_and_goes_on_with_space() {
 /// When a majority of JournalNodes run out of space, edits are eventually rejected. Once space is
 /// freed, every acknowledged edit is still present.
 #[test]
-fn journalnodes_on_full_disks_refuse_edits_and_lose_nothing() {
+fn full_journalnodes_reject_edits_and_lose_nothing() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/before"]).ok();
@@ -124,7 +124,7 @@ fn journalnodes_on_full_disks_refuse_edits_and_lose_nothing() {
 /// image that does not fit fails with a clear error and leaves no partial image behind. The
 /// NameNode can still restart, and it can save an image once space is freed.
 #[test]
-fn a_namenode_on_a_full_disk_goes_on_and_saves_with_space() {
+fn full_namenode_keeps_serving_and_saves_once_space_is_freed() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/before"]).ok();

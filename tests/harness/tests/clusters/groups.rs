@@ -24,13 +24,13 @@ int getpwnam_r(const char *name, struct passwd *user, char *text, size_t length,
 "#;
 
 #[test]
-fn a_silent_directory_service_delays_only_whom_it_is_asked_about() {
+fn slow_group_lookup_delays_only_the_affected_user() {
     others_are_served_while_bob_waits("1");
 }
 
 /// With a single network shard, calls from all clients go through the same mailbox.
 #[test]
-fn a_call_that_waits_holds_up_no_other_client_of_its_network_shard() {
+fn blocked_call_does_not_delay_other_clients_on_its_network_shard() {
     others_are_served_while_bob_waits("2");
 }
 

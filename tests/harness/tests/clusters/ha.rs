@@ -17,7 +17,7 @@ fn kills() -> usize {
 
 /// Prints the longest wait and the time until the first change. The values are informational, and
 /// the tests do not assert on them.
-fn tell(what: &str, changes: usize, longest: Duration, first: Duration) {
+fn print_timings(what: &str, changes: usize, longest: Duration, first: Duration) {
     println!(
         "{what}: first change after {} ms, longest wait {} ms, {changes} changes",
         first.as_millis(),
@@ -43,7 +43,7 @@ fn no_call_fails_when_the_active_namenode_is_killed() {
         let first = load.await_change_after(at) - at;
         load.await_changes(BUSY);
         let (changes, longest) = load.end(at);
-        tell(&format!("kill {round}, {active}"), changes, longest, first);
+        print_timings(&format!("kill {round}, {active}"), changes, longest, first);
         let new = roles.active_but(&[&active]);
         let log = cluster.log(&new);
         let split = log.lines().rev().find(|line| line.contains("claim "));
@@ -57,7 +57,7 @@ fn no_call_fails_when_the_active_namenode_is_killed() {
 /// Runs `haadmin -failover` in both directions under load. No call fails, the previously active
 /// NameNode becomes a standby, and the configured fencing command never runs.
 #[test]
-fn an_ordered_failover_fails_no_call_and_runs_no_fencing() {
+fn manual_failover_causes_no_errors_and_no_fencing() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
     let client = TestClient::new(&cluster);
@@ -74,7 +74,7 @@ fn an_ordered_failover_fails_no_call_and_runs_no_fencing() {
         let change = load.await_change_after(at) - at;
         load.await_changes(BUSY);
         let (changes, longest) = load.end(at);
-        tell(&format!("order {from} to {to}"), changes, longest, change);
+        print_timings(&format!("order {from} to {to}"), changes, longest, change);
         assert_eq!(roles.settled(), (to.clone(), vec![from.clone()]));
     }
     assert!(!fenced.exists(), "the old active was fenced");
@@ -96,7 +96,7 @@ fn promised_epoch(cluster: &TestCluster) -> u64 {
 /// deposed NameNode serves no reads or writes, not even those that arrived while it was paused. It
 /// ends up with the same tree as the new active NameNode.
 #[test]
-fn a_namenode_that_wakes_up_deposed_serves_nothing() {
+fn namenode_deposed_while_paused_serves_nothing() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
     let client = TestClient::new(&cluster);
@@ -163,7 +163,7 @@ fn a_namenode_that_wakes_up_deposed_serves_nothing() {
     });
     load.await_changes(BUSY);
     let (changes, longest) = load.end(at);
-    tell(&format!("pause of {old}"), changes, longest, first);
+    print_timings(&format!("pause of {old}"), changes, longest, first);
     assert_eq!(roles.settled(), (new, vec![old]));
     roles.await_equal_digests(&["nn1", "nn2"]);
     let all = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;

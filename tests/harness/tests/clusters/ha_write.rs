@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 const MIB: usize = 1 << 20;
 /// The file size, and how much of the file has been written when the nodes are killed.
 const LENGTH: usize = 200 * MIB;
-const STRIKE_AT: usize = 70 * MIB;
+const KILL_AT: usize = 70 * MIB;
 /// A block size small enough that the writer completes and allocates blocks after the failure.
 const BLOCK: u64 = 32 << 20;
 
@@ -18,16 +18,16 @@ fn piece(random: &[u8], number: usize) -> Vec<u8> {
     piece
 }
 
-async fn write(dfs: &Dfs, path: &str, random: &[u8], strike: impl FnOnce()) {
+async fn write(dfs: &Dfs, path: &str, random: &[u8], kill_nodes: impl FnOnce()) {
     let options = CreateOptions {
         block_size: Some(BLOCK),
         ..CreateOptions::default()
     };
     let mut out = dfs.create(path, &options).await.expect("create");
-    let mut strike = Some(strike);
+    let mut kill_nodes = Some(kill_nodes);
     for number in 0..LENGTH / MIB {
-        if number == STRIKE_AT / MIB {
-            strike.take().expect("once")();
+        if number == KILL_AT / MIB {
+            kill_nodes.take().expect("once")();
         }
         let written = out.write_all(&piece(random, number)).await;
         written.unwrap_or_else(|error| panic!("MiB {number}: {error}"));
@@ -52,7 +52,7 @@ async fn read(dfs: &Dfs, path: &str, random: &[u8]) {
     }
 }
 
-fn written_while_these_die(with_datanode: bool) {
+fn write_through_failure(with_datanode: bool) {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
     let client = TestClient::new(&cluster);
@@ -60,18 +60,18 @@ fn written_while_these_die(with_datanode: bool) {
     let (active, _) = roles.settled();
     let random = Random::default().bytes(MIB);
     let dfs = client.dfs();
-    let strike = || {
+    let kill_nodes = || {
         cluster.signal(&active, Signal::SIGKILL);
         if with_datanode {
             cluster.signal("dn2", Signal::SIGKILL);
         }
     };
-    client.block_on(write(&dfs, "/long", &random, strike));
+    client.block_on(write(&dfs, "/long", &random, kill_nodes));
     client.block_on(read(&dfs, "/long", &random));
     // The new active NameNode must not report any corrupt, missing or under-replicated blocks.
-    let told = cluster.run(&["fsck", "/long"]).stdout;
+    let report = cluster.run(&["fsck", "/long"]).stdout;
     for text in ["Corrupt blocks:\t\t0", "Missing blocks:\t\t0", "is HEALTHY"] {
-        assert!(told.contains(text), "no `{text}' in {told}");
+        assert!(report.contains(text), "no `{text}' in {report}");
     }
     let stats = cluster.debug(&["nn-stats"]).expect("numbers");
     assert_eq!(stats["open_files"], 0);
@@ -88,12 +88,12 @@ fn written_while_these_die(with_datanode: bool) {
 /// content is correct.
 #[test]
 fn a_long_write_outlives_the_active_namenode() {
-    written_while_these_die(false);
+    write_through_failure(false);
 }
 
 /// The active NameNode and a DataNode in the pipeline die at the same time, and the write still
 /// completes.
 #[test]
 fn a_long_write_outlives_the_active_namenode_and_a_datanode() {
-    written_while_these_die(true);
+    write_through_failure(true);
 }

@@ -120,8 +120,8 @@ fn java_and_hadal_read_what_the_other_wrote() {
     // This value was computed independently, following HDFS's rules.
     let crc32 = "/crc32\tMD5-of-0MD5-of-4096CRC32\t000010000000000000000000023d6d4afbcdc06b66c74b0c7ecfdebb";
     assert_eq!(printed[11], crc32);
-    let told = cluster.dfs(&["-checksum", "/crc32"]).ok().stdout;
-    assert_eq!(told.trim_end(), crc32);
+    let output = cluster.dfs(&["-checksum", "/crc32"]).ok().stdout;
+    assert_eq!(output.trim_end(), crc32);
     let read = cluster.dfs(&["-cat", "/a/b/java"]).ok();
     assert!(read.bytes == [&content[..], &content[..]].concat());
     assert_ne!(cluster.dfs(&["-ls", "/hadal"]).code, 0);

@@ -6,7 +6,7 @@ use harness::{TestCluster, take_turn};
 use std::path::Path;
 
 #[test]
-fn the_commands_of_the_handbook_run() {
+fn handbook_commands_succeed() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
     // The handbook's first command would start the cluster in this directory.

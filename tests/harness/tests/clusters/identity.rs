@@ -26,7 +26,7 @@ fn roles() -> [(&'static str, &'static str, Role); 3] {
 /// Daemons and clients exit immediately if their certificate has expired or was not issued by the
 /// CA in their `ca.pem`.
 #[test]
-fn expired_and_foreign_certificates_are_refused_by_their_holders() {
+fn expired_or_foreign_certificate_fails_at_startup() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let tls = cluster.root().join("tls");
@@ -71,7 +71,7 @@ fn expired_and_foreign_certificates_are_refused_by_their_holders() {
 /// A daemon exits at startup if its certificate belongs to another node or role, since no peer
 /// would accept it.
 #[test]
-fn certificates_of_others_are_refused_by_their_holders() {
+fn daemon_rejects_another_nodes_certificate() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let tls = cluster.root().join("tls");

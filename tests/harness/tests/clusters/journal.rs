@@ -6,15 +6,15 @@ use harness::{SOON, TestCluster, eventually, take_turn};
 /// health check names the problem. Writes resume once a majority is back. Querying the state of an
 /// unknown NameNode is an error.
 #[test]
-fn work_goes_on_with_a_majority_of_journalnodes_and_waits_for_one() {
+fn writes_require_a_majority_of_journalnodes() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/before"]).ok();
     let unknown = cluster.run(&["haadmin", "-getServiceState", "nn9"]);
     unknown.fails(255, &["no NameNode `nn9'", "it names: nn1"]);
     assert_eq!(unknown.stdout, "");
-    let well = cluster.run(&["haadmin", "-checkHealth", "nn1"]).ok();
-    assert_eq!((&*well.stdout, &*well.stderr), ("", ""));
+    let healthy = cluster.run(&["haadmin", "-checkHealth", "nn1"]).ok();
+    assert_eq!((&*healthy.stdout, &*healthy.stderr), ("", ""));
     cluster.kill_node("jn1");
     for name in ["/one", "/one/a", "/one/b"] {
         cluster.dfs(&["-mkdir", name]).ok();

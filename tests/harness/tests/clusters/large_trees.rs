@@ -20,7 +20,7 @@ fn epoch(cluster: &TestCluster) -> u64 {
 /// concurrently, and then the owner deletes them. The NameNode stays active throughout, and every
 /// call gets a response.
 #[test]
-fn counting_and_deleting_large_trees_moves_no_role() {
+fn counting_and_deleting_large_trees_causes_no_failover() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 1);
     let admin = TestClient::new(&cluster);

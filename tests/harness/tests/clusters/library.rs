@@ -7,7 +7,7 @@ use std::process::Command;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncSeekExt, AsyncWriteExt, copy};
 
 #[test]
-fn the_example_of_the_documentation_runs() {
+fn documentation_example_runs() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let client = TestClient::new(&cluster);
@@ -22,7 +22,7 @@ fn the_example_of_the_documentation_runs() {
 }
 
 #[test]
-fn files_are_read_and_written_by_tokios_traits() {
+fn files_implement_tokio_io_traits() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     let client = TestClient::new(&cluster);

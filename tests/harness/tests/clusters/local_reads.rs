@@ -7,7 +7,7 @@ use harness::{Random, TestClient, TestCluster, take_turn};
 /// short-circuit reads. `rotten_replicas_are_found_by_readers_and_replaced` also starts with a
 /// short-circuit read.
 #[test]
-fn readers_on_the_datanodes_host_read_the_files() {
+fn local_readers_read_replica_files_directly() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     // This size covers several chunk groups and ends with a partial chunk.

@@ -101,7 +101,7 @@ fn one_of_three_journalnodes_is_enough_to_begin_a_new_journal() {
 }
 
 #[test]
-fn an_image_and_the_identity_bring_the_namespace_back() {
+fn namespace_is_restored_from_an_image_and_version_file() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.write_local("content", "content\n");

@@ -36,7 +36,7 @@ impl Unmounted {
 }
 
 #[test]
-fn an_unmounted_disk_is_missed_and_a_new_one_is_accepted_on_demand() {
+fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let (first, second) = (cluster.data("dn1"), cluster.data("dn1-second"));

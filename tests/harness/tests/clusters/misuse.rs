@@ -8,7 +8,7 @@ const WRITER: &str = env!("CARGO_BIN_EXE_harness-writer");
 
 /// Tries invalid appends, truncations, lease recoveries and replication factors.
 #[test]
-fn impossible_appends_truncates_and_lease_recoveries_are_refused_by_name() {
+fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     cluster.write_local("five", "12345");
@@ -51,7 +51,7 @@ fn impossible_appends_truncates_and_lease_recoveries_are_refused_by_name() {
     assert_eq!(cluster.dfs(&["-cat", "/f"]).ok().stdout, "12345");
     // The open file's writer was not affected.
     writer.write(1_000, "hsync");
-    assert_eq!(writer.order("close"), Ok(2_000));
+    assert_eq!(writer.command("close"), Ok(2_000));
     // After a lease recovery, the previous writer is rejected.
     let mut writer = Writer::append(WRITER, &cluster, "/open", 1).expect("it is closed");
     let kept = writer.write(1_000, "hflush");
@@ -59,9 +59,9 @@ fn impossible_appends_truncates_and_lease_recoveries_are_refused_by_name() {
         .run(&["debug", "recoverLease", "-path", "/open", "-retries", "100"])
         .ok();
     let late = writer
-        .order("write 1000")
-        .and_then(|_| writer.order("hflush"));
-    let late = late.and_then(|_| writer.order("close"));
+        .command("write 1000")
+        .and_then(|_| writer.command("hflush"));
+    let late = late.and_then(|_| writer.command("close"));
     assert!(late.is_err(), "the old writer closed at {late:?}");
     let length = cluster.dfs(&["-stat", "%b", "/open"]).ok().stdout;
     assert_eq!(length.trim(), kept.to_string());
@@ -71,7 +71,7 @@ fn impossible_appends_truncates_and_lease_recoveries_are_refused_by_name() {
 /// `fsck` names the files that are blocking it, and it finishes once their replication factor is
 /// reduced. `-listOpenFiles -blockingDecommission` lists only the open files that block it.
 #[test]
-fn a_decommission_that_cannot_end_names_the_files_that_hold_it() {
+fn stuck_decommission_lists_the_blocking_files() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     cluster.write_local("five", "12345");
@@ -101,8 +101,8 @@ fn a_decommission_that_cannot_end_names_the_files_that_hold_it() {
             more,
         ]
         .concat();
-        let told = cluster.run(&all).ok().stdout;
-        let lines = told.lines().skip(1).map(|line| {
+        let output_text = cluster.run(&all).ok().stdout;
+        let lines = output_text.lines().skip(1).map(|line| {
             let path = line.split('\t').next_back().unwrap_or_default();
             path.to_owned()
         });
@@ -113,20 +113,22 @@ fn a_decommission_that_cannot_end_names_the_files_that_hold_it() {
     cluster.run(&["dfsadmin", "-refreshNodes"]).ok();
     let status = |wanted: &str| {
         eventually(wanted, SOON, || {
-            let told = cluster.run(&["dfsadmin", "-report"]).stdout;
+            let output_text = cluster.run(&["dfsadmin", "-report"]).stdout;
             let line = format!("Decommission Status : {wanted}");
-            told.contains(&line).then_some(()).ok_or(told)
+            output_text.contains(&line).then_some(()).ok_or(output_text)
         });
     };
     status("Decommission in progress");
     // One of the two replicas of `/two` may have been on dn2. If so, that file is also listed until
     // the third DataNode has a replica.
     eventually("fsck names /three alone", SOON, || {
-        let told = cluster.run(&["fsck", "/"]).stdout;
-        let held = told
+        let output_text = cluster.run(&["fsck", "/"]).stdout;
+        let held = output_text
             .lines()
             .any(|line| line.starts_with("/three:") && line.contains("nder"));
-        (held && !told.contains("/two:")).then_some(()).ok_or(told)
+        (held && !output_text.contains("/two:"))
+            .then_some(())
+            .ok_or(output_text)
     });
     eventually("/held is listed alone", SOON, || {
         let listed = blocking(&[]);
@@ -137,7 +139,7 @@ fn a_decommission_that_cannot_end_names_the_files_that_hold_it() {
     let all = cluster.run(&["dfsadmin", "-listOpenFiles"]).ok().stdout;
     assert!(all.contains("/held") && all.contains("/writing"), "{all}");
     client.block_on(held.close()).expect("closed");
-    assert_eq!(writer.order("close"), Ok(1_000));
+    assert_eq!(writer.command("close"), Ok(1_000));
     for path in ["/held", "/writing"] {
         cluster.dfs(&["-rm", path]).ok();
     }

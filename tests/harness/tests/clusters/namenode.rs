@@ -164,7 +164,7 @@ fn acknowledged_operations_outlive_sigkill() {
 /// nodes. No acknowledged data is lost, reads still work, and writes resume once a majority is
 /// back.
 #[test]
-fn a_lost_majority_is_named_to_the_writer() {
+fn write_error_names_the_missing_journalnodes() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/kept"]).ok();

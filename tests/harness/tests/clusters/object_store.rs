@@ -10,7 +10,7 @@ use object_store::{
 };
 
 #[test]
-fn the_store_passes_the_tests_of_the_object_store_crate() {
+fn store_passes_the_object_store_test_suite() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     let client = TestClient::new(&cluster);
@@ -33,7 +33,7 @@ fn the_store_passes_the_tests_of_the_object_store_crate() {
 }
 
 #[test]
-fn uploads_in_parts_are_whole_or_not_there() {
+fn multipart_uploads_are_atomic() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     let client = TestClient::new(&cluster);
@@ -61,7 +61,7 @@ fn uploads_in_parts_are_whole_or_not_there() {
 }
 
 #[test]
-fn of_writers_of_the_same_new_object_one_wins() {
+fn exactly_one_concurrent_create_succeeds() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     let client = TestClient::new(&cluster);
@@ -89,7 +89,7 @@ fn of_writers_of_the_same_new_object_one_wins() {
 }
 
 #[test]
-fn ranges_across_blocks_are_read_as_they_are_asked_for() {
+fn range_reads_can_span_blocks() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     let client = TestClient::new(&cluster);

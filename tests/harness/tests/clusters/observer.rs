@@ -41,9 +41,9 @@ fn await_content(client: &TestClient, dfs: &Dfs, path: &str) -> Vec<u8> {
 /// Retries a call until it is rejected with this fault class. The call must never succeed.
 fn await_refusal<T>(
     class: FaultClass,
-    mut asked: impl FnMut() -> Result<T, ClientError>,
+    mut call: impl FnMut() -> Result<T, ClientError>,
 ) -> ClientError {
-    eventually("it is refused", SOON, || match asked() {
+    eventually("it is refused", SOON, || match call() {
         Ok(_) => panic!("it is answered, not refused with {class:?}"),
         Err(error) if error.class() == Some(class) => Ok(error),
         Err(error) => Err(error.to_string()),
@@ -54,7 +54,7 @@ fn await_refusal<T>(
 /// that allow observer reads and rejects all others. Once it is turned back into a standby, it
 /// takes over automatically.
 #[test]
-fn an_observer_answers_reads_and_stands_for_no_election() {
+fn observer_serves_reads_and_stays_out_of_elections() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(3, 1);
     let client = TestClient::new(&cluster);
@@ -150,11 +150,11 @@ fn fetches_images(cluster: &TestCluster, roles: &Roles<'_>) {
     cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
     cluster.run(&["dfsadmin", "-saveNamespace"]).ok();
     cluster.run(&["dfsadmin", "-safemode", "leave"]).ok();
-    let told = cluster
+    let fetch_result = cluster
         .run(&["--json", "dfsadmin", "-fetchImage", "fetched"])
         .ok();
-    let told: serde_json::Value = serde_json::from_str(&told.stdout).expect("JSON");
-    let name = told["image"].as_str().expect("a path");
+    let fetch_result: serde_json::Value = serde_json::from_str(&fetch_result.stdout).expect("JSON");
+    let name = fetch_result["image"].as_str().expect("a path");
     let fetched = std::fs::read(cluster.local(name)).expect("the image");
     let name = name.rsplit('/').next().expect("a name");
     let here = walk(&cluster.data(&active), name).expect("at the NameNode, too");

@@ -8,13 +8,13 @@ use std::os::unix::fs::FileExt;
 const MIB: usize = 1 << 20;
 
 /// Runs a command that is allowed to fail, and returns its exit code and combined output.
-fn told(cluster: &TestCluster, args: &[&str]) -> (i32, String) {
+fn try_run(cluster: &TestCluster, args: &[&str]) -> (i32, String) {
     let output = cluster.run(args);
     (output.code, output.stdout + &output.stderr)
 }
 
 #[test]
-fn a_damaged_file_is_found_and_what_is_left_of_it_saved() {
+fn corrupt_file_is_detected_and_salvaged() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 1);
     let content = Random::default().bytes(2 * MIB + 300_000);
@@ -73,16 +73,16 @@ fn a_damaged_file_is_found_and_what_is_left_of_it_saved() {
     file.read_exact_at(&mut byte, at).expect("read");
     file.write_all_at(&[byte[0] ^ 1], at).expect("written");
     file.sync_all().expect("synced");
-    let (code, text) = told(&cluster, &["debug", "verifyMeta", "-block", path]);
+    let (code, text) = try_run(&cluster, &["debug", "verifyMeta", "-block", path]);
     assert_eq!(code, 1, "{text}");
 
     assert_ne!(cluster.dfs(&["-cat", "/f"]).code, 0, "a reader notices");
     eventually("the NameNode knows", SOON, || {
-        let (code, text) = told(&cluster, &["fsck", "/"]);
+        let (code, text) = try_run(&cluster, &["fsck", "/"]);
         (code == 1).then_some(()).ok_or(text)
     });
     let block = format!("blk_{}", middle["block"]);
-    let (code, text) = told(&cluster, &["fsck", "-blockId", &block]);
+    let (code, text) = try_run(&cluster, &["fsck", "-blockId", &block]);
     assert!(
         code == 1 && text.contains("Block belongs to: /f\n"),
         "{text}"
@@ -102,7 +102,7 @@ fn a_damaged_file_is_found_and_what_is_left_of_it_saved() {
         assert!(text.contains(part), "{part}\nin\n{text}");
     }
 
-    let (code, text) = told(&cluster, &["fsck", "/", "-move", "-delete"]);
+    let (code, text) = try_run(&cluster, &["fsck", "/", "-move", "-delete"]);
     assert_eq!(code, 1, "{text}");
     assert_eq!(cluster.dfs(&["-test", "-e", "/f"]).code, 1, "{text}");
     let start = cluster.dfs(&["-cat", "/lost+found/f/0"]).ok().bytes;

@@ -5,7 +5,7 @@ use hadal_client::{FaultClass, ProxiedUser};
 use harness::{TestClient, TestCluster, take_turn};
 
 #[test]
-fn a_node_speaks_for_users_and_for_the_superuser_only_where_he_may_be() {
+fn node_may_act_for_users_but_for_the_superuser_only_if_allowed() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let config = cluster.config("client");

@@ -31,7 +31,7 @@ fn recover(cluster: &TestCluster, more: &[&str]) -> Output {
 /// range and drops edits only when forced. Afterward, the namespace is back in its state from
 /// before the gap and is writable.
 #[test]
-fn a_gap_in_the_journal_is_named_and_dropped_on_demand_only() {
+fn journal_gap_is_reported_and_dropped_only_when_forced() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     for at in 0..5 {

@@ -13,11 +13,11 @@ const MIB: usize = 1 << 20;
 /// The size of the long write, in MiB. Set `HARNESS_WRITE_MIB` to use another size, such as 2048.
 const LONG_MIB: usize = 140;
 /// The number of faults to inject. Each position in the pipeline is killed once and paused once.
-const STRIKES: usize = 6;
+const FAULTS: usize = 6;
 
 fn long_mib() -> usize {
-    let asked = std::env::var("HARNESS_WRITE_MIB").ok();
-    asked.map_or(LONG_MIB, |text| text.parse().expect("a number of MiB"))
+    let configured = std::env::var("HARNESS_WRITE_MIB").ok();
+    configured.map_or(LONG_MIB, |text| text.parse().expect("a number of MiB"))
 }
 
 /// Returns the ID, generation stamp and pipeline of a file's last block.
@@ -69,17 +69,17 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
     let client = TestClient::new(&cluster);
     let dfs = client.dfs_quick(|options| options.replacement.best_effort = false);
     let pattern = Pattern(5);
-    let (path, part) = ("/long", long_mib() / (STRIKES + 1));
+    let (path, part) = ("/long", long_mib() / (FAULTS + 1));
     let mut out = client
         .block_on(dfs.create(path, &CreateOptions::default()))
         .expect("create");
     let mut raised = 0;
-    for strike in 0..STRIKES {
+    for strike in 0..FAULTS {
         client.block_on(write(&mut out, pattern, part - 1));
         let (block, stamp, pipeline) = last_block(&client, &dfs, path);
         assert_eq!(pipeline.len(), 3, "{pipeline:?}");
         let victim = pipeline[strike % 3].clone();
-        let killed = strike < STRIKES / 2;
+        let killed = strike < FAULTS / 2;
         let at = Instant::now();
         let signal = if killed {
             Signal::SIGKILL
@@ -106,11 +106,11 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
         }
         cluster.await_live(5, SOON);
     }
-    assert!(raised >= STRIKES - 1, "{raised} recoveries of one block");
+    assert!(raised >= FAULTS - 1, "{raised} recoveries of one block");
     client.block_on(write(&mut out, pattern, part));
     client.block_on(out.close()).expect("close");
     let length = client.block_on(check(&dfs, path, pattern, 0));
-    assert_eq!(length, ((STRIKES + 1) * part * MIB) as u64);
+    assert_eq!(length, ((FAULTS + 1) * part * MIB) as u64);
     cluster.await_healthy(path, SOON);
     // The paused DataNodes still have stale open replicas. The NameNode deletes them after the next
     // full block reports.
@@ -136,24 +136,24 @@ fn a_write_survives_an_eviction_and_an_announced_restart() {
     let (_, first, nodes) = last_block(&client, &dfs, path);
     assert_eq!(nodes.len(), 2, "{nodes:?}");
     let (evicting, left) = (&nodes[1], &nodes[0]);
-    let said = cluster.run(&["dfsadmin", "-evictWriters", evicting]).ok();
+    let output = cluster.run(&["dfsadmin", "-evictWriters", evicting]).ok();
     let words = format!("Requested writer eviction to datanode {evicting}\n");
-    assert_eq!(said.stdout, words);
+    assert_eq!(output.stdout, words);
     writer.write(1_000_001, "hflush");
     let (_, second, nodes) = last_block(&client, &dfs, path);
     assert!(second > first, "{second} after {first}");
     assert_eq!(&nodes, std::slice::from_ref(left));
-    let order = ["dfsadmin", "-shutdownDatanode", left, "upgrade"];
-    let said = cluster.run(&order).ok();
+    let command = ["dfsadmin", "-shutdownDatanode", left, "upgrade"];
+    let output = cluster.run(&command).ok();
     let words = format!("Submitted a shutdown request to datanode {left}\n");
-    assert_eq!(said.stdout, words);
+    assert_eq!(output.stdout, words);
     // The command waits for the DataNode to exit, so an operator can restart it right away.
     cluster.start_node(left);
     let flushed = writer.write(1_000_001, "hsync");
     let (_, third, same) = last_block(&client, &dfs, path);
     assert!(third > second, "{third} after {second}");
     assert_eq!(same, nodes);
-    assert_eq!(writer.order("close"), Ok(flushed));
+    assert_eq!(writer.command("close"), Ok(flushed));
     let length = client.block_on(check(&dfs, path, pattern, 0));
     assert_eq!(length, flushed);
     cluster.await_equal_replicas(&client, &dfs, path, 2, SOON);
@@ -163,9 +163,9 @@ fn a_write_survives_an_eviction_and_an_announced_restart() {
 
 /// Uses the CLI to recover the lease on a dead writer's file.
 fn recover_lease(cluster: &TestCluster, path: &str) {
-    let said = cluster.run(&["debug", "recoverLease", "-path", path, "-retries", "100"]);
-    let told = said.ok().stdout;
-    assert_eq!(told, format!("recoverLease SUCCEEDED on {path}\n"));
+    let output = cluster.run(&["debug", "recoverLease", "-path", path, "-retries", "100"]);
+    let stdout_text = output.ok().stdout;
+    assert_eq!(stdout_text, format!("recoverLease SUCCEEDED on {path}\n"));
 }
 
 /// Kills writers that have unflushed data. After lease recovery, each file is closed, contains
@@ -182,7 +182,7 @@ fn flushed_bytes_outlive_a_killed_writer() {
     let started = |path: &str, seed, flush: &str| {
         let mut writer = Writer::create(WRITER, &cluster, path, seed);
         let flushed = writer.write(3_000_001, flush);
-        let written = writer.order("write 2500000").expect("written");
+        let written = writer.command("write 2500000").expect("written");
         (writer, flushed, written)
     };
     let checked = |path: &str, seed, flushed: u64, written: u64| {
@@ -240,7 +240,7 @@ fn flushed_bytes_outlive_a_killed_writer() {
 /// acknowledged, and must never disappear later. Along the way, the test kills a DataNode in the
 /// pipeline, the active NameNode and finally the writer.
 #[test]
-fn a_tailing_reader_sees_what_was_flushed_and_it_stays() {
+fn tailing_reader_sees_flushed_bytes_and_they_never_disappear() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 4);
     let client = TestClient::new(&cluster);
@@ -252,7 +252,7 @@ fn a_tailing_reader_sees_what_was_flushed_and_it_stays() {
     let over = AtomicBool::new(false);
     // One reader polls continuously, and another polls after each flush.
     let seen = std::thread::scope(|scope| {
-        let restless = scope.spawn(|| {
+        let poller = scope.spawn(|| {
             let dfs = client.dfs_quick(|_| {});
             let mut most = 0;
             while !over.load(Ordering::Relaxed) {
@@ -287,10 +287,10 @@ fn a_tailing_reader_sees_what_was_flushed_and_it_stays() {
             );
             seen = length;
         }
-        writer.order("write 1000000").expect("written");
+        writer.command("write 1000000").expect("written");
         writer.kill();
         drop(at_end);
-        seen.max(restless.join().expect("the restless reader"))
+        seen.max(poller.join().expect("the restless reader"))
     });
     recover_lease(&cluster, path);
     cluster.up().ok();

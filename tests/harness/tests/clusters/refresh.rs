@@ -4,7 +4,7 @@
 use harness::{SOON, TestCluster, eventually, take_turn};
 
 #[test]
-fn groups_and_lists_of_datanodes_are_read_again_when_they_change() {
+fn groups_and_hosts_files_are_reloaded_when_they_change() {
     let _turn = take_turn();
     let cluster = TestCluster::start(2);
     let (groups, exclude) = (cluster.local("groups"), cluster.local("exclude"));

@@ -30,7 +30,7 @@ fn without_io_uring(errno: u32, commands: impl FnOnce() + Send) {
 }
 
 #[test]
-fn without_io_uring_doctor_and_daemons_say_how_to_mend_it() {
+fn doctor_and_daemons_explain_how_to_enable_io_uring() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/kept"]).ok();

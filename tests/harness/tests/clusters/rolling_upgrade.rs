@@ -26,9 +26,9 @@ fn prepare(cluster: &TestCluster) {
     let order = |action| cluster.run(&["dfsadmin", "-rollingUpgrade", action]);
     order("prepare").ok();
     eventually("there is an image to go back to", SOON, || {
-        let told = order("query");
-        let is_ready = told.stdout.contains("Proceed with rolling upgrade");
-        is_ready.then_some(()).ok_or(told.stdout + &told.stderr)
+        let output = order("query");
+        let is_ready = output.stdout.contains("Proceed with rolling upgrade");
+        is_ready.then_some(()).ok_or(output.stdout + &output.stderr)
     });
 }
 
@@ -102,14 +102,14 @@ fn replace_all(
 }
 
 #[test]
-fn a_cluster_at_work_is_upgraded_node_by_node() {
+fn cluster_under_load_is_upgraded_node_by_node() {
     upgrade_in(&ORDERS[1..2], &[true]);
 }
 
 /// Upgrades and downgrades with every ordering of the JournalNodes and of the DataNodes.
 #[test]
 #[ignore = "takes ten minutes"]
-fn every_order_of_an_upgrade_is_as_good() {
+fn nodes_can_be_upgraded_in_any_order() {
     upgrade_in(&ORDERS, &[true, false]);
 }
 
@@ -135,8 +135,8 @@ fn upgrade_in(orders: &[[u8; 3]], versions: &[bool]) {
         }
     }
     let finalize = ["dfsadmin", "-rollingUpgrade", "finalize"];
-    let told = cluster.run(&finalize).ok().stdout;
-    assert!(told.contains("Rolling upgrade is finalized."), "{told}");
+    let output = cluster.run(&finalize).ok().stdout;
+    assert!(output.contains("Rolling upgrade is finalized."), "{output}");
     load.await_changes(BUSY);
     load.end(Instant::now());
     cluster.await_healthy("/", SOON);
@@ -161,7 +161,7 @@ fn namenode(cluster: &TestCluster, id: &str, args: &[&str]) -> Output {
 /// and a JournalNode is down during the rollback. The other NameNode is then started with its old
 /// directory and also asked to roll back.
 #[test]
-fn a_rollback_brings_back_what_was_deleted_and_cut() {
+fn rollback_restores_deleted_and_truncated_files() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 2);
     // A small replica shares a file with other replicas, while a large one has its own file.

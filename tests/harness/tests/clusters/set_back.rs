@@ -56,10 +56,10 @@ fn reads(cluster: &TestCluster, path: &str) {
 
 /// Waits until a NameNode detects that its metadata is stale, and returns the output of
 /// `-safemode get`.
-fn await_finding(cluster: &TestCluster) -> String {
+fn await_stale_metadata_warning(cluster: &TestCluster) -> String {
     eventually("the NameNodes notice", SOON, || {
-        let told = cluster.run(&["dfsadmin", "-safemode", "get"]);
-        let all = format!("{}{}", told.stdout, told.stderr);
+        let output = cluster.run(&["dfsadmin", "-safemode", "get"]);
+        let all = format!("{}{}", output.stdout, output.stderr);
         if all.contains("The metadata were set back") {
             Ok(all)
         } else {
@@ -69,7 +69,7 @@ fn await_finding(cluster: &TestCluster) -> String {
 }
 
 #[test]
-fn an_old_backup_deletes_nothing_and_the_newer_metadata_can_be_brought_back() {
+fn restoring_an_old_backup_deletes_nothing_and_can_be_undone() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 2);
     put(&cluster, "/old");
@@ -80,10 +80,10 @@ fn an_old_backup_deletes_nothing_and_the_newer_metadata_can_be_brought_back() {
     put(&cluster, "/new");
     back_up(&cluster, "today");
     restore(&cluster, "yesterday");
-    let told = await_finding(&cluster);
+    let output = await_stale_metadata_warning(&cluster);
     assert!(
-        told.contains("hadal dfsadmin -safemode forceExit"),
-        "{told}"
+        output.contains("hadal dfsadmin -safemode forceExit"),
+        "{output}"
     );
     reads(&cluster, "/old");
     let refused = cluster.dfs(&["-mkdir", "/x"]);

@@ -25,7 +25,7 @@ fn set_shards(cluster: &TestCluster, id: &str, role: &str, shards: u16) {
 /// restart, it must serve all data written under any earlier shard count, both over the network and
 /// through short-circuit reads.
 #[test]
-fn a_datanode_comes_back_with_another_number_of_shards() {
+fn datanode_can_restart_with_a_different_shard_count() {
     let _turn = take_turn();
     let cluster = TestCluster::start(2);
     let client = TestClient::new(&cluster);
@@ -73,7 +73,7 @@ fn a_datanode_comes_back_with_another_number_of_shards() {
 /// namespace thread. Neither a graceful failover nor a crash of the active NameNode may fail a call
 /// or lose an acknowledged change.
 #[test]
-fn failovers_of_namenodes_with_several_shards_fail_no_call() {
+fn sharded_namenodes_fail_over_without_errors() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
     let client = TestClient::new(&cluster);
@@ -84,12 +84,12 @@ fn failovers_of_namenodes_with_several_shards_fail_no_call() {
         cluster.start_node(id);
         roles.settled();
     }
-    for ordered in [true, false] {
+    for graceful in [true, false] {
         let (active, standby) = roles.settled();
         let load = Load::start(&client, &format!("/from-{active}"));
         load.await_changes(BUSY);
         let at = Instant::now();
-        if ordered {
+        if graceful {
             let to = &standby[0];
             roles.hand_over(&[], &active, to);
         } else {
@@ -98,7 +98,7 @@ fn failovers_of_namenodes_with_several_shards_fail_no_call() {
         load.await_change_after(at);
         load.await_changes(BUSY);
         load.end(at);
-        if !ordered {
+        if !graceful {
             cluster.start_node(&active);
         }
     }
@@ -111,7 +111,7 @@ fn failovers_of_namenodes_with_several_shards_fail_no_call() {
 /// is stuck. In that case, the log must name the stuck thread and the other NameNode must take
 /// over.
 #[test]
-fn a_stuck_shard_is_named_and_costs_its_namenode_the_role() {
+fn stuck_shard_is_logged_and_triggers_a_failover() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 1);
     let client = TestClient::new(&cluster);
@@ -149,7 +149,7 @@ fn a_stuck_shard_is_named_and_costs_its_namenode_the_role() {
 /// On SIGTERM, a node closes its connections on every thread, so that no peer has to wait for a
 /// timeout.
 #[test]
-fn a_node_that_is_stopped_tells_the_peers_of_all_its_shards() {
+fn stopping_node_closes_connections_on_all_shards() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let client = TestClient::new(&cluster);

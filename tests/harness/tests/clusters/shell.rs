@@ -28,7 +28,7 @@ fn listing(output: Output) -> Vec<String> {
 }
 
 #[test]
-fn files_go_in_and_come_back() {
+fn basic_file_commands_work() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     let content = Random::default().bytes(3_000_000);
@@ -59,7 +59,7 @@ fn files_go_in_and_come_back() {
             "-rw-r--r-- 3 3000000 /a/f"
         ]
     );
-    for (args, told) in [
+    for (args, stdout_text) in [
         (&["-cat", "/a/b/hello"][..], "hello\n"),
         (
             &["-du", "/a"],
@@ -82,7 +82,7 @@ fn files_go_in_and_come_back() {
         (&["-mkdir", "/x/../e"], ""),
         (&["-stat", "%F", "/e"], "directory\n"),
     ] {
-        assert_eq!(cluster.dfs(args).ok().stdout, told, "{args:?}");
+        assert_eq!(cluster.dfs(args).ok().stdout, stdout_text, "{args:?}");
     }
     for (flag, path, code) in [
         ("-e", "/a/f", 0),
@@ -104,9 +104,9 @@ fn files_go_in_and_come_back() {
         );
     }
     let checksum = |path| {
-        let told = cluster.dfs(&["-checksum", path]).ok().stdout;
-        let words: Vec<&str> = told.trim_end().split('\t').collect();
-        assert_eq!((words[0], words.len()), (path, 3), "{told}");
+        let stdout_text = cluster.dfs(&["-checksum", path]).ok().stdout;
+        let words: Vec<&str> = stdout_text.trim_end().split('\t').collect();
+        assert_eq!((words[0], words.len()), (path, 3), "{stdout_text}");
         words[2].to_owned()
     };
     cluster.dfs(&["-put", "three", "/a/same"]).ok();
@@ -126,7 +126,7 @@ fn files_go_in_and_come_back() {
 }
 
 #[test]
-fn what_cannot_be_done_is_said_in_fsshell_s_words() {
+fn error_messages_match_fsshell() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.write_local("hello", "hello\n");
@@ -262,7 +262,7 @@ fn what_cannot_be_done_is_said_in_fsshell_s_words() {
 /// A name can be up to 255 bytes (not characters) of any UTF-8. A path can have up to 8000
 /// characters and 1000 components. The client resolves `..`, `.` and empty components.
 #[test]
-fn names_that_make_sense_go_through_and_others_are_named() {
+fn valid_names_are_accepted_and_invalid_ones_are_reported() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.write_local("hello", "hello\n");

@@ -7,23 +7,23 @@ use std::process::Command;
 
 /// The cases run in one test so that they can share a cluster.
 #[test]
-fn arguments_mean_what_a_user_of_hdfs_means_by_them() {
+fn arguments_are_interpreted_as_in_hdfs() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     cluster.write_local("one", "one\n");
     cluster.write_local("two", "two\n");
-    uris_of_another_cluster_are_refused(&cluster);
-    uris_of_this_cluster_are_its_paths(&cluster);
-    file_uris_mix_with_paths_of_the_cluster(&cluster);
-    settings_of_hadoop_are_taken(&cluster);
-    escaped_names_are_one_file_for_every_verb(&cluster);
-    reserved_names_cannot_be_made(&cluster);
-    downloads_write_through_what_is_there(&cluster);
+    uris_for_another_cluster_are_rejected(&cluster);
+    uris_for_this_cluster_resolve_to_paths(&cluster);
+    file_uris_mix_with_cluster_paths(&cluster);
+    hadoop_settings_are_accepted(&cluster);
+    escaped_globs_match_one_file_in_every_command(&cluster);
+    reserved_names_cannot_be_created(&cluster);
+    downloads_write_through_links_pipes_and_devices(&cluster);
     pipes_can_be_uploaded(&cluster);
-    each_letter_of_p_keeps_its_own(&cluster);
-    waiting_for_replicas_that_cannot_be_ends(&cluster);
-    concat_names_the_reason(&cluster);
-    safely_asks_before_many_files_go(&cluster);
+    each_preserve_flag_keeps_only_its_attribute(&cluster);
+    setrep_does_not_wait_for_impossible_replication(&cluster);
+    concat_explains_its_failure(&cluster);
+    rm_safely_prompts_before_deleting_many_files(&cluster);
 }
 
 #[track_caller]
@@ -34,7 +34,7 @@ fn refused(output: &Output, words: &[&str]) {
     }
 }
 
-fn uris_of_another_cluster_are_refused(cluster: &TestCluster) {
+fn uris_for_another_cluster_are_rejected(cluster: &TestCluster) {
     cluster.dfs(&["-put", "one", "/precious"]).ok();
     let other = "hdfs://another-cluster.invalid:8020";
     let there = format!("{other}/precious");
@@ -65,7 +65,7 @@ fn uris_of_another_cluster_are_refused(cluster: &TestCluster) {
     assert_eq!(cluster.dfs(&["-cat", "/precious"]).ok().stdout, "one\n");
 }
 
-fn uris_of_this_cluster_are_its_paths(cluster: &TestCluster) {
+fn uris_for_this_cluster_resolve_to_paths(cluster: &TestCluster) {
     let default = cluster.run(&["getconf", "--quiet", "-confKey", "fs.defaultFS"]);
     let default = default.ok().stdout.trim_end().to_owned();
     let namenode = cluster.run(&["getconf", "-namenodes"]).ok().stdout;
@@ -80,10 +80,10 @@ fn uris_of_this_cluster_are_its_paths(cluster: &TestCluster) {
     }
 }
 
-fn file_uris_mix_with_paths_of_the_cluster(cluster: &TestCluster) {
+fn file_uris_mix_with_cluster_paths(cluster: &TestCluster) {
     let uri = |name: &str| format!("file://{}", cluster.local(name).display());
     cluster.write_local("a b", "spaced\n");
-    for (args, told) in [
+    for (args, text) in [
         (&["-mkdir", "/mixed", &uri("mixed")][..], ""),
         (&["-cp", &uri("{one,two}"), "/precious", "/mixed"], ""),
         (&["-put", &uri("a%20b"), "/mixed/spaced"], ""),
@@ -98,13 +98,13 @@ fn file_uris_mix_with_paths_of_the_cluster(cluster: &TestCluster) {
             "one\ntwo\none\n",
         ),
     ] {
-        assert_eq!(cluster.dfs(args).ok().stdout, told, "{args:?}");
+        assert_eq!(cluster.dfs(args).ok().stdout, text, "{args:?}");
     }
     let moved = cluster.dfs(&["-mv", &uri("merged"), "/mixed"]);
     refused(&moved, &["Does not match target filesystem"]);
 }
 
-fn settings_of_hadoop_are_taken(cluster: &TestCluster) {
+fn hadoop_settings_are_accepted(cluster: &TestCluster) {
     let put = cluster.dfs(&[
         "-D",
         "mapreduce.job.queuename=q",
@@ -115,10 +115,10 @@ fn settings_of_hadoop_are_taken(cluster: &TestCluster) {
         "one",
         "/settings",
     ]);
-    let told = put.ok().stderr;
-    assert_eq!(told.lines().count(), 1, "{told}");
+    let text = put.ok().stderr;
+    assert_eq!(text.lines().count(), 1, "{text}");
     for key in ["mapreduce.job.queuename", "dfs.client.socket-timeout"] {
-        assert!(told.contains(key), "{told}");
+        assert!(text.contains(key), "{text}");
     }
     let copies = cluster.dfs(&["-stat", "%r", "/settings"]).ok().stdout;
     assert_eq!(copies, "1\n");
@@ -133,12 +133,12 @@ fn settings_of_hadoop_are_taken(cluster: &TestCluster) {
 }
 
 /// `/w/a\*b` must match only the file `a*b`.
-fn escaped_names_are_one_file_for_every_verb(cluster: &TestCluster) {
+fn escaped_globs_match_one_file_in_every_command(cluster: &TestCluster) {
     const STARRED: &str = "/w/a\\*b";
     cluster.dfs(&["-mkdir", "/w", "/w/into"]).ok();
     cluster.dfs(&["-put", "one", STARRED]).ok();
     cluster.dfs(&["-put", "two", "/w/axb"]).ok();
-    for (args, told) in [
+    for (args, text) in [
         (&["-cat", STARRED][..], "one\n"),
         (&["-text", STARRED], "one\n"),
         // These two commands do not expand globs, so the name is not escaped.
@@ -171,14 +171,14 @@ fn escaped_names_are_one_file_for_every_verb(cluster: &TestCluster) {
         (&["-ls", "-C", "/w"], "/w/axb\n/w/into\n"),
         (&["-cat", "/w/a*"], "two\none\n"),
     ] {
-        assert_eq!(cluster.dfs(args).ok().stdout, told, "{args:?}");
+        assert_eq!(cluster.dfs(args).ok().stdout, text, "{args:?}");
     }
     cluster.dfs(&["-touchz", "/w/ayb"]).ok();
     let several = cluster.dfs(&["-appendToFile", "one", "/w/a?b"]);
     refused(&several, &["`/w/a?b': Too many matches"]);
 }
 
-fn reserved_names_cannot_be_made(cluster: &TestCluster) {
+fn reserved_names_cannot_be_created(cluster: &TestCluster) {
     for args in [
         &["-mkdir", "/w/.snapshot"][..],
         &["-mkdir", "-p", "/w/.snapshot/s1/a"],
@@ -195,7 +195,7 @@ fn reserved_names_cannot_be_made(cluster: &TestCluster) {
     cluster.dfs(&["-mkdir", "/w/.reserved"]).ok();
 }
 
-fn downloads_write_through_what_is_there(cluster: &TestCluster) {
+fn downloads_write_through_links_pipes_and_devices(cluster: &TestCluster) {
     let local = |name: &str| cluster.local(name);
     cluster.write_local("file", "old and longer\n");
     std::fs::set_permissions(local("file"), std::fs::Permissions::from_mode(0o640)).expect("ours");
@@ -230,15 +230,15 @@ fn pipes_can_be_uploaded(cluster: &TestCluster) {
     let mut bash = Command::new("bash");
     bash.args(["-c", &script])
         .env("HADAL_CONFIG", cluster.root().join("client.toml"));
-    let told = run(&mut bash).ok().stdout;
-    assert_eq!(told, "from a pipe\nfrom standard input\n");
+    let text = run(&mut bash).ok().stdout;
+    assert_eq!(text, "from a pipe\nfrom standard input\n");
     // A pipe inside a directory tree is skipped, because it might never get a writer.
     std::fs::create_dir(cluster.local("tree")).expect("a directory");
     run(Command::new("mkfifo").arg(cluster.local("tree/pipe"))).ok();
     refused(&cluster.dfs(&["-put", "tree", "/"]), &["tree/pipe"]);
 }
 
-fn each_letter_of_p_keeps_its_own(cluster: &TestCluster) {
+fn each_preserve_flag_keeps_only_its_attribute(cluster: &TestCluster) {
     cluster.dfs(&["-put", "one", "/source"]).ok();
     cluster.dfs(&["-chmod", "751", "/source"]).ok();
     cluster.dfs(&["-chown", "someone:some", "/source"]).ok();
@@ -246,8 +246,8 @@ fn each_letter_of_p_keeps_its_own(cluster: &TestCluster) {
         .dfs(&["-touch", "-t", "20200102:030405", "/source"])
         .ok();
     let stat = |path: &str| {
-        let told = cluster.dfs(&["-stat", "%Y %u:%g %a", path]).ok().stdout;
-        let words: Vec<String> = told.split_whitespace().map(str::to_owned).collect();
+        let text = cluster.dfs(&["-stat", "%Y %u:%g %a", path]).ok().stdout;
+        let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
         <[String; 3]>::try_from(words).expect("three words")
     };
     let source = stat("/source");
@@ -270,7 +270,7 @@ fn each_letter_of_p_keeps_its_own(cluster: &TestCluster) {
     assert_eq!(cluster.dfs(&["-test", "-e", "/never"]).code, 1);
 }
 
-fn waiting_for_replicas_that_cannot_be_ends(cluster: &TestCluster) {
+fn setrep_does_not_wait_for_impossible_replication(cluster: &TestCluster) {
     let set = cluster.dfs(&["-setrep", "-w", "5", "/precious"]);
     refused(&set, &["5 replicas", "the cluster has 3"]);
     let set = cluster.dfs(&["-setrep", "-w", "2", "/precious"]).ok();
@@ -282,21 +282,21 @@ fn waiting_for_replicas_that_cannot_be_ends(cluster: &TestCluster) {
     );
 }
 
-fn concat_names_the_reason(cluster: &TestCluster) {
+fn concat_explains_its_failure(cluster: &TestCluster) {
     cluster.dfs(&["-touchz", "/void"]).ok();
     let joined = cluster.dfs(&["-concat", "/precious", "/void"]);
     refused(&joined, &["source file /void is invalid or empty"]);
 }
 
-fn safely_asks_before_many_files_go(cluster: &TestCluster) {
+fn rm_safely_prompts_before_deleting_many_files(cluster: &TestCluster) {
     std::fs::create_dir(cluster.local("many")).expect("a directory");
     for n in 0..101 {
         cluster.write_local(&format!("many/{n}"), "");
     }
     cluster.dfs(&["-put", "many", "/many"]).ok();
     // If the prompt gets no input, the answer is no.
-    let asked = cluster.dfs(&["-rm", "-r", "-safely", "/many"]);
-    assert!(asked.stderr.contains("101 files"), "{}", asked.stderr);
+    let prompted = cluster.dfs(&["-rm", "-r", "-safely", "/many"]);
+    assert!(prompted.stderr.contains("101 files"), "{}", prompted.stderr);
     cluster.dfs(&["-test", "-d", "/many"]).ok();
     cluster.dfs(&["-rm", "-r", "/many"]).ok();
 }

@@ -9,23 +9,23 @@ use std::process::{Child, Stdio};
 
 /// The cases run in one test so that they can share a cluster.
 #[test]
-fn commands_on_the_same_names_leave_whole_files_and_nothing_else() {
+fn racing_commands_leave_only_complete_files() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
-    of_two_puts_one_wins(&cluster);
+    only_one_of_two_puts_succeeds(&cluster);
     with_force_the_last_put_wins(&cluster);
-    copies_over_each_other_stay_whole(&cluster);
-    two_gets_of_one_name_stay_whole(&cluster);
-    names_of_255_bytes_go_in_and_come_back(&cluster);
+    concurrent_copies_do_not_interleave(&cluster);
+    concurrent_gets_do_not_interleave(&cluster);
+    maximum_length_names_round_trip(&cluster);
     errors_do_not_mention_temporary_names(&cluster);
     a_signal_leaves_nothing_in_the_cluster(&cluster);
     a_signal_leaves_nothing_on_the_local_disk(&cluster);
 }
 
 /// A running command that reads from standard input.
-struct Waiting(Child);
+struct RunningCommand(Child);
 
-impl Waiting {
+impl RunningCommand {
     fn start(cluster: &TestCluster, args: &[&str]) -> Self {
         let mut command = cluster.command();
         command.arg("dfs").args(args);
@@ -46,11 +46,11 @@ impl Waiting {
     /// output.
     fn end(mut self) -> (i32, String) {
         drop(self.0.stdin.take());
-        let mut told = String::new();
+        let mut text = String::new();
         let mut stderr = self.0.stderr.take().expect("piped");
-        stderr.read_to_string(&mut told).expect("text");
+        stderr.read_to_string(&mut text).expect("text");
         let status = self.0.wait().expect("it ends");
-        (status.code().expect("not killed"), told)
+        (status.code().expect("not killed"), text)
     }
 
     fn signal(&self, signal: Signal) {
@@ -80,11 +80,11 @@ fn await_temporary(cluster: &TestCluster, directory: &str, name: &str, count: us
 }
 
 /// Starts two `-put` commands with `options` that write their standard input to the same path.
-fn two_puts(cluster: &TestCluster, directory: &str, options: &[&str]) -> [Waiting; 2] {
+fn two_puts(cluster: &TestCluster, directory: &str, options: &[&str]) -> [RunningCommand; 2] {
     cluster.dfs(&["-mkdir", directory]).ok();
     let target = format!("{directory}/same");
     let args = [&["-put"], options, &["-", target.as_str()]].concat();
-    let mut puts = [(); 2].map(|()| Waiting::start(cluster, &args));
+    let mut puts = [(); 2].map(|()| RunningCommand::start(cluster, &args));
     for (put, letter) in puts.iter_mut().zip([b"a", b"b"]) {
         // Write more than the command buffers before it creates the file.
         put.write(&letter.repeat(2 << 20));
@@ -93,7 +93,7 @@ fn two_puts(cluster: &TestCluster, directory: &str, options: &[&str]) -> [Waitin
     puts
 }
 
-fn of_two_puts_one_wins(cluster: &TestCluster) {
+fn only_one_of_two_puts_succeeds(cluster: &TestCluster) {
     let [one, other] = two_puts(cluster, "/race", &[]);
     assert_eq!(one.end(), (0, String::new()));
     let refused = "put: `/race/same': File exists\n".to_owned();
@@ -118,7 +118,7 @@ fn at_once(cluster: &TestCluster, one: &[&str], other: &[&str]) -> [i32; 2] {
     })
 }
 
-fn copies_over_each_other_stay_whole(cluster: &TestCluster) {
+fn concurrent_copies_do_not_interleave(cluster: &TestCluster) {
     let mut random = Random::default();
     let contents = [(); 2].map(|()| random.bytes(1_500_000));
     cluster.dfs(&["-mkdir", "/copies"]).ok();
@@ -140,7 +140,7 @@ fn copies_over_each_other_stay_whole(cluster: &TestCluster) {
     assert_eq!(left, ["/copies/a", "/copies/b", "/copies/same"]);
 }
 
-fn two_gets_of_one_name_stay_whole(cluster: &TestCluster) {
+fn concurrent_gets_do_not_interleave(cluster: &TestCluster) {
     let contents = ["a", "b"].map(|name| std::fs::read(cluster.local(name)).expect("written"));
     for _ in 0..5 {
         let codes = at_once(
@@ -164,7 +164,7 @@ fn hidden(cluster: &TestCluster) -> Vec<String> {
     names.filter(|name| name.starts_with('.')).collect()
 }
 
-fn names_of_255_bytes_go_in_and_come_back(cluster: &TestCluster) {
+fn maximum_length_names_round_trip(cluster: &TestCluster) {
     cluster.dfs(&["-mkdir", "/long"]).ok();
     for name in ["n".repeat(246), "n".repeat(255), "ä".repeat(127)] {
         cluster.write_local(&name, "long");
@@ -216,7 +216,7 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
         if is_ignored(signal) {
             continue;
         }
-        let mut put = Waiting::start(cluster, &["-put", "-", "/signal/new"]);
+        let mut put = RunningCommand::start(cluster, &["-put", "-", "/signal/new"]);
         put.write(&[7; 2 << 20]);
         await_temporary(cluster, "/signal", "new", 1);
         put.signal(signal);
@@ -226,12 +226,12 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
     }
     // An interrupted append keeps the bytes already written and closes the file.
     cluster.dfs(&["-touchz", "/signal/log"]).ok();
-    let mut append = Waiting::start(cluster, &["-appendToFile", "-", "/signal/log"]);
+    let mut append = RunningCommand::start(cluster, &["-appendToFile", "-", "/signal/log"]);
     append.write(&[7; 2 << 20]);
     let open = || cluster.run(&["dfsadmin", "-listOpenFiles"]).ok().stdout;
     eventually("it is being appended to", SOON, || {
-        let told = open();
-        told.contains("/signal/log").then_some(()).ok_or(told)
+        let text = open();
+        text.contains("/signal/log").then_some(()).ok_or(text)
     });
     append.signal(Signal::SIGTERM);
     assert_eq!(append.0.wait().expect("it ends").code(), Some(143));
@@ -246,10 +246,10 @@ fn a_signal_leaves_nothing_on_the_local_disk(cluster: &TestCluster) {
             kill(Pid::from_raw(pid.trim().parse().expect("a number")), signal).expect("it runs");
         }
     };
-    for verb in ["-get", "-getmerge"] {
+    for subcommand in ["-get", "-getmerge"] {
         // Pause the DataNodes so that the command cannot complete before the signal arrives.
         stop_datanodes(Signal::SIGSTOP);
-        let get = Waiting::start(cluster, &[verb, "/copies/a", "stopped"]);
+        let get = RunningCommand::start(cluster, &[subcommand, "/copies/a", "stopped"]);
         eventually("the download is under way", SOON, || {
             let hidden = hidden(cluster);
             match &hidden[..] {

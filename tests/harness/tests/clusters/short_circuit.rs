@@ -41,7 +41,7 @@ impl Socket {
         Self(stream)
     }
 
-    fn ask<R: Message + Default>(&mut self, operation: &Operation) -> R {
+    fn call<R: Message + Default>(&mut self, operation: &Operation) -> R {
         let mut buffer = BytesMut::new();
         put_operation(&mut buffer, operation);
         self.0.write_all(&buffer.split()).unwrap();
@@ -78,7 +78,7 @@ impl Socket {
 
     /// Requests a shared memory segment, which stays valid until this connection closes.
     fn segment(&mut self) -> (ShortCircuitShmIdProto, File) {
-        let response: ShortCircuitShmResponseProto = self.ask(&Operation::RequestShortCircuitShm);
+        let response: ShortCircuitShmResponseProto = self.call(&Operation::RequestShortCircuitShm);
         let [slots] = self.files();
         (response.id.unwrap(), slots)
     }
@@ -98,7 +98,7 @@ impl Socket {
             slot_id: slot.map(|(shm_id, slot_idx)| ShortCircuitShmSlotProto { shm_id, slot_idx }),
         };
         match self
-            .ask::<BlockOpResponseProto>(&Operation::RequestShortCircuitFds(Box::new(request)))
+            .call::<BlockOpResponseProto>(&Operation::RequestShortCircuitFds(Box::new(request)))
             .status()
         {
             Status::Success => Ok(self.files()),

@@ -24,7 +24,7 @@ fn without_tcp(config: &str) -> String {
 }
 
 #[test]
-fn daemons_refuse_what_others_use_and_what_makes_no_sense() {
+fn daemons_reject_resources_in_use_and_invalid_configuration() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let port_of = |id: &str| {
@@ -172,11 +172,11 @@ fn clients_with_the_wrong_certificate_are_refused() {
                 ["datanode/dn1 is a node", "certificate of a user"],
             ),
         ] {
-            for verb in [&["-ls", "/"][..], &["-mkdir", "/x"]] {
+            for subcommand in [&["-ls", "/"][..], &["-mkdir", "/x"]] {
                 let cluster = &cluster;
                 scope.spawn(move || {
                     let mut args = vec!["--config", file, "-D", "client.retry_window=8s", "dfs"];
-                    args.extend(verb);
+                    args.extend(subcommand);
                     refuses(&cluster.run(&args), &texts);
                 });
             }
@@ -186,7 +186,7 @@ fn clients_with_the_wrong_certificate_are_refused() {
 }
 
 #[test]
-fn every_node_can_be_killed_and_started_and_down_leaves_nothing() {
+fn every_node_can_be_restarted_and_down_stops_all_processes() {
     let _turn = take_turn();
     let cluster = TestCluster::start(2);
     cluster.write_local("hello", "hello\n");

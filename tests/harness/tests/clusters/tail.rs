@@ -34,7 +34,7 @@ impl Tail {
     }
 
     #[track_caller]
-    fn await_remark(&self, expected: &str) {
+    fn await_stderr(&self, expected: &str) {
         Self::await_text(&self.errors, |text| text.contains(expected), expected);
     }
 
@@ -54,7 +54,7 @@ impl Drop for Tail {
 }
 
 #[test]
-fn tail_goes_on_with_what_is_new_after_a_rotation_or_a_truncation() {
+fn tail_keeps_following_after_rotation_or_truncation() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     for line in ["one", "two", "three", "four", "five"] {
@@ -67,15 +67,15 @@ fn tail_goes_on_with_what_is_new_after_a_rotation_or_a_truncation() {
     tail.await_output("one\ntwo\n");
 
     cluster.dfs(&["-mv", "/log", "/log.1"]).ok();
-    tail.await_remark("has become inaccessible: No such file or directory");
+    tail.await_stderr("has become inaccessible: No such file or directory");
     // Programs may keep writing to the old file briefly after it is renamed.
     cluster.dfs(&["-appendToFile", "three", "/log.1"]).ok();
     cluster.dfs(&["-put", "four", "/log"]).ok();
     tail.await_output("one\ntwo\nthree\nfour\n");
-    tail.await_remark("has been replaced; following new file");
+    tail.await_stderr("has been replaced; following new file");
 
     cluster.dfs(&["-truncate", "-w", "0", "/log"]).ok();
-    tail.await_remark("file truncated");
+    tail.await_stderr("file truncated");
     cluster.dfs(&["-appendToFile", "five", "/log"]).ok();
     tail.await_output("one\ntwo\nthree\nfour\nfive\n");
 }

@@ -20,15 +20,15 @@ fn names_with_control_characters_are_masked_on_a_terminal_only() {
     let cluster = TestCluster::start(1);
     let name = "/a\u{1b}]0;owned\u{7}b\nc\u{9b}d";
     cluster.dfs(&["-mkdir", name]).ok();
-    for verb in [
+    for command in [
         "dfs -ls /",
         "dfs -ls -R /",
         "dfs -find /",
         "dfs -count '/*'",
         "dfs -du /",
     ] {
-        let shown = on_terminal(&cluster, verb);
-        assert!(shown.contains("/a?]0;owned?b?c?d"), "{verb}: {shown:?}");
+        let shown = on_terminal(&cluster, command);
+        assert!(shown.contains("/a?]0;owned?b?c?d"), "{command}: {shown:?}");
     }
     let shown = on_terminal(&cluster, "--quiet fsck / -files");
     assert!(!shown.contains(['\u{1b}', '\u{7}', '\u{9b}']), "{shown:?}");

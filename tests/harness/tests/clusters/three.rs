@@ -43,7 +43,7 @@ fn images(cluster: &TestCluster, id: &str) -> BTreeMap<String, PathBuf> {
 
 /// The checks build on each other, so they run in one test.
 #[test]
-fn three_namenodes_outlive_each_other() {
+fn three_namenodes_survive_crashes_and_corruption() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(3, 1);
     let client = TestClient::new(&cluster);
@@ -74,10 +74,10 @@ fn three_namenodes_outlive_each_other() {
     }
     let (active, _) = roles.settled();
     no_other_daemon(&cluster);
-    images_reach_all(&cluster, &active);
+    images_reach_all_namenodes(&cluster, &active);
     roles.await_equal_digests(&NAMENODES);
-    rotten_images_are_not_installed(&cluster, &roles);
-    a_stranger_is_refused(&cluster, &roles);
+    corrupt_images_are_not_installed(&cluster, &roles);
+    foreign_namenode_is_rejected(&cluster, &roles);
     a_panic_leaves_no_process(cluster);
 }
 
@@ -147,7 +147,7 @@ fn a_wiped_journalnode_votes_again(cluster: &TestCluster, load: &Load<'_>) {
 
 /// Checks that every NameNode has images. The active NameNode does not create any, so its images
 /// must be exact copies of a standby's.
-fn images_reach_all(cluster: &TestCluster, active: &str) {
+fn images_reach_all_namenodes(cluster: &TestCluster, active: &str) {
     eventually("an image of a standby is at the active", SOON, || {
         // The load has stopped, so generate an edit to trigger the next checkpoint.
         cluster.dfs(&["-touchz", "/touched"]).ok();
@@ -180,7 +180,7 @@ fn rot(path: &PathBuf) {
 
 /// Checks that a corrupt image is never served to other NameNodes, and that a NameNode starts from
 /// another image if it has one. Checkpoints on the standbys are disabled from here on.
-fn rotten_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
+fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, standby) = roles.settled();
     for id in &standby {
         cluster.kill_node(id);
@@ -233,14 +233,14 @@ fn rotten_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     roles.await_equal_digests(&NAMENODES);
     if own.len() > 1 {
         let txid = name.trim_start_matches("fsimage_").trim_start_matches('0');
-        let told = format!("image {txid} is passed over");
-        assert!(cluster.log(&standby[0]).contains(&told), "{told}");
+        let logged = format!("image {txid} is passed over");
+        assert!(cluster.log(&standby[0]).contains(&logged), "{logged}");
     }
 }
 
 /// Replaces a configured NameNode with one from another cluster. A failover to it is rejected with
 /// an error that explains the mismatch, and the cluster keeps working.
-fn a_stranger_is_refused(cluster: &TestCluster, roles: &Roles<'_>) {
+fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, standby) = roles.settled();
     let stranger = &standby[1];
     cluster.kill_node(stranger);
@@ -281,7 +281,7 @@ fn a_stranger_is_refused(cluster: &TestCluster, roles: &Roles<'_>) {
         .args(["--id", stranger, "--config"])
         .arg(&file))
     .ok();
-    let mut daemon_of_it = Command::new(hadal())
+    let mut foreign_process = Command::new(hadal())
         .args(["namenode", "--id", stranger, "--config"])
         .arg(&file)
         .stdin(std::process::Stdio::null())
@@ -300,13 +300,14 @@ fn a_stranger_is_refused(cluster: &TestCluster, roles: &Roles<'_>) {
     refused.fails(255, &texts);
     eventually("the DataNode says so", SOON, || {
         let log = cluster.log("dn1");
-        let told = log.contains("mismatch: previously connected to");
-        told.then_some(())
+        let logged = log.contains("mismatch: previously connected to");
+        logged
+            .then_some(())
             .ok_or_else(|| log[log.len().saturating_sub(500)..].to_owned())
     });
     cluster.dfs(&["-mkdir", "/undisturbed"]).ok();
-    daemon_of_it.kill().expect("it runs");
-    daemon_of_it.wait().expect("it ends");
+    foreign_process.kill().expect("it runs");
+    foreign_process.wait().expect("it ends");
     // The foreign NameNode's directory is also rejected when used with this cluster's
     // configuration.
     let mixed = cluster

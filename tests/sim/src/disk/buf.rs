@@ -78,10 +78,10 @@ impl SimBuf {
     fn new(size: usize, pool: Arc<Pool>) -> Self {
         let need = size + ALIGN;
         let spare = SPARE.with_borrow_mut(|spare| {
-            let place = spare
+            let index = spare
                 .iter()
                 .position(|memory| memory.len() >= need && memory.len() <= need * 2)?;
-            Some(spare.swap_remove(place))
+            Some(spare.swap_remove(index))
         });
         let memory = spare.unwrap_or_else(|| vec![PATTERN; need]);
         let start = memory.as_ptr().align_offset(ALIGN);

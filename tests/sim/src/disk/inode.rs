@@ -50,16 +50,16 @@ impl<'a> Decision<'a> {
     /// first.
     pub(crate) fn kept(&mut self, count: usize) -> Vec<bool> {
         let prefix = self.rng.below(count as u64 + 1) as usize;
-        let keep = |place: usize, decided: u32, rng: &mut Rng| match self.loss {
+        let keep = |index: usize, decided: u32, rng: &mut Rng| match self.loss {
             Loss::All => false,
             Loss::None => true,
-            Loss::AllButPrefix => place < prefix,
+            Loss::AllButPrefix => index < prefix,
             Loss::Any => rng.chance(1, 2),
             Loss::Chosen(bits) => decided < 64 && bits >> decided & 1 == 1,
         };
         (0..count)
-            .map(|place| {
-                let kept = keep(place, self.decided, self.rng);
+            .map(|index| {
+                let kept = keep(index, self.decided, self.rng);
                 self.decided += 1;
                 kept
             })
@@ -98,7 +98,7 @@ pub(crate) struct Inode {
     unsynced_bytes: u64,
     /// Whether the medium differs from `live` by more than the unsynced changes. This happens after
     /// a lost write or a failed sync.
-    apart: bool,
+    diverged: bool,
     /// Maps each page written since the last sync to whether it was written with direct I/O.
     written: BTreeMap<u64, bool>,
     /// Whether writeback of a page has failed. The next sync reports the error.
@@ -179,13 +179,13 @@ impl Inode {
     pub(crate) fn write_lost(&mut self, write: &WriteOp, cached: bool) {
         if cached {
             self.live.apply(write);
-            self.apart = true;
+            self.diverged = true;
         }
     }
 
     /// Applies a write that landed at the wrong position on the medium.
     pub(crate) fn write_misdirected(&mut self, meant: &WriteOp, landed: &WriteOp, cached: bool) {
-        self.apart = true;
+        self.diverged = true;
         if cached {
             self.live.apply(meant);
         } else {
@@ -225,7 +225,7 @@ impl Inode {
     /// and will never be written. Sometimes those pages are also evicted immediately, so reads
     /// return the old bytes.
     pub(crate) fn sync_failed(&mut self, rng: &mut Rng) {
-        self.apart = true;
+        self.diverged = true;
         for change in std::mem::take(&mut self.unsynced) {
             if rng.chance(1, 2) {
                 match change {
@@ -247,7 +247,7 @@ impl Inode {
         self.unsynced_bytes = 0;
         // The live and durable contents are usually identical already, which saves copying the
         // whole page list.
-        let is_same = changes.is_empty() && !self.apart;
+        let is_same = changes.is_empty() && !self.diverged;
         let kept = decision.kept(changes.len());
         for (change, kept) in changes.into_iter().zip(kept) {
             match change {
@@ -268,7 +268,7 @@ impl Inode {
         }
         if !is_same {
             self.live = self.durable.clone();
-            self.apart = false;
+            self.diverged = false;
         }
         self.opens = 0;
         self.written.clear();

@@ -171,20 +171,20 @@ impl Names {
         let directory = text(directory);
         let mut names = BTreeSet::new();
         let mut flush = vec![false; self.unsynced.len()];
-        for (place, change) in self.unsynced.iter().enumerate().rev() {
+        for (index, change) in self.unsynced.iter().enumerate().rev() {
             let mut built_upon = change.sets.iter();
             if change.touches(directory)
                 || built_upon.any(|(name, _)| names.contains(name.as_str()))
             {
-                flush[place] = true;
+                flush[index] = true;
                 names.extend(change.sets.iter().map(|(name, _)| name.as_str()));
             }
         }
-        let mut place = 0;
+        let mut index = 0;
         let durable = &mut self.durable;
         self.unsynced.retain(|change| {
-            let flushed = flush[place];
-            place += 1;
+            let flushed = flush[index];
+            index += 1;
             if flushed {
                 change.apply(durable);
             }

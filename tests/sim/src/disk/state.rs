@@ -42,12 +42,12 @@ pub(super) struct DiskState {
     pools: BTreeMap<NodeId, (u32, Arc<Pool>)>,
 }
 
-pub(super) fn fail(kind: io::ErrorKind, words: &str) -> io::Error {
-    io::Error::new(kind, words)
+pub(super) fn fail(kind: io::ErrorKind, message: &str) -> io::Error {
+    io::Error::new(kind, message)
 }
 
-pub(super) fn eio(words: &str) -> io::Error {
-    io::Error::other(format!("input/output error (injected): {words}"))
+pub(super) fn eio(message: &str) -> io::Error {
+    io::Error::other(format!("input/output error (injected): {message}"))
 }
 
 pub(super) fn full() -> io::Error {

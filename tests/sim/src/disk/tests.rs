@@ -104,7 +104,7 @@ fn synced_bytes_survive_and_unsynced_ones_are_lost_kept_or_torn() {
 }
 
 #[test]
-fn writes_are_reordered_but_an_older_one_never_comes_back_over_a_newer() {
+fn writes_are_reordered_but_older_never_overwrites_newer() {
     let mut outcomes = BTreeSet::new();
     for seed in 0..200 {
         let (world, node) = world(seed);
@@ -218,7 +218,7 @@ fn names_are_durable_only_after_sync_dir() {
 }
 
 #[test]
-fn a_killed_process_leaves_its_page_cache() {
+fn page_cache_survives_a_process_crash() {
     for seed in 0..20 {
         let (world, node) = world(seed);
         on(&world, node, |env| async move {
@@ -243,7 +243,7 @@ fn a_killed_process_leaves_its_page_cache() {
 /// A planned fault hits exactly the k-th operation. After a sync fails, a later successful sync
 /// does not recover the lost bytes.
 #[test]
-fn planned_faults_strike_the_named_operation_and_a_failed_sync_is_final() {
+fn planned_faults_hit_the_chosen_operation_and_a_failed_sync_is_final() {
     let mut lost = false;
     for seed in 0..40 {
         let (world, node) = world(seed);
@@ -381,7 +381,7 @@ fn buffers_are_aligned_and_bounded() {
 }
 
 #[test]
-fn locks_exclude_and_end_with_their_process() {
+fn locks_are_exclusive_and_released_on_process_exit() {
     let (world, node) = world(6);
     let path = Path::new("/d/lock");
     let env = world.env_of(node);
@@ -401,7 +401,7 @@ fn locks_exclude_and_end_with_their_process() {
 }
 
 #[test]
-fn disks_rot_lie_are_wiped_and_put_back() {
+fn bit_rot_lost_writes_wipes_and_restores_work() {
     let (world, node) = world(7);
     let disk = world.disk_of(node);
     let image = on(&world, node, {
@@ -494,7 +494,7 @@ fn dropped_operations_still_take_effect() {
 
 /// A test can choose any subset of the unsynced changes to survive.
 #[test]
-fn the_subset_a_power_failure_keeps_can_be_chosen() {
+fn test_can_choose_which_changes_survive_a_power_failure() {
     let mut seen = BTreeSet::new();
     for kept in 0..8 {
         let (world, node) = world(9);

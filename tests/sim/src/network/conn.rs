@@ -4,7 +4,7 @@ use super::events::{close, wait_in, wake_all};
 use super::state::{ConnKey, StreamKey};
 use super::stream::{SimRecv, SimSend};
 use crate::node::NodeId;
-use crate::world::Shared;
+use crate::world::WorldState;
 use hadal_env::{Conn, NetError, NetErrorKind};
 use hadal_types::{FormatVersion, Principal};
 use std::fmt;
@@ -16,7 +16,7 @@ use std::task::Poll;
 /// A handle shared by a connection's clones and streams. The connection closes when the last of
 /// them is dropped.
 pub(super) struct ConnHandle {
-    pub(super) shared: Rc<Shared>,
+    pub(super) shared: Rc<WorldState>,
     pub(super) key: ConnKey,
     pub(super) side: usize,
     pub(super) node: NodeId,
@@ -61,7 +61,7 @@ impl fmt::Debug for SimConn {
 impl SimConn {
     /// Creates a handle for one side of a connection. Returns `None` if the connection has already
     /// been removed.
-    pub(super) fn new(shared: &Rc<Shared>, key: ConnKey, side: usize) -> Option<Self> {
+    pub(super) fn new(shared: &Rc<WorldState>, key: ConnKey, side: usize) -> Option<Self> {
         let mut net = shared.net.borrow_mut();
         let conn = net.conn(key)?;
         let (node, incarnation) = (conn.sides[side].node, conn.sides[side].incarnation);

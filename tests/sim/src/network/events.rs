@@ -4,7 +4,7 @@ use super::pipe::Item;
 use super::state::{ConnKey, NetEvent, NetState, StreamKey};
 use crate::node::{NodeId, Status};
 use crate::trace::Tag;
-use crate::world::{Fire, Shared, nanos};
+use crate::world::{Fire, WorldState, nanos};
 use hadal_env::{NetError, NetErrorKind};
 use std::task::Waker;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) fn wait_in(list: &mut Vec<Waker>, waker: &Waker) {
 
 /// Sends an item. Items on the same pipe arrive in order.
 pub(super) fn send(
-    shared: &Shared,
+    shared: &WorldState,
     net: &mut NetState,
     conn: ConnKey,
     stream: StreamKey,
@@ -47,7 +47,7 @@ pub(super) fn send(
 }
 
 /// Handles an event.
-pub(crate) fn happen(shared: &Shared, event: NetEvent) {
+pub(crate) fn happen(shared: &WorldState, event: NetEvent) {
     let mut net = shared.net.borrow_mut();
     match event {
         NetEvent::Deliver { conn, stream, side } => deliver(shared, &mut net, conn, stream, side),
@@ -104,16 +104,16 @@ pub(crate) fn happen(shared: &Shared, event: NetEvent) {
             }
         }
         NetEvent::Refused { conn, side } => {
-            let words = "the certificate was revoked or has expired";
-            let refused = NetError::new(NetErrorKind::Untrusted, words);
+            let message = "the certificate was revoked or has expired";
+            let refused = NetError::new(NetErrorKind::Untrusted, message);
             end_side(shared, &mut net, conn, side, refused);
-            let refuses = NetError::new(NetErrorKind::Closed, words);
+            let refuses = NetError::new(NetErrorKind::Closed, message);
             end_side(shared, &mut net, conn, 1 - side, refuses);
         }
     }
 }
 
-fn lose(shared: &Shared, net: &mut NetState, conn: ConnKey, side: usize, why: &str) {
+fn lose(shared: &WorldState, net: &mut NetState, conn: ConnKey, side: usize, why: &str) {
     let Some(state) = net.conn(conn) else { return };
     if state.sides[side].ended.is_none() {
         let detail = format!("{}: {why}", state.sides[1 - side].principal);
@@ -128,7 +128,7 @@ fn lose(shared: &Shared, net: &mut NetState, conn: ConnKey, side: usize, why: &s
     }
 }
 
-fn deliver(shared: &Shared, net: &mut NetState, conn: ConnKey, stream: StreamKey, side: usize) {
+fn deliver(shared: &WorldState, net: &mut NetState, conn: ConnKey, stream: StreamKey, side: usize) {
     let now = shared.now.get();
     let Some(state) = net.conn(conn) else { return };
     let (from, to) = (state.sides[side].node, state.sides[1 - side].node);
@@ -182,7 +182,7 @@ fn deliver(shared: &Shared, net: &mut NetState, conn: ConnKey, stream: StreamKey
 
 /// Ends one side of a connection.
 pub(super) fn end_side(
-    shared: &Shared,
+    shared: &WorldState,
     net: &mut NetState,
     key: ConnKey,
     side: usize,
@@ -209,7 +209,7 @@ pub(crate) const REFUSED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Closes connections on which one side no longer accepts the other's certificate. A node that has
 /// a new certificate can reconnect.
-pub(crate) fn end_refused(shared: &Shared) {
+pub(crate) fn end_refused(shared: &WorldState) {
     let mut net = shared.net.borrow_mut();
     if net.revoked.is_empty() && net.certificates.is_empty() {
         return;
@@ -220,10 +220,10 @@ pub(crate) fn end_refused(shared: &Shared) {
         };
         let [one, other] = &state.sides;
         let (one, other) = ((one.node, one.valid_until), (other.node, other.valid_until));
-        for (side, (node, valid_until), (judge, _)) in [(0, one, other), (1, other, one)] {
+        for (side, (node, valid_until), (verifier, _)) in [(0, one, other), (1, other, one)] {
             let delay = if net.revoked.contains(&node) {
                 0
-            } else if valid_until <= shared.wall_ms(judge) {
+            } else if valid_until <= shared.wall_ms(verifier) {
                 net.rng.below(nanos(REFUSED_WITHIN))
             } else {
                 continue;
@@ -234,7 +234,13 @@ pub(crate) fn end_refused(shared: &Shared) {
 }
 
 /// Closes one side of a connection and notifies the peer.
-pub(super) fn close(shared: &Shared, net: &mut NetState, key: ConnKey, side: usize, words: &str) {
+pub(super) fn close(
+    shared: &WorldState,
+    net: &mut NetState,
+    key: ConnKey,
+    side: usize,
+    message: &str,
+) {
     let Some(conn) = net.conn(key) else { return };
     if conn.sides[side].ended.is_some() {
         return;
@@ -261,12 +267,12 @@ pub(super) fn close(shared: &Shared, net: &mut NetState, key: ConnKey, side: usi
         side,
         NetError::new(
             NetErrorKind::Closed,
-            format!("{there}: closed by this side: {words}"),
+            format!("{there}: closed by this side: {message}"),
         ),
     );
     let error = NetError::new(
         NetErrorKind::Closed,
-        format!("{here}: closed by the peer: {words}"),
+        format!("{here}: closed by the peer: {message}"),
     );
     shared.arm_in(
         delay,
@@ -280,7 +286,7 @@ pub(super) fn close(shared: &Shared, net: &mut NetState, key: ConnKey, side: usi
 
 /// Checks whether each side of a connection can hear its peer, and starts or stops the idle timers
 /// accordingly.
-fn listen(shared: &Shared, net: &mut NetState, key: ConnKey) {
+fn listen(shared: &WorldState, net: &mut NetState, key: ConnKey) {
     let now = shared.now.get();
     let idle = net.config.idle_timeout_ms * 1_000_000;
     for side in 0..2 {
@@ -316,7 +322,7 @@ fn listen(shared: &Shared, net: &mut NetState, key: ConnKey) {
 }
 
 /// Rechecks which sides can hear their peers after a link or node has changed.
-pub(crate) fn hearing_changed(shared: &Shared) {
+pub(crate) fn hearing_changed(shared: &WorldState) {
     let mut net = shared.net.borrow_mut();
     for key in net.keys() {
         listen(shared, &mut net, key);
@@ -324,7 +330,7 @@ pub(crate) fn hearing_changed(shared: &Shared) {
 }
 
 /// Resends held-back messages after links have been repaired.
-pub(super) fn mended(shared: &Shared) {
+pub(super) fn links_healed(shared: &WorldState) {
     {
         let mut net = shared.net.borrow_mut();
         for key in net.keys() {
@@ -374,7 +380,7 @@ pub(super) fn mended(shared: &Shared) {
 
 /// Handles a process exit. The seed decides whether peers find out immediately, because the host
 /// responds to their packets, or only when their idle timeout expires.
-pub(crate) fn node_ended(shared: &Shared, node: NodeId) {
+pub(crate) fn node_ended(shared: &WorldState, node: NodeId) {
     {
         let mut net = shared.net.borrow_mut();
         for endpoint in &mut net.endpoints {
@@ -415,7 +421,7 @@ pub(crate) fn node_ended(shared: &Shared, node: NodeId) {
 
 /// Handles a process start. The new process responds to packets from unknown connections with
 /// resets.
-pub(crate) fn node_started(shared: &Shared, node: NodeId) {
+pub(crate) fn node_started(shared: &WorldState, node: NodeId) {
     let mut net = shared.net.borrow_mut();
     for key in net.keys() {
         for side in 0..2 {

@@ -1,6 +1,6 @@
 //! Controls for network faults.
 
-use super::events::{end_refused, end_side, hearing_changed, mended};
+use super::events::{end_refused, end_side, hearing_changed, links_healed};
 use crate::node::NodeId;
 use crate::report::Counters;
 use crate::trace::Tag;
@@ -86,7 +86,7 @@ impl Handle {
         }
         self.shared
             .note(Tag::Link, u64::MAX, 0, || "all links mended".to_owned());
-        mended(&self.shared);
+        links_healed(&self.shared);
     }
 
     /// Repairs the link between two nodes in both directions.
@@ -100,7 +100,7 @@ impl Handle {
             .note(Tag::Link, u64::from(a.0), u64::from(b.0) | 2 << 32, || {
                 format!("mended {a:?} and {b:?}")
             });
-        mended(&self.shared);
+        links_healed(&self.shared);
     }
 
     /// Returns whether the link is cut in this direction.

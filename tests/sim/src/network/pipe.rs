@@ -27,7 +27,7 @@ impl Item {
 #[derive(Default)]
 pub(super) struct Pipe {
     /// Items in flight with their arrival times, in nondecreasing order.
-    flying: VecDeque<(u64, Item)>,
+    in_flight: VecDeque<(u64, Item)>,
     /// The arrival time of the most recently sent item.
     pub(super) last_at: u64,
     /// Whether a delivery event is scheduled.
@@ -65,7 +65,7 @@ impl Pipe {
     pub(super) fn push(&mut self, at: u64, item: Item) -> Option<u64> {
         self.outstanding += item.len();
         self.last_at = self.last_at.max(at);
-        self.flying.push_back((self.last_at, item));
+        self.in_flight.push_back((self.last_at, item));
         if self.scheduled || self.stalled {
             return None;
         }
@@ -77,12 +77,12 @@ impl Pipe {
     /// the next item's arrival time.
     pub(super) fn arrive(&mut self, now: u64) -> (usize, Option<u64>) {
         let mut bytes = 0;
-        while let Some((at, _)) = self.flying.front() {
+        while let Some((at, _)) = self.in_flight.front() {
             if *at > now {
                 self.scheduled = true;
                 return (bytes, Some(*at));
             }
-            match self.flying.pop_front() {
+            match self.in_flight.pop_front() {
                 Some((_, Item::Data(data))) => {
                     bytes += data.len();
                     if self.reader_done {
@@ -132,8 +132,8 @@ impl Pipe {
     }
 
     /// Discards all items still in flight.
-    pub(super) fn discard_flying(&mut self) {
-        self.flying.clear();
+    pub(super) fn discard_in_flight(&mut self) {
+        self.in_flight.clear();
     }
 
     /// Marks the reader as stopped and discards unread data. Returns the number of bytes discarded.
@@ -143,7 +143,7 @@ impl Pipe {
     }
 
     /// Returns whether the reader has reached the end of the stream.
-    pub(super) fn is_read_out(&self) -> bool {
+    pub(super) fn is_fully_read(&self) -> bool {
         self.reset_arrived.is_some() || (self.fin_arrived && self.arrived.is_empty())
     }
 

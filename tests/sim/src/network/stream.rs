@@ -112,7 +112,7 @@ impl SimSend {
         };
         pipe.sender_done = true;
         if matches!(item, Item::Reset(_)) {
-            pipe.discard_flying();
+            pipe.discard_in_flight();
         }
         send(
             &handle.shared,
@@ -251,7 +251,7 @@ impl SimRecv {
         let Some(pipe) = net.pipe(handle.key, self.stream, side) else {
             return;
         };
-        if pipe.reader_done || pipe.is_read_out() {
+        if pipe.reader_done || pipe.is_fully_read() {
             pipe.reader_done = true;
             return;
         }

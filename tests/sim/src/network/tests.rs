@@ -130,22 +130,22 @@ fn certificates_expire_are_revoked_and_renewed() {
     world.certify(server, DAY);
     on(&world, client, move |env| async move {
         let (world, expect) = (env.world(), Expect::role(Role::Journalnode));
-        let knock = async || env.net().connect(addr(1), &expect).await;
-        let conn = knock().await.expect("it is valid");
+        let connect_once = async || env.net().connect(addr(1), &expect).await;
+        let conn = connect_once().await.expect("it is valid");
         world.set_wall_offset_ms(client, DAY.as_millis() as i64);
         assert_eq!(conn.closed().await.kind, NetErrorKind::Closed);
-        let error = knock().await.expect_err("it has expired");
+        let error = connect_once().await.expect_err("it has expired");
         assert_eq!(error.kind, NetErrorKind::Untrusted);
 
         world.certify(server, 3 * DAY);
-        let conn = knock().await.expect("it was renewed");
+        let conn = connect_once().await.expect("it was renewed");
         world.revoke(server);
         assert_eq!(conn.closed().await.kind, NetErrorKind::Closed);
-        let error = knock().await.expect_err("it was revoked");
+        let error = connect_once().await.expect_err("it was revoked");
         assert_eq!(error.kind, NetErrorKind::Untrusted);
 
         world.certify(server, 3 * DAY);
-        knock().await.expect("it was renewed again");
+        connect_once().await.expect("it was renewed again");
     });
 }
 
@@ -196,7 +196,7 @@ fn writers_wait_for_credit() {
 }
 
 #[test]
-fn a_cut_holds_messages_and_longer_ends_the_connection() {
+fn brief_partition_delays_messages_and_long_one_ends_the_connection() {
     let (world, server, client) = world(4);
     on(&world, client, move |env| async move {
         let conn = dial(&env).await;
@@ -229,7 +229,7 @@ fn a_cut_holds_messages_and_longer_ends_the_connection() {
 }
 
 #[test]
-fn partitions_cut_what_they_say() {
+fn partitions_cut_the_expected_links() {
     let world = World::new(5);
     let nodes: Vec<NodeId> = (1..=4)
         .map(|host| {
@@ -282,7 +282,7 @@ fn a_one_way_cut_ends_the_deaf_side_first() {
 }
 
 #[test]
-fn a_crashed_peer_is_lost_at_once_or_by_time_out() {
+fn crashed_peer_is_detected_immediately_or_by_timeout() {
     let (mut at_once, mut late) = (0, 0);
     for seed in 0..20 {
         let (world, server, client) = world(seed);
@@ -317,7 +317,7 @@ fn a_crashed_peer_is_lost_at_once_or_by_time_out() {
 }
 
 #[test]
-fn a_paused_peer_is_not_heard() {
+fn connection_to_a_paused_peer_times_out() {
     let (world, server, client) = world(7);
     on(&world, client, move |env| async move {
         let conn = dial(&env).await;
@@ -381,7 +381,7 @@ fn resets_stops_and_closes_reach_the_peer() {
 /// As in QUIC, a stream becomes visible to the peer with its first frame, along with all streams
 /// opened before it.
 #[test]
-fn streams_show_once_written_and_bring_older_ones_along() {
+fn first_write_announces_a_stream_and_all_earlier_ones() {
     let world = World::new(9);
     world.add_node("jn1", Role::Journalnode, addr(1), |env| {
         Box::pin(async move {

@@ -4,7 +4,7 @@ use super::Hub;
 use crate::env::SimEnv;
 use crate::node::NodeId;
 use crate::timers::TimerKey;
-use crate::world::{Shared, disarm, poll_until};
+use crate::world::{WorldState, disarm, poll_until};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime};
 use std::future::Future;
 use std::io;
@@ -38,12 +38,16 @@ impl Owner {
     }
 
     /// Returns the world if the owning process is still alive.
-    fn world(self) -> Option<std::rc::Rc<Shared>> {
+    fn world(self) -> Option<std::rc::Rc<WorldState>> {
         let (_, shared) = Hub::find(self.hub)?;
         (shared.alive(self.node, self.incarnation) && !shared.ending()).then_some(shared)
     }
 
-    fn with_clock<T>(self, shared: &Shared, f: impl FnOnce(&crate::node::MachineClock) -> T) -> T {
+    fn with_clock<T>(
+        self,
+        shared: &WorldState,
+        f: impl FnOnce(&crate::node::MachineClock) -> T,
+    ) -> T {
         let machine = shared.nodes.borrow()[self.node.index()].machine;
         f(&shared.machines.borrow()[machine].clock)
     }

@@ -76,7 +76,7 @@ struct Datagram {
 }
 
 /// The state of a bound socket.
-struct Bound {
+struct BoundSocket {
     id: u64,
     owner: Owner,
     inbox: VecDeque<Datagram>,
@@ -92,7 +92,7 @@ pub(super) struct State {
     /// Maps a socket's bound address to the address that its peers see.
     pub(super) moves: BTreeMap<SocketAddr, SocketAddr>,
     pub(super) counters: DatagramCounters,
-    sockets: BTreeMap<SocketAddr, Bound>,
+    sockets: BTreeMap<SocketAddr, BoundSocket>,
     next_id: u64,
     /// The highest sequence number delivered for each pair of sender and receiver.
     newest: BTreeMap<(SocketAddr, SocketAddr), u64>,
@@ -171,7 +171,7 @@ impl SimSocket {
         let id = state.next_id;
         state.sockets.insert(
             addr,
-            Bound {
+            BoundSocket {
                 id,
                 owner,
                 inbox: VecDeque::new(),

@@ -31,7 +31,7 @@ mod year;
 use crate::nemesis::{Fault, Nemesis};
 use crate::node::NodeId;
 use crate::planted::built_in;
-use crate::report::{Counters, Promise, Violation};
+use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{DISK_BUGS, Run, Scenario};
 use crate::world::{Handle, World};
@@ -43,7 +43,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use tempo::Tempo;
+use tempo::Intervals;
 pub(crate) use year::Year;
 
 /// The `cluster` scenario.
@@ -116,7 +116,7 @@ pub(crate) struct Ctx {
     /// Set when clients must stop issuing operations for good.
     stop: Rc<Cell<bool>>,
     /// Set while clients must temporarily stop issuing operations.
-    rests: Rc<Cell<bool>>,
+    clients_paused: Rc<Cell<bool>>,
     /// The number of clients that have finished or are paused.
     ended: Rc<Cell<usize>>,
     /// The highest txid of an acknowledged mutation.
@@ -136,7 +136,7 @@ impl Ctx {
             handle,
             datanodes: Rc::new(RefCell::new(datanodes.to_vec())),
             stop: Rc::default(),
-            rests: Rc::default(),
+            clients_paused: Rc::default(),
             ended: Rc::default(),
             frontier: Rc::default(),
             history: Rc::default(),
@@ -147,7 +147,7 @@ impl Ctx {
 
     /// Returns whether clients are currently barred from starting new operations.
     fn is_quiet(&self) -> bool {
-        self.stop.get() || self.rests.get()
+        self.stop.get() || self.clients_paused.get()
     }
 
     /// Formats a client's most recent operations for a violation message.
@@ -198,7 +198,7 @@ fn start_clients(
     world.spawn_on(cluster.admin, "set up", setup);
     if !world.run_until(START_LIMIT, || ready.get()) {
         world.violate(
-            Promise::P7,
+            Invariant::P7,
             format!("a new cluster does not start within {START_LIMIT:?} without faults"),
         );
         return None;
@@ -290,7 +290,7 @@ impl Scenario for WholeCluster {
         }
         let mut rng = world.rng(Stream::Workload, 0);
         let images = Images::of(&mut world.rng(Stream::Faults, 6));
-        let tempo = Tempo::of(run, &mut world.rng(Stream::Faults, 8));
+        let tempo = Intervals::of(run, &mut world.rng(Stream::Faults, 8));
         let settings = Settings::new(images.clone(), tempo);
         let cluster = Cluster::start(&world, &mut rng, namenodes(run), &settings);
         let ctx = Ctx::new(world.handle(), &cluster.datanodes);

@@ -12,11 +12,11 @@ use crate::daemons::{
 use crate::env::SimEnv;
 use crate::node::{Crash, NodeId, NodeSpec};
 use crate::planted::built_in;
-use crate::report::{Counters, Promise, Violation};
+use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::{Handle, World};
-use contention::{Broken, Client, ClientNumber, DIR, Habits, Ledger, SharedLedger};
+use contention::{Client, ClientNumber, DIR, Ledger, OperationMix, SharedLedger, ViolationKind};
 use hadal_client::{ClientOptions, DistributedFileSystem};
 use hadal_env::{Clock, Env};
 use hadal_types::Role;
@@ -39,7 +39,7 @@ const BLOCK_BYTES: u64 = 8 << 10;
 /// its file.
 const SOFT_LIMIT_MS: u64 = 5_000;
 /// The maximum number of concurrent operations per client.
-const HANDS_MAX: u64 = 3;
+const MAX_WORKERS: u64 = 3;
 /// How long a new cluster may take to become ready for its first file.
 const START_LIMIT: Duration = Duration::from_secs(120);
 /// How long in-flight operations may take once clients are told to stop.
@@ -89,13 +89,13 @@ impl Scene {
     }
 
     /// Runs the client on one machine.
-    async fn client(self, env: SimEnv, hands: u64) {
+    async fn client(self, env: SimEnv, workers: u64) {
         let client = Client::new(self.dfs(&env), env.clone(), &self.ledger, &self.stop);
         self.numbers
             .borrow_mut()
             .insert(env.node(), client.number());
         let client = Rc::new(client);
-        for _ in 0..hands {
+        for _ in 0..workers {
             let (client, running) = (Rc::clone(&client), Running::new(&self.running));
             env.spawn("hand", async move {
                 client.work().await;
@@ -127,7 +127,7 @@ fn start_cluster(world: &World) -> NodeId {
 }
 
 /// Kills, pauses and partitions clients until `end`, and occasionally kills the NameNode.
-async fn disturb(
+async fn inject_faults(
     world: Handle,
     scene: Scene,
     clients: Vec<NodeId>,
@@ -194,12 +194,12 @@ async fn disturb(
     }
 }
 
-fn promise(broken: Broken) -> Promise {
+fn invariant(broken: ViolationKind) -> Invariant {
     match broken {
-        Broken::WrongBytes => Promise::P5,
-        Broken::LostBytes | Broken::Unreadable => Promise::P4,
-        Broken::Lease => Promise::P7,
-        Broken::Error => Promise::P10,
+        ViolationKind::WrongBytes => Invariant::P5,
+        ViolationKind::LostBytes | ViolationKind::Unreadable => Invariant::P4,
+        ViolationKind::Lease => Invariant::P7,
+        ViolationKind::Error => Invariant::P10,
     }
 }
 
@@ -235,10 +235,10 @@ impl Scenario for SharedNames {
         });
         let mut rng = world.rng(Stream::Workload, 0);
         let namenode = start_cluster(&world);
-        let habits = Habits::of(rng.next_u64(), BLOCK_BYTES, SOFT_LIMIT_MS);
-        let teller = world.handle();
-        let ledger = Ledger::shared(habits, move |broken, words| {
-            teller.violate(promise(broken), words);
+        let operation_mix = OperationMix::of(rng.next_u64(), BLOCK_BYTES, SOFT_LIMIT_MS);
+        let reporter = world.handle();
+        let ledger = Ledger::shared(operation_mix, move |broken, message| {
+            reporter.violate(invariant(broken), message);
         });
         let scene = Scene {
             ledger,
@@ -259,15 +259,15 @@ impl Scenario for SharedNames {
             is_ready.set(true);
         });
         if !world.run_until(START_LIMIT, || ready.get()) {
-            world.violate(Promise::P7, "a new cluster does not start without faults");
+            world.violate(Invariant::P7, "a new cluster does not start without faults");
             return run.finish(&world);
         }
 
         let clients: Vec<NodeId> = (1..=rng.range(2, 4))
             .map(|index| {
-                let (scene, hands) = (scene.clone(), rng.range(1, HANDS_MAX));
+                let (scene, workers) = (scene.clone(), rng.range(1, MAX_WORKERS));
                 let start =
-                    move |env: SimEnv| -> Task { Box::pin(scene.clone().client(env, hands)) };
+                    move |env: SimEnv| -> Task { Box::pin(scene.clone().client(env, workers)) };
                 let host = u8::try_from(index).expect("few clients");
                 let address = SocketAddr::from(([10, 0, 4, host], 40_000));
                 let spec = NodeSpec::new(format!("user{index}"), Role::Client, address);
@@ -276,7 +276,7 @@ impl Scenario for SharedNames {
             .collect();
         let end = world.now() + run.duration;
         let faults = world.rng(Stream::Faults, 0);
-        let disturbing = disturb(
+        let injector = inject_faults(
             world.handle(),
             scene.clone(),
             clients.clone(),
@@ -284,7 +284,7 @@ impl Scenario for SharedNames {
             faults,
             end,
         );
-        world.spawn("disturb", disturbing);
+        world.spawn("disturb", injector);
         world.run_for(run.duration + Duration::from_secs(1));
         scene.stop.set(true);
         // Wait for the last faults to end.
@@ -292,7 +292,7 @@ impl Scenario for SharedNames {
         if world.violation().is_none() && !world.run_until(STOP_LIMIT, || scene.running.get() == 0)
         {
             let detail = format!("{} operations do not end", scene.running.get());
-            world.violate(Promise::P7, detail);
+            world.violate(Invariant::P7, detail);
         }
         settle(&world, &scene, dfs, admin);
         for (name, count) in scene.ledger.borrow().counts() {
@@ -307,14 +307,14 @@ fn settle(world: &Handle, scene: &Scene, dfs: Dfs, admin: NodeId) {
     let settled = Rc::new(Cell::new(false));
     let done = Rc::clone(&settled);
     let client = Client::new(dfs, world.env_of(admin), &scene.ledger, &scene.stop);
-    let teller = world.clone();
+    let reporter = world.clone();
     world.spawn_on(admin, "settle", async move {
-        if let Err(words) = client.settle().await {
-            teller.violate(Promise::P7, words);
+        if let Err(message) = client.settle().await {
+            reporter.violate(Invariant::P7, message);
         }
         done.set(true);
     });
     if !world.run_until(SETTLE_LIMIT, || settled.get()) {
-        world.violate(Promise::P7, "the checks do not end");
+        world.violate(Invariant::P7, "the checks do not end");
     }
 }

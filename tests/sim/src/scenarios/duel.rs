@@ -28,7 +28,7 @@ use crate::env::SimEnv;
 use crate::nemesis::make_whole;
 use crate::node::{Crash, NodeId, NodeSpec};
 use crate::planted::built_in;
-use crate::report::{Counters, Promise, Violation};
+use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
@@ -47,7 +47,7 @@ use std::time::Duration;
 pub(crate) struct Duel;
 
 /// Planted faults in the journal, which the claims variant detects.
-const OF_CLAIMS: [&str; 4] = [
+const CLAIM_FAULTS: [&str; 4] = [
     "skip-epoch-check",
     "forget-acceptance",
     "compare-lengths",
@@ -55,16 +55,16 @@ const OF_CLAIMS: [&str; 4] = [
 ];
 
 /// Planted faults in the lease, which the roles variant detects.
-const OF_ROLES: [&str; 2] = ["grant-over-lease", "serve-after-lapse"];
+const ROLE_FAULTS: [&str; 2] = ["grant-over-lease", "serve-after-lapse"];
 
 /// All planted faults that this scenario must detect.
 const PLANTED: [&str; 6] = [
-    OF_CLAIMS[0],
-    OF_CLAIMS[1],
-    OF_CLAIMS[2],
-    OF_CLAIMS[3],
-    OF_ROLES[0],
-    OF_ROLES[1],
+    CLAIM_FAULTS[0],
+    CLAIM_FAULTS[1],
+    CLAIM_FAULTS[2],
+    CLAIM_FAULTS[3],
+    ROLE_FAULTS[0],
+    ROLE_FAULTS[1],
 ];
 
 /// Planted faults that this scenario cannot detect, because other rules prevent the damage. See the
@@ -129,11 +129,11 @@ impl Scene {
         .await;
     }
 
-    /// Waits until `so` returns `true`. Returns `false` on timeout.
-    async fn until(&self, limit_ms: u64, mut so: impl FnMut(&Self) -> bool) -> bool {
+    /// Waits until `condition` returns `true`. Returns `false` on timeout.
+    async fn until(&self, limit_ms: u64, mut condition: impl FnMut(&Self) -> bool) -> bool {
         let end = self.handle.now() + Duration::from_millis(limit_ms);
         loop {
-            if so(self) {
+            if condition(self) {
                 return true;
             }
             let now = self.handle.now();
@@ -187,13 +187,13 @@ impl Scene {
             }
         }
         let before = self.frontier.get();
-        let goes_on = handle.run_until(HEAL_LIMIT, || {
+        let progressed = handle.run_until(HEAL_LIMIT, || {
             self.step(seen);
             self.frontier.get() > before
         });
-        if !goes_on {
+        if !progressed {
             let detail = format!("nothing is written within {HEAL_LIMIT:?} after the last fault");
-            return handle.violate(Promise::P7, detail);
+            return handle.violate(Invariant::P7, detail);
         }
         let listed = Rc::new(RefCell::new(None));
         let listing = callers::list(self.clone(), handle.env_of(admin), Rc::clone(&listed));
@@ -205,11 +205,11 @@ impl Scene {
         });
         let listed = listed.borrow();
         let Some(listed) = listed.as_ref() else {
-            return handle.violate(Promise::P7, "the root cannot be listed after healing");
+            return handle.violate(Invariant::P7, "the root cannot be listed after healing");
         };
         handle.count("directories found again", made.len() as u64);
         if let Some(lost) = made.difference(listed).next() {
-            handle.violate(Promise::P2, format!("the acknowledged {lost} is lost"));
+            handle.violate(Invariant::P2, format!("the acknowledged {lost} is lost"));
         }
     }
 }
@@ -217,8 +217,8 @@ impl Scene {
 /// Returns whether the NameNodes in this run use a lease to elect the active one.
 fn has_leases(run: &Run<'_>) -> bool {
     match run.planted {
-        Some(name) if OF_ROLES.contains(&name) => true,
-        Some(name) if OF_CLAIMS.contains(&name) => false,
+        Some(name) if ROLE_FAULTS.contains(&name) => true,
+        Some(name) if CLAIM_FAULTS.contains(&name) => false,
         _ => run.seed % 2 == 1,
     }
 }
@@ -320,7 +320,7 @@ impl Scenario for Duel {
         });
         if !started {
             world.violate(
-                Promise::P7,
+                Invariant::P7,
                 format!("nothing is written within {START_LIMIT:?} without faults"),
             );
             return run.finish(&world);

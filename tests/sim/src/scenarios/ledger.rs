@@ -12,7 +12,7 @@ mod wire;
 use crate::env::SimEnv;
 use crate::nemesis::{Fault, Nemesis, make_whole};
 use crate::node::NodeId;
-use crate::report::{Counters, Promise, Violation};
+use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{DISK_BUGS, Run, Scenario};
 use crate::world::Handle;
@@ -97,7 +97,7 @@ impl Ctx {
                     self.handle.name(server),
                     record.id()
                 );
-                self.handle.violate(Promise::P5, detail);
+                self.handle.violate(Invariant::P5, detail);
             }
         }
         let present: BTreeSet<_> = records.iter().map(Record::id).collect();
@@ -113,7 +113,7 @@ impl Ctx {
                 lost.len(),
                 acked.len()
             );
-            self.handle.violate(Promise::P2, detail);
+            self.handle.violate(Invariant::P2, detail);
         }
     }
 
@@ -156,9 +156,9 @@ async fn serve(env: SimEnv, ctx: Ctx) {
     };
     let (_lock, mut log, records) = match opened.await {
         Ok(opened) => opened,
-        Err(log::LogError::Rotten(path)) => {
+        Err(log::LogError::Corrupt(path)) => {
             ctx.handle.violate(
-                Promise::P2,
+                Invariant::P2,
                 format!(
                     "{}: bad record in finished {}",
                     ctx.handle.name(env.node()),
@@ -355,7 +355,7 @@ fn check_progress(world: &Handle, ctx: &Ctx, servers: &[NodeId]) {
     }
     if !all_acked() {
         world.violate(
-            Promise::P7,
+            Invariant::P7,
             "a server acknowledges nothing for a minute after the last fault",
         );
         return;

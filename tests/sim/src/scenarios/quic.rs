@@ -17,7 +17,7 @@ mod server;
 
 use crate::node::{Crash, NodeId};
 use crate::quic::{DatagramFaults, Datagrams, QuicEnv};
-use crate::report::{Counters, Promise, Violation};
+use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
@@ -209,7 +209,7 @@ impl Scenario for QuicInTheLoop {
             let env = world.env_of(node);
             world.spawn_on(node, "client", async move {
                 if index == CLIENTS {
-                    client::dial_in_vain(ctx, env, client_addr(index), until).await;
+                    client::dial_untrusted(ctx, env, client_addr(index), until).await;
                 } else {
                     client::work(ctx, env, index, until).await;
                 }
@@ -221,7 +221,7 @@ impl Scenario for QuicInTheLoop {
         let all = world.run_until(limit, || *done.borrow() == CLIENTS + 1);
         if !all && world.violation().is_none() {
             let detail = format!("{} of {} clients ended", done.borrow(), CLIENTS + 1);
-            world.violate(Promise::P7, detail);
+            world.violate(Invariant::P7, detail);
         }
         let datagrams = ctx.net.counters();
         for (name, count) in [

@@ -4,7 +4,7 @@
 
 use crate::env::SimEnv;
 use crate::nemesis::{Fault, Nemesis, make_whole};
-use crate::report::{Counters, Promise, Violation};
+use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
@@ -44,7 +44,7 @@ fn check(world: &Handle, model: &mut Model, contents: &Contents) {
         Contents::Empty => 0,
         Contents::Unreadable => {
             world.violate(
-                Promise::P2,
+                Invariant::P2,
                 format!(
                     "the record is unreadable; version {} was durable",
                     model.durable
@@ -58,7 +58,7 @@ fn check(world: &Handle, model: &mut Model, contents: &Contents) {
                 .map_or(0, |head| u64::from_le_bytes(*head));
             if *bytes != payload(version) {
                 world.violate(
-                    Promise::P5,
+                    Invariant::P5,
                     format!(
                         "the record holds bytes nobody stored ({} of them)",
                         bytes.len()
@@ -73,14 +73,14 @@ fn check(world: &Handle, model: &mut Model, contents: &Contents) {
             "found version {found}; {} was durable, {} attempted",
             model.durable, model.attempted
         );
-        world.violate(Promise::P2, detail);
+        world.violate(Invariant::P2, detail);
     }
     // A version that has been read once must never be lost.
     model.durable = model.durable.max(found);
 }
 
 /// Opens the record, checks it, and stores a series of new versions.
-async fn live(env: &SimEnv, model: &RefCell<Model>) -> Result<(), RecordError> {
+async fn open_and_store(env: &SimEnv, model: &RefCell<Model>) -> Result<(), RecordError> {
     let (world, disk) = (env.world(), env.disk());
     disk.create_dir_all(Path::new("/current")).await?;
     let (mut record, contents) = Record::open(disk, Path::new("/current/promise")).await?;
@@ -138,7 +138,7 @@ impl Scenario for Records {
             let model = Rc::clone(&kept);
             Box::pin(async move {
                 loop {
-                    if let Err(error) = live(&env, &model).await {
+                    if let Err(error) = open_and_store(&env, &model).await {
                         return env.stop(74, &error.to_string());
                     }
                 }
@@ -174,7 +174,7 @@ impl Scenario for Records {
         }
         if model.borrow().durable <= reached {
             world.violate(
-                Promise::P7,
+                Invariant::P7,
                 "nothing was stored for a minute after the last fault",
             );
         }

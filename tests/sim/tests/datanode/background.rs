@@ -6,7 +6,7 @@ use hadal_types::ReplicaState;
 
 /// A client reads continuously, so the transfer gets only its fair share of disk time.
 #[test]
-fn a_copy_is_completed_beside_a_client_who_never_pauses() {
+fn transfer_completes_while_client_reads_continuously() {
     let scene = Scene::ready(&Plan::new(2));
     let (data, small) = (content(1, 900_000), content(2, 5_000));
     scene.put(block(1, 1, 0), &data, &[0]);
@@ -15,7 +15,7 @@ fn a_copy_is_completed_beside_a_client_who_never_pauses() {
         block: block(1, 1, data.len() as u64),
         targets: scene.targets(&[1]),
     }];
-    scene.namenodes[0].order("dn1", 1, 1, Action::Transfer { work });
+    scene.namenodes[0].queue_command("dn1", 1, 1, Action::Transfer { work });
     for _ in 0..20_000 {
         assert!(scene.read(0, 2).is_ok_and(|bytes| bytes == small));
         let copy = scene.replica(1, 1);

@@ -18,7 +18,7 @@ fn plan(datanodes: usize) -> Plan {
 /// More writers than there are buffers each write a little and then pause, on every node in their
 /// pipelines. Every writer still gets a buffer and can continue.
 #[test]
-fn idle_writers_give_their_buffers_back() {
+fn idle_writers_release_their_buffers() {
     let scene = Scene::ready(&plan(2));
     let parts = [5_000, 5_100, 40_000, 40_001];
     let data: Vec<Vec<u8>> = (1..=20).map(|id| content(id, 40_001)).collect();
@@ -52,7 +52,7 @@ fn idle_writers_give_their_buffers_back() {
 /// Stalled readers hold all the buffers. Other clients are promptly told that the DataNode is busy,
 /// and are served once the stalled readers have been dropped.
 #[test]
-fn stalled_readers_are_dropped_and_others_hear_that_the_datanode_is_busy() {
+fn datanode_reports_busy_until_stalled_readers_are_dropped() {
     let scene = Scene::ready(&plan(1));
     let data = content(1, 250_000);
     scene.put(block(1, 1, 0), &data, &[0]);

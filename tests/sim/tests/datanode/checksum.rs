@@ -23,7 +23,7 @@ fn checksum(scene: &Scene, node: usize, length: u64, kind: BlockChecksumKind) ->
 /// The expected values come from HDFS 3.5.0. A transferred replica keeps the checksum type that the
 /// writer chose.
 #[test]
-fn every_replica_has_the_checksum_that_hdfs_would_have() {
+fn replica_checksums_match_hdfs() {
     const CRC32: u128 = 0x4da4_ed64_2de3_7469_6205_666e_db7f_a938;
     const CRC32C: u128 = 0x4804_4f50_af9f_c76d_f500_52bf_aa22_aab5;
     for (chosen, crc_type, md5, crc) in [
@@ -41,7 +41,7 @@ fn every_replica_has_the_checksum_that_hdfs_would_have() {
             block: block(1, 1, LENGTH),
             targets: scene.targets(&[1]),
         }];
-        scene.namenodes[0].order("dn1", 1, 1, Action::Transfer { work });
+        scene.namenodes[0].queue_command("dn1", 1, 1, Action::Transfer { work });
         scene.until("copied", |scene| {
             let copy = scene.replica(1, 1);
             copy.is_some_and(|copy| copy.state == ReplicaState::Finalized)
@@ -68,7 +68,7 @@ fn every_replica_has_the_checksum_that_hdfs_would_have() {
 
 /// In all these cases, the replica itself stores one CRC32C per 512 bytes.
 #[test]
-fn the_checksum_follows_the_writers_chunk_size_and_type() {
+fn checksum_uses_writer_chunk_size_and_type() {
     let data: Vec<u8> = (0..LENGTH).map(|at| (at % 251) as u8).collect();
     for (crc_type, bytes_per_crc, count, md5) in [
         (

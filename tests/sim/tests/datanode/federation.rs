@@ -40,7 +40,7 @@ fn invalidate(id: u64) -> Action {
 }
 
 #[test]
-fn blocks_of_the_same_id_are_told_apart() {
+fn blocks_with_same_id_are_distinct_across_nameservices() {
     let scene = Scene::ready(&plan(2));
     for nameservice in 0..2 {
         in_pool(&scene, nameservice, || {
@@ -51,9 +51,10 @@ fn blocks_of_the_same_id_are_told_apart() {
         let read = in_pool(&scene, nameservice, || scene.read(0, 1));
         assert_eq!(read, Ok(data(nameservice)));
         let finished = block(1, 1, data(nameservice).len() as u64);
-        let is_told = |by: usize| scene.namenodes[by].told("dn1", finished, ChangeKind::Received);
-        scene.until("the finished replica is told", |_| is_told(nameservice));
-        assert!(!is_told(1 - nameservice), "only to its own NameNode");
+        let is_reported =
+            |by: usize| scene.namenodes[by].reported("dn1", finished, ChangeKind::Received);
+        scene.until("the finished replica is told", |_| is_reported(nameservice));
+        assert!(!is_reported(1 - nameservice), "only to its own NameNode");
     }
     // One NameNode replicates its block and then deletes the original. The other nameservice's
     // replica is unaffected.
@@ -61,12 +62,12 @@ fn blocks_of_the_same_id_are_told_apart() {
         block: block(1, 1, data(1).len() as u64),
         targets: scene.targets(&[1]),
     }];
-    scene.namenodes[1].order("dn1", 1, 1, Action::Transfer { work });
+    scene.namenodes[1].queue_command("dn1", 1, 1, Action::Transfer { work });
     scene.until("copied", |scene| {
         let copy = in_pool(scene, 1, || scene.replica(1, 1));
         copy.is_some_and(|copy| copy.state == ReplicaState::Finalized)
     });
-    scene.namenodes[1].order("dn1", 1, 2, invalidate(1));
+    scene.namenodes[1].queue_command("dn1", 1, 2, invalidate(1));
     scene.until("deleted", |scene| {
         in_pool(scene, 1, || scene.replica(0, 1)).is_none()
     });
@@ -78,7 +79,7 @@ fn blocks_of_the_same_id_are_told_apart() {
 /// One nameservice's NameNode dies, and then the DataNode restarts. Neither event affects the other
 /// nameservice.
 #[test]
-fn a_nameservice_does_not_need_the_others() {
+fn nameservice_works_while_another_is_down() {
     let scene = Scene::ready(&plan(1));
     for nameservice in 0..2 {
         in_pool(&scene, nameservice, || {
@@ -113,15 +114,15 @@ fn a_nameservice_does_not_need_the_others() {
 /// A NameNode's commands apply only to its own blocks, regardless of the other nameservices'
 /// epochs.
 #[test]
-fn epochs_of_nameservices_are_independent() {
+fn nameservice_epochs_are_independent() {
     let scene = Scene::new(&Plan {
         claims: vec![claim(HaState::Active, 9, 10), claim(HaState::Active, 1, 10)],
         ..plan(1)
     });
     scene.until("both are obeyed", |scene| {
         let acknowledged = |at: usize, epoch| {
-            let heard = scene.namenodes[at].heard.borrow();
-            let mut latest = heard.iter().rev();
+            let received = scene.namenodes[at].received.borrow();
+            let mut latest = received.iter().rev();
             latest.any(|(_, request)| {
                 matches!(request, Request::Heartbeat { heartbeat } if heartbeat.acknowledged == Epoch(epoch))
             })
@@ -133,7 +134,7 @@ fn epochs_of_nameservices_are_independent() {
             scene.put(block(1, 1, 0), &data(nameservice), &[0]);
         });
     }
-    scene.namenodes[1].order("dn1", 1, 1, invalidate(1));
+    scene.namenodes[1].queue_command("dn1", 1, 1, invalidate(1));
     scene.until("deleted", |scene| {
         in_pool(scene, 1, || scene.replica(0, 1)).is_none()
     });
@@ -143,7 +144,7 @@ fn epochs_of_nameservices_are_independent() {
 /// A block token does not name a block pool. It is valid only in the pool of the NameNode that
 /// signed it.
 #[test]
-fn a_token_opens_blocks_of_its_own_nameservice_only() {
+fn token_is_valid_only_in_its_own_nameservice() {
     let signer = |seed: u64| {
         let mut last = seed << 32;
         Signer::new(Tick(0), 3_600_000, move || {
@@ -180,7 +181,7 @@ fn a_token_opens_blocks_of_its_own_nameservice_only() {
 
 /// All nameservices share the same disks, so a failed disk is taken out of service for all of them.
 #[test]
-fn a_disk_fails_for_all_nameservices() {
+fn disk_failure_affects_all_nameservices() {
     let scene = Scene::ready(&Plan {
         dirs: 2,
         tolerated: 1,
@@ -202,8 +203,8 @@ fn a_disk_fails_for_all_nameservices() {
     fail_a_write(1);
     scene.until("both NameNodes know of the failed volume", |scene| {
         scene.namenodes.iter().all(|namenode| {
-            let heard = namenode.heard.borrow();
-            let mut latest = heard.iter().rev();
+            let received = namenode.received.borrow();
+            let mut latest = received.iter().rev();
             latest.any(|(_, request)| {
                 matches!(request, Request::Heartbeat { heartbeat } if heartbeat.failed_volumes == 1)
             })

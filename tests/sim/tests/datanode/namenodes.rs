@@ -14,7 +14,7 @@ use sim::{Crash, DiskFault, Status};
 use std::time::Duration;
 
 /// The minimum time that a rejected DataNode waits before retrying.
-const REFUSED: Duration = Duration::from_secs(30);
+const REJECTION_BACKOFF: Duration = Duration::from_secs(30);
 
 fn invalidate(id: u64) -> Action {
     Action::Invalidate {
@@ -25,16 +25,16 @@ fn invalidate(id: u64) -> Action {
 /// Both NameNodes receive the registration, a full report for every storage, and every incremental
 /// change.
 #[test]
-fn every_namenode_gets_registrations_reports_and_changes() {
+fn every_namenode_receives_registration_and_reports() {
     let scene = Scene::ready(&Plan::pair(1));
     scene.put(block(1, 1, 0), &content(1, 5_000), &[0]);
     for namenode in &scene.namenodes {
         scene.until("the finished replica is told", |_| {
-            namenode.told("dn1", block(1, 1, 5_000), ChangeKind::Received)
+            namenode.reported("dn1", block(1, 1, 5_000), ChangeKind::Received)
         });
     }
     // A full report requested by one NameNode goes to both.
-    scene.namenodes[0].order("dn1", 1, 1, Action::ReportNow);
+    scene.namenodes[0].queue_command("dn1", 1, 1, Action::ReportNow);
     scene.until("both have a second full report", |scene| {
         scene
             .namenodes
@@ -42,11 +42,14 @@ fn every_namenode_gets_registrations_reports_and_changes() {
             .all(|namenode| namenode.count("dn1", "BlockReport") >= 2)
     });
     for namenode in &scene.namenodes {
-        let heard = namenode.heard.borrow();
-        let last = heard.iter().rev().find_map(|(_, request)| match request {
-            Request::BlockReport { report } => Some(report.clone()),
-            _ => None,
-        });
+        let received = namenode.received.borrow();
+        let last = received
+            .iter()
+            .rev()
+            .find_map(|(_, request)| match request {
+                Request::BlockReport { report } => Some(report.clone()),
+                _ => None,
+            });
         let report = last.expect("a full report");
         assert_eq!(report.finalized.len(), 24, "one packed entry is 24 bytes");
         assert_eq!(report.acknowledged, Epoch(1));
@@ -59,25 +62,25 @@ fn every_namenode_gets_registrations_reports_and_changes() {
 #[test]
 fn receiving_received_and_deleted_replicas_are_reported() {
     let scene = Scene::ready(&Plan::pair(1));
-    let told = |what, length, kind| {
+    let reported = |what, length, kind| {
         scene.until(what, |scene| {
             scene
                 .namenodes
                 .iter()
-                .all(|namenode| namenode.told("dn1", block(1, 1, length), kind))
+                .all(|namenode| namenode.reported("dn1", block(1, 1, length), kind))
         });
     };
     let writer = scene
         .open(block(1, 1, 0), WriteStage::Create, &[0])
         .expect("set up");
-    told("opened", 0, ChangeKind::Receiving);
+    reported("opened", 0, ChangeKind::Receiving);
     scene
         .send(writer, &content(1, 700), 0, FrameKind::Finish)
         .map(|_| ())
         .expect("written");
-    told("finished", 700, ChangeKind::Received);
-    scene.namenodes[0].order("dn1", 1, 1, invalidate(1));
-    told("deleted", 700, ChangeKind::Deleted);
+    reported("finished", 700, ChangeKind::Received);
+    scene.namenodes[0].queue_command("dn1", 1, 1, invalidate(1));
+    reported("deleted", 700, ChangeKind::Deleted);
     let request = hadal_proto::transfer::Request::GetVisibleLength {
         pool: hadal_types::BlockPoolId("BP-other".into()),
         block: block(1, 1, 0),
@@ -93,20 +96,23 @@ fn receiving_received_and_deleted_replicas_are_reported() {
 /// The DataNode ignores commands from a standby, and executes commands from the active NameNode
 /// that it has acknowledged.
 #[test]
-fn only_the_acknowledged_active_is_obeyed() {
+fn only_commands_from_acknowledged_active_are_executed() {
     let scene = Scene::ready(&Plan::pair(1));
     scene.put(block(1, 1, 0), &content(1, 5_000), &[0]);
     for epoch in [0, 1] {
-        scene.namenodes[1].order("dn1", epoch, 1, invalidate(1));
+        scene.namenodes[1].queue_command("dn1", epoch, 1, invalidate(1));
     }
     // This epoch has not been acknowledged.
-    scene.namenodes[0].order("dn1", 2, 1, invalidate(1));
+    scene.namenodes[0].queue_command("dn1", 2, 1, invalidate(1));
     scene.until("the orders are out", |scene| {
-        !scene.namenodes.iter().any(|namenode| namenode.has_orders())
+        !scene
+            .namenodes
+            .iter()
+            .any(|namenode| namenode.has_queued_commands())
     });
     scene.world.run_for(Duration::from_secs(2));
     assert!(scene.replica(0, 1).is_some());
-    scene.namenodes[0].order("dn1", 1, 1, invalidate(1));
+    scene.namenodes[0].queue_command("dn1", 1, 1, invalidate(1));
     scene.until("the active's order is done", |scene| {
         scene.replica(0, 1).is_none()
     });
@@ -115,7 +121,7 @@ fn only_the_acknowledged_active_is_obeyed() {
 /// Replicas that are being deleted appear in neither the digest report nor the full report. If the
 /// NameNode counted them as good replicas, it could delete the other replicas.
 #[test]
-fn a_report_lists_no_replica_that_is_being_deleted() {
+fn report_omits_replicas_being_deleted() {
     let scene = Scene::ready(&Plan::new(1));
     let namenode = &scene.namenodes[0];
     for id in 1..=3 {
@@ -125,14 +131,14 @@ fn a_report_lists_no_replica_that_is_being_deleted() {
     let before = namenode.count("dn1", "BlockReport");
     // Slow the disk so that the deletion takes several seconds.
     scene.world.disk_of(scene.nodes[0]).set_slow(50_000);
-    namenode.order("dn1", 1, 1, invalidate(1));
-    namenode.order("dn1", 1, 2, Action::ReportNow);
+    namenode.queue_command("dn1", 1, 1, invalidate(1));
+    namenode.queue_command("dn1", 1, 2, Action::ReportNow);
     scene.until("another report", |_| {
         namenode.count("dn1", "BlockReport") > before
     });
-    assert!(!namenode.told("dn1", block(1, 1, 5_000), ChangeKind::Deleted));
-    let heard = namenode.heard.borrow();
-    let mut latest = heard.iter().rev().map(|(_, request)| request);
+    assert!(!namenode.reported("dn1", block(1, 1, 5_000), ChangeKind::Deleted));
+    let received = namenode.received.borrow();
+    let mut latest = received.iter().rev().map(|(_, request)| request);
     let listed = latest.find_map(|request| match request {
         Request::BlockReport { report } => ReportEntries::new(report.finalized.clone()),
         _ => None,
@@ -152,7 +158,7 @@ fn a_report_lists_no_replica_that_is_being_deleted() {
 
 /// All deletions in one command share disk flushes. Each deletion is durable before it is reported.
 #[test]
-fn the_deletions_of_one_command_share_flushes() {
+fn deletions_in_one_command_share_flushes() {
     const REPLICAS: u64 = 64;
     let scene = Scene::ready(&Plan::pair(1));
     for id in 1..=REPLICAS {
@@ -161,10 +167,10 @@ fn the_deletions_of_one_command_share_flushes() {
     let disk = scene.world.disk_of(scene.nodes[0]);
     let before = disk.disk_counters().syncs;
     let blocks = (1..=REPLICAS).map(|id| block(id, 1, 0)).collect();
-    scene.namenodes[0].order("dn1", 1, 1, Action::Invalidate { blocks });
+    scene.namenodes[0].queue_command("dn1", 1, 1, Action::Invalidate { blocks });
     scene.until("all are told as deleted", |scene| {
         (1..=REPLICAS)
-            .all(|id| scene.namenodes[0].told("dn1", block(id, 1, 5_000), ChangeKind::Deleted))
+            .all(|id| scene.namenodes[0].reported("dn1", block(id, 1, 5_000), ChangeKind::Deleted))
     });
     let flushes = disk.disk_counters().syncs - before;
     assert!(
@@ -184,13 +190,13 @@ fn the_deletions_of_one_command_share_flushes() {
 /// first NameNode. Both NameNodes must still see a registration and a storage, the process must
 /// keep running, and both storages must be present after a restart.
 #[test]
-fn a_failure_while_a_storage_is_created_is_retried() {
+fn storage_creation_is_retried_after_failure() {
     let plan = Plan {
         dirs: 2,
         tolerated: 1,
         ..Plan::pair(1)
     };
-    let told = |scene: &Scene, reports: usize| {
+    let reported = |scene: &Scene, reports: usize| {
         scene
             .namenodes
             .iter()
@@ -204,7 +210,7 @@ fn a_failure_while_a_storage_is_created_is_retried() {
         let disk = scene.world.disk_of(scene.nodes[0]);
         disk.fail_op(k, DiskFault::Eio);
         scene.namenodes[0].fail_next("VersionRequest", FaultClass::Retry);
-        scene.until("both are told of a storage", |scene| told(scene, 1));
+        scene.until("both are told of a storage", |scene| reported(scene, 1));
         assert_eq!(scene.world.status(scene.nodes[0]), Status::Up, "{k}");
         struck += usize::from(disk.forget_planned() == 0);
         let before: Vec<usize> = scene
@@ -228,7 +234,7 @@ fn a_failure_while_a_storage_is_created_is_retried() {
 /// The DataNode retries a NameNode from another cluster only occasionally, and keeps serving its
 /// own NameNode in the meantime.
 #[test]
-fn a_namenode_of_another_cluster_does_not_keep_a_datanode_from_its_own() {
+fn foreign_namenode_does_not_block_own_namenode() {
     let plan = Plan {
         clusters: vec!["CID-a", "CID-b"],
         ..Plan::pair(1)
@@ -253,14 +259,14 @@ fn a_namenode_of_another_cluster_does_not_keep_a_datanode_from_its_own() {
 /// NameNode which cluster its data belongs to and executes no commands. Once the mistake is fixed,
 /// it starts serving without a restart.
 #[test]
-fn a_datanode_that_starts_among_namenodes_of_another_cluster_waits_for_its_own() {
+fn datanode_waits_for_own_cluster_at_startup() {
     let scene = Scene::ready(&Plan::new(1));
     let namenode = &scene.namenodes[0];
     scene.put(block(1, 1, 0), &content(1, 100), &[0]);
     scene.world.crash(scene.nodes[0], Crash::Process);
     scene.world.run_for(Duration::from_secs(1));
     *namenode.info.borrow_mut() = info("CID-b");
-    namenode.heard.borrow_mut().clear();
+    namenode.received.borrow_mut().clear();
     scene.world.restart(scene.nodes[0]);
     scene.world.run_for(Duration::from_secs(100));
     assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
@@ -268,7 +274,7 @@ fn a_datanode_that_starts_among_namenodes_of_another_cluster_waits_for_its_own()
     assert_eq!(registration.info.cluster_id, info("CID-a").cluster_id);
     assert_eq!(namenode.count("dn1", "Heartbeat"), 0);
     *namenode.info.borrow_mut() = info("CID-a");
-    scene.world.run_for(REFUSED);
+    scene.world.run_for(REJECTION_BACKOFF);
     scene.until("it reports", |_| namenode.count("dn1", "BlockReport") > 0);
     assert!(scene.read(0, 1).is_ok());
 }
@@ -276,7 +282,7 @@ fn a_datanode_that_starts_among_namenodes_of_another_cluster_waits_for_its_own()
 /// Once the reason for a rejection is fixed on the NameNode, the DataNode recovers without a
 /// restart.
 #[test]
-fn a_datanode_refused_by_every_namenode_serves_once_they_take_it() {
+fn rejected_datanode_recovers_once_accepted() {
     let scene = Scene::ready(&Plan::new(1));
     scene.put(block(1, 1, 0), &content(1, 100), &[0]);
     let registrations = || scene.namenodes[0].count("dn1", "Register");
@@ -284,21 +290,21 @@ fn a_datanode_refused_by_every_namenode_serves_once_they_take_it() {
     // A different cluster responds at this address, as if the NameNode had been started with the
     // wrong directory.
     *scene.namenodes[0].info.borrow_mut() = info("CID-b");
-    scene.namenodes[0].order("dn1", 0, 0, Action::Register);
+    scene.namenodes[0].queue_command("dn1", 0, 0, Action::Register);
     scene.world.run_for(Duration::from_secs(100));
     assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
     let reports = || scene.namenodes[0].count("dn1", "BlockReport");
     assert_eq!(reports(), reported);
     *scene.namenodes[0].info.borrow_mut() = info("CID-a");
-    scene.world.run_for(REFUSED);
+    scene.world.run_for(REJECTION_BACKOFF);
     scene.until("registered again", |_| reports() > reported);
     assert!(scene.read(0, 1).is_ok());
     // The NameNode runs a different version, or the host is missing from its include list.
     for class in [FaultClass::IncorrectVersion, FaultClass::Forbidden] {
         let before = registrations();
         scene.namenodes[0].fail_next("Register", class);
-        scene.namenodes[0].order("dn1", 0, 0, Action::Register);
-        scene.world.run_for(REFUSED);
+        scene.namenodes[0].queue_command("dn1", 0, 0, Action::Register);
+        scene.world.run_for(REJECTION_BACKOFF);
         scene.until("taken back", |_| registrations() == before + 2);
         scene.world.run_for(Duration::from_secs(5));
         assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
@@ -309,7 +315,7 @@ fn a_datanode_refused_by_every_namenode_serves_once_they_take_it() {
 /// The DataNode also checks the identity in the registration response, because a different process
 /// may have started listening since the first response.
 #[test]
-fn a_registration_with_another_namespace_is_no_registration() {
+fn registration_response_from_other_namespace_is_rejected() {
     let other = [
         NamespaceInfo {
             namespace_id: 8,
@@ -321,13 +327,13 @@ fn a_registration_with_another_namespace_is_no_registration() {
         let scene = Scene::ready(&Plan::new(1));
         let namenode = &scene.namenodes[0];
         *namenode.registered_as.borrow_mut() = Some(other);
-        namenode.order("dn1", 0, 0, Action::Register);
+        namenode.queue_command("dn1", 0, 0, Action::Register);
         scene.until("it asks", |_| namenode.count("dn1", "Register") == 2);
         let beats = namenode.count("dn1", "Heartbeat");
         scene.world.run_for(Duration::from_secs(20));
         assert_eq!(namenode.count("dn1", "Heartbeat"), beats);
         *namenode.registered_as.borrow_mut() = None;
-        scene.world.run_for(REFUSED);
+        scene.world.run_for(REJECTION_BACKOFF);
         scene.until("it is served again", |_| {
             namenode.count("dn1", "Heartbeat") > beats
         });
@@ -337,7 +343,7 @@ fn a_registration_with_another_namespace_is_no_registration() {
 /// A DataNode whose certificate has the wrong role cannot register with any NameNode. The process
 /// keeps running so that the operator can inspect it.
 #[test]
-fn a_datanode_with_a_certificate_of_another_role_registers_nowhere() {
+fn datanode_with_wrong_certificate_role_cannot_register() {
     let plan = Plan {
         role: Role::Client,
         ..Plan::new(1)
@@ -351,11 +357,11 @@ fn a_datanode_with_a_certificate_of_another_role_registers_nowhere() {
 /// A failed registration is retried. REGISTER is the only command that the DataNode also accepts
 /// from a standby.
 #[test]
-fn register_is_obeyed_from_a_standby() {
+fn register_command_from_standby_is_executed() {
     let scene = Scene::ready(&Plan::pair(1));
     let standby = &scene.namenodes[1];
     standby.fail_next("Register", FaultClass::Retry);
-    standby.order("dn1", 0, 0, Action::Register);
+    standby.queue_command("dn1", 0, 0, Action::Register);
     scene.until("both phases again, and a full report", |_| {
         standby.count("dn1", "VersionRequest") >= 2
             && standby.count("dn1", "Register") >= 3
@@ -367,23 +373,23 @@ fn register_is_obeyed_from_a_standby() {
 /// The DataNode persists the acknowledged epoch before it executes any command from that epoch. A
 /// deposed NameNode therefore cannot delete replicas, even after a power failure.
 #[test]
-fn a_deposed_active_is_not_obeyed_after_a_power_failure() {
+fn deposed_namenode_is_ignored_after_power_failure() {
     let scene = Scene::ready(&Plan::pair(1));
     scene.put(block(1, 1, 0), &content(1, 5_000), &[0]);
     scene.put(block(2, 1, 0), &content(2, 5_000), &[0]);
     // The old active NameNode does not know that it was deposed.
     *scene.namenodes[1].claim.borrow_mut() = claim(HaState::Active, 2, 8);
-    scene.namenodes[1].order("dn1", 2, 1, invalidate(1));
+    scene.namenodes[1].queue_command("dn1", 2, 1, invalidate(1));
     scene.until("the new active is obeyed", |scene| {
         scene.replica(0, 1).is_none()
     });
     *scene.namenodes[1].claim.borrow_mut() = claim(HaState::Standby, 0, 0);
     scene.world.crash(scene.nodes[0], Crash::Power);
     *scene.namenodes[0].claim.borrow_mut() = claim(HaState::Active, 1, 1_000);
-    scene.namenodes[0].order("dn1", 1, 1, invalidate(2));
+    scene.namenodes[0].queue_command("dn1", 1, 1, invalidate(2));
     scene.world.restart(scene.nodes[0]);
     scene.until("the old order is out", |scene| {
-        !scene.namenodes[0].has_orders()
+        !scene.namenodes[0].has_queued_commands()
     });
     scene.world.run_for(Duration::from_secs(3));
     assert!(scene.replica(0, 2).is_some());
@@ -393,7 +399,7 @@ fn a_deposed_active_is_not_obeyed_after_a_power_failure() {
 /// NameNode, and a slow NameNode does not delay the others. A report is not retried if a standby
 /// rejects it, but is retried if the response is lost.
 #[test]
-fn a_rotten_source_of_a_copy_is_reported_to_every_namenode() {
+fn corrupt_transfer_source_is_reported_to_every_namenode() {
     for length in [3_000, 100_000] {
         let scene = Scene::ready(&Plan::pair(2));
         scene.put(block(1, 1, 0), &content(1, length), &[0]);
@@ -409,14 +415,14 @@ fn a_rotten_source_of_a_copy_is_reported_to_every_namenode() {
         standby.fail_next("ReportBadBlocks", FaultClass::Standby);
         active.fail_next("ReportBadBlocks", FaultClass::SafeMode);
         active.fail_next("ReportBadBlocks", FaultClass::Retry);
-        let order = |sequence| {
+        let queue_command = |sequence| {
             let work = vec![TransferWork {
                 block: block(1, 1, length as u64),
                 targets: scene.targets(&[1]),
             }];
-            active.order("dn1", 1, sequence, Action::Transfer { work });
+            active.queue_command("dn1", 1, sequence, Action::Transfer { work });
         };
-        order(1);
+        queue_command(1);
         let bad = |namenode: &crate::scene::Namenode| namenode.count("dn1", "ReportBadBlocks");
         scene.until("told to both", |_| bad(active) >= 1 && bad(standby) >= 1);
         scene.until("the failed copy is told after the bad replica", |_| {
@@ -424,33 +430,33 @@ fn a_rotten_source_of_a_copy_is_reported_to_every_namenode() {
         });
         // The second transfer finds the same corruption. The response to this report is lost, so
         // the report is sent again.
-        order(2);
+        queue_command(2);
         scene.until("told until it is taken", |_| bad(active) >= 3);
         scene.world.run_for(Duration::from_secs(20));
         assert_eq!(bad(active), 3);
         assert!(bad(standby) <= 2, "once for each time it was found");
         assert!(scene.replica(1, 1).is_none(), "no rotten copy");
-        let heard = active.heard.borrow();
-        let told = heard.iter().find_map(|(_, request)| match request {
+        let received = active.received.borrow();
+        let reported = received.iter().find_map(|(_, request)| match request {
             Request::ReportBadBlocks { blocks } => Some(blocks.clone()),
             _ => None,
         });
-        assert_eq!(told.expect("told")[0].block, block(1, 1, length as u64));
+        assert_eq!(reported.expect("told")[0].block, block(1, 1, length as u64));
     }
 }
 
 /// A NameNode requests a transfer without knowing that the target has a stale replica. The target
 /// reports that replica again, so that the NameNode can delete it.
 #[test]
-fn a_replica_that_keeps_a_copy_out_is_reported_again() {
+fn stale_replica_that_blocks_transfer_is_reported_again() {
     let scene = Scene::ready(&Plan::new(2));
     let (outdated, newer) = (block(1, 1, 100), block(1, 2, 3_000));
     scene.put(block(1, 1, 0), &content(1, 100), &[1]);
     scene.put(block(1, 2, 0), &content(2, 3_000), &[0]);
     let namenode = &scene.namenodes[0];
-    let told = || {
-        let heard = namenode.heard.borrow();
-        let changes = heard.iter().flat_map(|(_, request)| match request {
+    let reported = || {
+        let received = namenode.received.borrow();
+        let changes = received.iter().flat_map(|(_, request)| match request {
             Request::IncrementalReport { report } => &report.changes[..],
             _ => &[],
         });
@@ -458,48 +464,48 @@ fn a_replica_that_keeps_a_copy_out_is_reported_again() {
             .filter(|it| it.block == outdated && it.kind == ChangeKind::Received)
             .count()
     };
-    scene.until("reported", |_| told() == 1);
+    scene.until("reported", |_| reported() == 1);
     let copy = |sequence| {
         let work = vec![TransferWork {
             block: newer,
             targets: scene.targets(&[1]),
         }];
-        namenode.order("dn1", 1, sequence, Action::Transfer { work });
+        namenode.queue_command("dn1", 1, sequence, Action::Transfer { work });
     };
     copy(1);
-    scene.until("reported again", |_| told() > 1);
+    scene.until("reported again", |_| reported() > 1);
     assert_eq!(scene.replica(1, 1).expect("kept").block, outdated);
     let blocks = vec![outdated];
-    namenode.order("dn2", 1, 1, Action::Invalidate { blocks });
+    namenode.queue_command("dn2", 1, 1, Action::Invalidate { blocks });
     scene.until("deleted", |scene| scene.replicas(1).is_empty());
     copy(2);
     scene.until("copied", |_| {
-        namenode.told("dn2", newer, ChangeKind::Received)
+        namenode.reported("dn2", newer, ChangeKind::Received)
     });
 }
 
 /// A NameNode that is down does not delay the others, and receives the changes it missed when it
 /// returns.
 #[test]
-fn a_dead_namenode_delays_nothing_and_catches_up() {
+fn dead_namenode_causes_no_delay_and_catches_up() {
     let scene = Scene::ready(&Plan::pair(1));
     let dead = scene.world.node("nn2").expect("nn2");
     scene.world.crash(dead, Crash::Process);
     scene.put(block(1, 1, 0), &content(1, 5_000), &[0]);
     let finished = block(1, 1, 5_000);
     scene.until("the other is told", |scene| {
-        scene.namenodes[0].told("dn1", finished, ChangeKind::Received)
+        scene.namenodes[0].reported("dn1", finished, ChangeKind::Received)
     });
     scene.world.restart(dead);
     scene.until("told once it is back", |scene| {
-        scene.namenodes[1].told("dn1", finished, ChangeKind::Received)
+        scene.namenodes[1].reported("dn1", finished, ChangeKind::Received)
     });
 }
 
 /// Replaces NameNode 2 with NameNode 3 at runtime. Reloading the same list has no effect, and an
 /// empty list is rejected.
 #[test]
-fn a_namenode_is_replaced_at_run_time() {
+fn namenode_can_be_replaced_at_runtime() {
     let plan = Plan {
         claims: vec![
             claim(HaState::Active, 1, 10),
@@ -526,13 +532,13 @@ fn a_namenode_is_replaced_at_run_time() {
     scene.put(block(1, 1, 0), &content(1, 700), &[0]);
     for n in [0, 2] {
         scene.until("changes are told", |scene| {
-            scene.namenodes[n].told("dn1", block(1, 1, 700), ChangeKind::Received)
+            scene.namenodes[n].reported("dn1", block(1, 1, 700), ChangeKind::Received)
         });
     }
     let beats = scene.namenodes[1].count("dn1", "Heartbeat");
     scene.world.run_for(Duration::from_secs(5));
     assert_eq!(scene.namenodes[1].count("dn1", "Heartbeat"), beats);
-    assert!(!scene.namenodes[1].told("dn1", block(1, 1, 700), ChangeKind::Received));
+    assert!(!scene.namenodes[1].reported("dn1", block(1, 1, 700), ChangeKind::Received));
     assert_eq!(scene.namenodes[0].count("dn1", "Register"), 1);
     assert_eq!(scene.namenodes[2].count("dn1", "Register"), 1);
     scene.list.borrow_mut().clear();

@@ -15,7 +15,7 @@ fn gs(stamp: u64) -> GenerationStamp {
 }
 
 #[track_caller]
-fn holds(scene: &Scene, nodes: &[usize], id: u64, stamp: u64, data: &[u8]) {
+fn assert_finalized(scene: &Scene, nodes: &[usize], id: u64, stamp: u64, data: &[u8]) {
     for node in nodes {
         let replica = scene.replica(*node, id).expect("a replica");
         assert_eq!(replica.block, block(id, stamp, data.len() as u64));
@@ -31,7 +31,7 @@ fn holds(scene: &Scene, nodes: &[usize], id: u64, stamp: u64, data: &[u8]) {
 /// Appends to a finalized block with an unaligned length. Every node continues the block under a
 /// new generation stamp.
 #[test]
-fn append_goes_on_from_an_unaligned_tail() {
+fn append_continues_from_unaligned_tail() {
     for (length, more) in [
         (1_535, 515),
         (512, 1),
@@ -66,10 +66,14 @@ fn append_goes_on_from_an_unaligned_tail() {
             .send(writer, &data, length + more / 2, FrameKind::Finish)
             .map(|_| ())
             .expect("written");
-        holds(&scene, &[0, 1], 1, 2, &data);
+        assert_finalized(&scene, &[0, 1], 1, 2, &data);
         scene.until("told with the new stamp", |scene| {
             ["dn1", "dn2"].iter().all(|node| {
-                scene.namenodes[0].told(node, block(1, 2, data.len() as u64), ChangeKind::Received)
+                scene.namenodes[0].reported(
+                    node,
+                    block(1, 2, data.len() as u64),
+                    ChangeKind::Received,
+                )
             })
         });
         // Repeating the setup is rejected as stale and has no effect.
@@ -78,13 +82,13 @@ fn append_goes_on_from_an_unaligned_tail() {
             again.err().map(|fault| fault.class),
             Some(FaultClass::StaleReplica)
         );
-        holds(&scene, &[0, 1], 1, 2, &data);
+        assert_finalized(&scene, &[0, 1], 1, 2, &data);
     }
 }
 
 /// An open replica rejects a plain append but accepts an append recovery.
 #[test]
-fn an_append_that_was_not_set_up_everywhere_is_set_up_again() {
+fn partially_set_up_append_is_recovered() {
     let scene = Scene::ready(&Plan::new(2));
     let data = content(3, 3_000);
     scene.put(block(1, 1, 0), &data[..1_000], &[0, 1]);
@@ -110,7 +114,7 @@ fn an_append_that_was_not_set_up_everywhere_is_set_up_again() {
         .send(writer, &data, 1_000, FrameKind::Finish)
         .map(|_| ())
         .expect("written");
-    holds(&scene, &[0, 1], 1, 4, &data);
+    assert_finalized(&scene, &[0, 1], 1, 4, &data);
     let unknown = scene.open(block(9, 2, 0), stage(1), &[0]);
     assert_eq!(
         unknown.err().map(|fault| fault.class),
@@ -121,7 +125,7 @@ fn an_append_that_was_not_set_up_everywhere_is_set_up_again() {
 /// After a failed close, the remaining nodes finalize the block under the new generation stamp,
 /// whether or not they had already finalized it.
 #[test]
-fn a_failed_close_is_done_again() {
+fn failed_close_is_recovered() {
     let scene = Scene::ready(&Plan::new(3));
     let data = content(3, 3_000);
     let writer = scene.begin(block(1, 1, 0), &[0, 1], &data, FrameKind::Flush);
@@ -136,7 +140,7 @@ fn a_failed_close_is_done_again() {
         .open(block(1, 2, 3_000), stage, &[0, 2, 1])
         .map(|_| ())
         .expect("closed");
-    holds(&scene, &[0, 1, 2], 1, 2, &data);
+    assert_finalized(&scene, &[0, 1, 2], 1, 2, &data);
     // Every node requires the length to match.
     let short = WriteStage::CloseRecovery {
         old: gs(2),
@@ -158,7 +162,7 @@ fn a_failed_close_is_done_again() {
 
 /// Returns what a reader sees on the first node while that node has bytes that the next node has
 /// not acknowledged.
-fn seen_before_the_next_node_has_it(data: &[u8]) -> Vec<u8> {
+fn read_while_downstream_is_paused(data: &[u8]) -> Vec<u8> {
     let scene = Scene::ready(&Plan::new(2));
     let writer = scene.begin(block(1, 1, 0), &[0, 1], &data[..3_000], FrameKind::Flush);
     scene.world.pause(scene.nodes[1]);
@@ -173,23 +177,23 @@ fn seen_before_the_next_node_has_it(data: &[u8]) -> Vec<u8> {
 #[test]
 fn readers_of_an_open_replica_see_only_acknowledged_bytes() {
     let data = content(4, 9_000);
-    assert!(seen_before_the_next_node_has_it(&data) == data[..3_000]);
+    assert!(read_while_downstream_is_paused(&data) == data[..3_000]);
 }
 
 /// Checks that the test above would detect a node that exposes unacknowledged bytes.
 #[cfg(planted_faults)]
 #[test]
-fn planted_bytes_that_are_seen_too_early_are_noticed() {
+fn planted_exposure_of_unacknowledged_bytes_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::ShowUnacked]);
     let data = content(4, 9_000);
-    assert!(seen_before_the_next_node_has_it(&data) == data);
+    assert!(read_while_downstream_is_paused(&data) == data);
 }
 
 /// A replacement node receives the readable bytes of the open replica and then takes part in the
 /// pipeline. This also works for an empty replica, and for bytes that the client does not know were
 /// acknowledged.
 #[test]
-fn a_replacement_gets_the_bytes_and_joins() {
+fn replacement_node_receives_replica_and_joins_pipeline() {
     for (flushed, end) in [(1_535, 5_000), (0, 100), (40_000, 70_001)] {
         let scene = Scene::ready(&Plan::new(3));
         let data = content(9, end);
@@ -222,14 +226,14 @@ fn a_replacement_gets_the_bytes_and_joins() {
             .send(writer, &data, flushed / 2, FrameKind::Finish)
             .map(|_| ())
             .expect("written");
-        holds(&scene, &[0, 2], 1, 2, &data);
+        assert_finalized(&scene, &[0, 2], 1, 2, &data);
     }
 }
 
 /// The NameNode may pick a node for an append before learning that the node already has the
 /// finalized block. The node then joins with its existing replica.
 #[test]
-fn a_node_joins_an_append_with_the_replica_it_has() {
+fn node_joins_append_with_existing_replica() {
     let scene = Scene::ready(&Plan::new(2));
     let data = content(9, 6_000);
     scene.put(block(1, 1, 0), &data[..5_001], &[0, 1]);
@@ -242,13 +246,13 @@ fn a_node_joins_an_append_with_the_replica_it_has() {
         .send(writer, &data, 5_001, FrameKind::Finish)
         .map(|_| ())
         .expect("written");
-    holds(&scene, &[0, 1], 1, 2, &data);
+    assert_finalized(&scene, &[0, 1], 1, 2, &data);
 }
 
 /// A recovery that failed halfway has already bumped the generation stamp on the source node. The
 /// source still sends its bytes, and the new node joins under the final generation stamp.
 #[test]
-fn a_node_joins_after_a_recovery_that_failed_half_way() {
+fn node_joins_after_partially_failed_recovery() {
     let scene = Scene::ready(&Plan::new(3));
     let data = content(9, 9_000);
     let writer = scene.begin(block(1, 1, 0), &[0, 1], &data[..5_001], FrameKind::Flush);
@@ -273,13 +277,13 @@ fn a_node_joins_after_a_recovery_that_failed_half_way() {
         .send(writer, &data, 5_001, FrameKind::Finish)
         .map(|_| ())
         .expect("written");
-    holds(&scene, &[0, 2], 1, 3, &data);
+    assert_finalized(&scene, &[0, 2], 1, 3, &data);
 }
 
 /// A restarted node holds a stale replica (RWR). When it rejoins its old pipeline, a transfer
 /// replaces that replica.
 #[test]
-fn a_restarted_node_joins_the_pipeline_it_had_left() {
+fn restarted_node_rejoins_its_pipeline() {
     let scene = Scene::ready(&Plan::new(3));
     let data = content(9, 9_000);
     let writer = scene.begin(block(1, 1, 0), &[0, 1], &data[..3_000], FrameKind::Sync);
@@ -310,12 +314,12 @@ fn a_restarted_node_joins_the_pipeline_it_had_left() {
         .send(writer, &data, 7_000, FrameKind::Finish)
         .map(|_| ())
         .expect("written");
-    holds(&scene, &[0, 1], 1, 3, &data);
+    assert_finalized(&scene, &[0, 1], 1, 3, &data);
 }
 
 /// A replacement node also receives bytes that were acknowledged but not flushed.
 #[test]
-fn a_node_that_joins_gets_acknowledged_bytes_that_were_not_flushed() {
+fn replacement_node_receives_acknowledged_unflushed_bytes() {
     let scene = Scene::ready(&Plan::new(2));
     let data = content(9, 1_535);
     let writer = scene.begin(block(1, 1, 0), &[0], &data, FrameKind::KeepAlive);
@@ -327,7 +331,7 @@ fn a_node_that_joins_gets_acknowledged_bytes_that_were_not_flushed() {
 /// The last node stalls while data is flowing. Its upstream neighbor then stops accepting frames
 /// and reports the last node as the cause.
 #[test]
-fn the_last_node_is_blamed_for_stopping_the_flow() {
+fn stalled_last_node_is_blamed() {
     for seed in 0..5 {
         let plan = Plan {
             world: WorldConfig::new(seed),
@@ -345,7 +349,7 @@ fn the_last_node_is_blamed_for_stopping_the_flow() {
 /// Transfers are accepted only from DataNodes, because no other peer may replace a finalized
 /// replica.
 #[test]
-fn only_datanodes_may_send_copies() {
+fn only_datanodes_may_transfer_replicas() {
     let scene = Scene::ready(&Plan::new(1));
     let data = content(1, 100);
     scene.put(block(1, 5, 0), &data, &[0]);
@@ -356,12 +360,12 @@ fn only_datanodes_may_send_copies() {
             Some(FaultClass::Forbidden)
         );
     }
-    holds(&scene, &[0], 1, 5, &data);
+    assert_finalized(&scene, &[0], 1, 5, &data);
 }
 
 /// A frame whose offset would overflow is rejected, and the DataNode keeps running.
 #[test]
-fn a_frame_beyond_all_offsets_is_a_bad_request() {
+fn frame_with_overflowing_offset_is_rejected() {
     let scene = Scene::ready(&Plan::new(1));
     let writer = scene
         .open(block(1, 1, 0), WriteStage::Create, &[0])
@@ -376,7 +380,7 @@ fn a_frame_beyond_all_offsets_is_a_bad_request() {
 
 /// A rejected transfer leaves nothing behind on the target.
 #[test]
-fn a_copy_of_the_wrong_replica_is_refused() {
+fn transfer_of_missing_or_stale_replica_is_rejected() {
     let scene = Scene::ready(&Plan::new(2));
     scene.put(block(1, 5, 0), &content(1, 100), &[0]);
     for (id, stamp, class) in [
@@ -392,7 +396,7 @@ fn a_copy_of_the_wrong_replica_is_refused() {
 /// The source dies in the middle of a transfer. The target removes the partial replica, even if its
 /// disk is very slow at the time. Otherwise it would reject later transfers.
 #[test]
-fn a_copy_that_breaks_off_leaves_no_replica() {
+fn interrupted_transfer_leaves_no_replica() {
     for slow in [1, 20_000] {
         let scene = Scene::ready(&Plan::new(3));
         let disk = |node: usize| scene.world.disk_of(scene.nodes[node]);
@@ -404,7 +408,7 @@ fn a_copy_that_breaks_off_leaves_no_replica() {
             block: whole,
             targets: scene.targets(&[1]),
         }];
-        scene.namenodes[0].order("dn1", 1, 1, Action::Transfer { work });
+        scene.namenodes[0].queue_command("dn1", 1, 1, Action::Transfer { work });
         scene.until("some of it is on the disk", |_| {
             let files = disk(1).files();
             files.iter().any(|(path, _)| path.ends_with("blk_1"))

@@ -20,8 +20,8 @@ struct Commit {
 }
 
 fn commits(namenode: &Namenode) -> Vec<Commit> {
-    let heard = namenode.heard.borrow();
-    heard
+    let received = namenode.received.borrow();
+    received
         .iter()
         .filter_map(|(_, request)| match request {
             Request::CommitBlockSynchronization {
@@ -58,7 +58,7 @@ fn recover(
         upgrade: None,
     };
     let action = Action::RecoverBlock { work: vec![work] };
-    scene.namenodes[namenode].order("dn1", 1, sequence, action);
+    scene.namenodes[namenode].queue_command("dn1", 1, sequence, action);
 }
 
 #[track_caller]
@@ -78,14 +78,14 @@ fn recovered(scene: &Scene, nodes: &[usize], stamp: u64, data: &[u8]) {
         assert!(scene.read(*node, ID).is_ok_and(|bytes| bytes == data));
         let name = format!("dn{}", node + 1);
         scene.until("told", |scene| {
-            scene.namenodes[0].told(&name, replica.block, ChangeKind::Received)
+            scene.namenodes[0].reported(&name, replica.block, ChangeKind::Received)
         });
     }
 }
 
 /// Recovery freezes the open replicas, brings them to the flushed length and stops their writer.
 #[test]
-fn recovery_makes_open_replicas_equal_and_stops_the_writer() {
+fn recovery_synchronizes_open_replicas_and_stops_writer() {
     for length in [1_535, 40_000] {
         let scene = Scene::ready(&Plan::new(3));
         let data = content(4, length);
@@ -104,7 +104,7 @@ fn recovery_makes_open_replicas_equal_and_stops_the_writer() {
 
 /// Dead or unresponsive nodes delay a recovery by at most its timeout.
 #[test]
-fn recovery_leaves_dead_and_silent_nodes_out() {
+fn recovery_skips_dead_and_unresponsive_nodes() {
     let scene = Scene::ready(&Plan::new(3));
     let data = content(4, 3_000);
     let _writer = scene.begin(block(ID, 1, 0), &[0, 1, 2], &data, FrameKind::Flush);
@@ -120,7 +120,7 @@ fn recovery_leaves_dead_and_silent_nodes_out() {
 /// If all nodes have restarted, the shortest replica determines the length. If any replica is still
 /// open, the replicas on restarted nodes are ignored.
 #[test]
-fn restarted_replicas_count_only_among_themselves() {
+fn restarted_replicas_are_used_only_if_none_is_open() {
     for restarted in [&[1][..], &[0, 1][..]] {
         let scene = Scene::ready(&Plan::new(2));
         let data = content(4, 3_000);
@@ -151,7 +151,7 @@ fn restarted_replicas_count_only_among_themselves() {
 /// A recovery is silently abandoned if another node is running one with a higher ID. A recovery
 /// with an even higher ID succeeds.
 #[test]
-fn a_pre_empted_recovery_commits_nothing() {
+fn preempted_recovery_commits_nothing() {
     let scene = Scene::ready(&Plan::new(2));
     let data = content(4, 3_000);
     let _writer = scene.begin(block(ID, 1, 0), &[0, 1], &data, FrameKind::Flush);
@@ -165,7 +165,7 @@ fn a_pre_empted_recovery_commits_nothing() {
         upgrade: None,
     };
     let action = Action::RecoverBlock { work: vec![work] };
-    scene.namenodes[0].order("dn2", 1, 1, action);
+    scene.namenodes[0].queue_command("dn2", 1, 1, action);
     scene.until("frozen for that one", |scene| {
         scene.replica(1, ID).expect("here").state == ReplicaState::Rur
     });
@@ -179,7 +179,7 @@ fn a_pre_empted_recovery_commits_nothing() {
 
 /// No node has any data for the block, so the block is removed.
 #[test]
-fn recovery_drops_a_block_without_bytes() {
+fn recovery_drops_empty_block() {
     let scene = Scene::ready(&Plan::new(2));
     let _writer = scene
         .open(block(ID, 1, 0), WriteStage::Create, &[0, 1])
@@ -191,7 +191,7 @@ fn recovery_drops_a_block_without_bytes() {
 
 /// A truncate shortens every replica to the length that the NameNode specifies.
 #[test]
-fn a_truncation_cuts_every_replica() {
+fn truncate_shortens_every_replica() {
     for (length, cut) in [(5_000, 1_535), (70_000, 33_000)] {
         let scene = Scene::ready(&Plan::new(2));
         let data = content(4, length);
@@ -205,7 +205,7 @@ fn a_truncation_cuts_every_replica() {
 
 /// The result is committed to whichever NameNode is active by the time the replicas agree.
 #[test]
-fn a_recovery_commits_at_the_namenode_that_is_active_by_then() {
+fn recovery_commits_to_new_active_after_failover() {
     let scene = Scene::ready(&Plan::pair(2));
     let data = content(4, 3_000);
     let _writer = scene.begin(block(ID, 1, 0), &[0, 1], &data, FrameKind::Flush);
@@ -223,7 +223,7 @@ fn a_recovery_commits_at_the_namenode_that_is_active_by_then() {
 
 /// Only a DataNode may freeze a replica for recovery.
 #[test]
-fn only_datanodes_take_part_in_a_recovery() {
+fn only_datanodes_may_start_replica_recovery() {
     let scene = Scene::ready(&Plan::new(1));
     scene.put(block(ID, 1, 0), &content(4, 100), &[0]);
     let request = transfer::Request::InitReplicaRecovery {

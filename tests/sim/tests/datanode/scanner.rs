@@ -19,9 +19,9 @@ fn plan() -> Plan {
 }
 
 /// Returns the blocks that were reported to a NameNode as corrupt.
-fn told_bad(scene: &Scene, namenode: usize) -> Vec<BlockId> {
-    let heard = scene.namenodes[namenode].heard.borrow();
-    let bad = heard.iter().flat_map(|(_, request)| match request {
+fn reported_corrupt(scene: &Scene, namenode: usize) -> Vec<BlockId> {
+    let received = scene.namenodes[namenode].received.borrow();
+    let bad = received.iter().flat_map(|(_, request)| match request {
         Request::ReportBadBlocks { blocks } => blocks.clone(),
         _ => Vec::new(),
     });
@@ -31,7 +31,7 @@ fn told_bad(scene: &Scene, namenode: usize) -> Vec<BlockId> {
 }
 
 /// Writes four replicas, and flips a bit in one small one and one large one.
-fn rotten(scene: &Scene) -> [BlockId; 2] {
+fn corrupt_replicas(scene: &Scene) -> [BlockId; 2] {
     for (id, length) in [(1, 5_000), (2, 5_000), (3, 90_000), (4, 90_000)] {
         scene.put(block(id, 1, 0), &content(id, length), &[0]);
     }
@@ -46,45 +46,48 @@ fn rotten(scene: &Scene) -> [BlockId; 2] {
 
 /// Within two scan periods, every NameNode learns of the corrupt replicas and of no others.
 #[test]
-fn rot_at_rest_is_reported_to_every_namenode_without_a_reader() {
+fn scanner_reports_corruption_to_every_namenode() {
     let scene = Scene::ready(&plan());
-    let rotten = rotten(&scene);
+    let corrupt_replicas = corrupt_replicas(&scene);
     scene.until("both are told", |scene| {
         (0..2).all(|namenode| {
-            rotten
+            corrupt_replicas
                 .iter()
-                .all(|id| told_bad(scene, namenode).contains(id))
+                .all(|id| reported_corrupt(scene, namenode).contains(id))
         })
     });
     scene.world.run_for(Duration::from_secs(60));
     for namenode in 0..2 {
-        let told = told_bad(&scene, namenode);
-        assert!(told.iter().all(|id| rotten.contains(id)), "{told:?}");
+        let reported = reported_corrupt(&scene, namenode);
+        assert!(
+            reported.iter().all(|id| corrupt_replicas.contains(id)),
+            "{reported:?}"
+        );
     }
 }
 
 /// Checks that the test above would detect a scanner that never reports.
 #[cfg(planted_faults)]
 #[test]
-fn planted_a_scanner_that_does_not_report_is_noticed() {
+fn planted_silent_scanner_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::SilentScanner]);
     let scene = Scene::ready(&plan());
-    rotten(&scene);
+    corrupt_replicas(&scene);
     scene.world.run_for(Duration::from_secs(120));
-    assert_eq!(told_bad(&scene, 0), []);
+    assert_eq!(reported_corrupt(&scene, 0), []);
 }
 
 /// After a read fails, the replica is scanned and reported immediately, even though its next
 /// regular scan is days away.
 #[test]
-fn a_replica_that_failed_a_reader_is_scanned_at_once() {
+fn replica_is_scanned_immediately_after_failed_read() {
     let mut plan = plan();
     plan.scanner.period_ms = 10_000_000_000;
     let scene = Scene::ready(&plan);
     scene.world.run_for(Duration::from_secs(5));
-    let rotten = rotten(&scene);
+    let corrupt_replicas = corrupt_replicas(&scene);
     scene.world.run_for(Duration::from_secs(60));
-    assert_eq!(told_bad(&scene, 0), []);
+    assert_eq!(reported_corrupt(&scene, 0), []);
     let replica = scene.replica(0, 2).expect("here");
     // Flip a bit in the slot header, which the DataNode itself must decode to serve the read.
     let disk = scene.world.disk_of(scene.nodes[0]);
@@ -93,29 +96,33 @@ fn a_replica_that_failed_a_reader_is_scanned_at_once() {
         (replica.file_offset / 4096 - 1) * 4096 * 8
     ));
     assert!(scene.read(0, 2).is_err());
-    scene.until("it is told", |scene| told_bad(scene, 0) == [rotten[0]]);
+    scene.until("it is told", |scene| {
+        reported_corrupt(scene, 0) == [corrupt_replicas[0]]
+    });
 }
 
 /// The NameNode has been told that two replicas are corrupt. The DataNode verifies both, and
 /// reports only the one that really is.
 #[test]
-fn only_a_replica_that_is_corrupt_is_reported() {
+fn verify_reports_only_corrupt_replicas() {
     let mut plan = plan();
     plan.scanner.period_ms = 10_000_000_000;
     let scene = Scene::ready(&plan);
     scene.world.run_for(Duration::from_secs(5));
-    let [rotten, _] = rotten(&scene);
+    let [corrupt_replicas, _] = corrupt_replicas(&scene);
     let blocks = vec![block(1, 1, 5_000), block(2, 1, 5_000)];
-    scene.namenodes[0].order("dn1", 1, 1, Action::Verify { blocks });
-    scene.until("it is told", |scene| told_bad(scene, 0) == [rotten]);
+    scene.namenodes[0].queue_command("dn1", 1, 1, Action::Verify { blocks });
+    scene.until("it is told", |scene| {
+        reported_corrupt(scene, 0) == [corrupt_replicas]
+    });
     scene.world.run_for(Duration::from_secs(60));
-    assert_eq!(told_bad(&scene, 0), [rotten]);
+    assert_eq!(reported_corrupt(&scene, 0), [corrupt_replicas]);
 }
 
 /// The scanner persists its position, so a DataNode that restarts in the middle of a slow scan
 /// still finishes it on time.
 #[test]
-fn a_restarted_scanner_goes_on_where_it_was() {
+fn scanner_resumes_after_restart() {
     let mut plan = plan();
     // At this rate, scanning 30 replicas of 9,000 bytes plus their headers takes 90 seconds.
     plan.scanner.bytes_per_second = 4_400;
@@ -141,8 +148,12 @@ fn a_restarted_scanner_goes_on_where_it_was() {
         scene.world.restart(scene.nodes[0]);
     }
     scene.world.run_for(Duration::from_secs(5));
-    let mut told = told_bad(&scene, 0);
-    told.sort_unstable();
-    told.dedup();
-    assert!(told.len() >= 28, "only {} of 30 were read", told.len());
+    let mut reported = reported_corrupt(&scene, 0);
+    reported.sort_unstable();
+    reported.dedup();
+    assert!(
+        reported.len() >= 28,
+        "only {} of 30 were read",
+        reported.len()
+    );
 }

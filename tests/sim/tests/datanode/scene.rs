@@ -39,7 +39,7 @@ use store_record::checksum::crc32c;
 /// The number of data bytes per checksum for all writers in these tests.
 pub(crate) const CHUNK: usize = 512;
 /// The timeout, in virtual time, for anything that a test waits for.
-pub(crate) const SOON: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The frames that a reader receives.
 pub(crate) type Frames = FrameReceiver<SimConn>;
@@ -69,9 +69,9 @@ pub(crate) struct Namenode {
     pub(crate) info: Rc<RefCell<NamespaceInfo>>,
     pub(crate) claim: Rc<RefCell<Claim>>,
     /// The requests received from DataNodes, each with the sender's name.
-    pub(crate) heard: Rc<RefCell<Vec<(String, Request)>>>,
+    pub(crate) received: Rc<RefCell<Vec<(String, Request)>>>,
     /// Commands to send to DataNodes in the response to their next heartbeat.
-    orders: Rc<RefCell<Vec<(String, Command)>>>,
+    queued: Rc<RefCell<Vec<(String, Command)>>>,
     /// Faults to return for the next request with each of these names.
     faults: Rc<RefCell<VecDeque<(&'static str, Fault)>>>,
     /// The delay before responding to ReportBadBlocks and ErrorReport, in milliseconds.
@@ -88,8 +88,8 @@ impl Namenode {
         Self {
             info: Rc::new(RefCell::new(info("CID-a"))),
             claim: Rc::new(RefCell::new(claim)),
-            heard: Rc::default(),
-            orders: Rc::default(),
+            received: Rc::default(),
+            queued: Rc::default(),
             faults: Rc::default(),
             slow_ms: Rc::default(),
             registered_as: Rc::default(),
@@ -98,17 +98,17 @@ impl Namenode {
         }
     }
 
-    pub(crate) fn order(&self, datanode: &str, epoch: u64, sequence: u64, action: Action) {
+    pub(crate) fn queue_command(&self, datanode: &str, epoch: u64, sequence: u64, action: Action) {
         let command = Command {
             epoch: Epoch(epoch),
             sequence,
             action,
         };
-        self.orders.borrow_mut().push((datanode.into(), command));
+        self.queued.borrow_mut().push((datanode.into(), command));
     }
 
-    pub(crate) fn has_orders(&self) -> bool {
-        !self.orders.borrow().is_empty()
+    pub(crate) fn has_queued_commands(&self) -> bool {
+        !self.queued.borrow().is_empty()
     }
 
     pub(crate) fn fail_next(&self, request: &'static str, class: FaultClass) {
@@ -118,16 +118,16 @@ impl Namenode {
 
     /// Returns how many requests with the given name were received from `datanode`.
     pub(crate) fn count(&self, datanode: &str, request: &str) -> usize {
-        let heard = self.heard.borrow();
-        heard
+        let received = self.received.borrow();
+        received
             .iter()
-            .filter(|(from, heard)| from == datanode && heard.name() == request)
+            .filter(|(from, received)| from == datanode && received.name() == request)
             .count()
     }
 
     pub(crate) fn registration(&self, datanode: &str) -> Option<Registration> {
-        let heard = self.heard.borrow();
-        heard
+        let received = self.received.borrow();
+        received
             .iter()
             .rev()
             .find_map(|(from, request)| match request {
@@ -139,13 +139,13 @@ impl Namenode {
     }
 
     /// Returns whether `datanode` has reported a change of the given kind for `block`.
-    pub(crate) fn told(
+    pub(crate) fn reported(
         &self,
         datanode: &str,
         block: Block,
         kind: hadal_proto::datanode::ChangeKind,
     ) -> bool {
-        self.heard.borrow().iter().any(|(from, request)| {
+        self.received.borrow().iter().any(|(from, request)| {
             let Request::IncrementalReport { report } = request else {
                 return false;
             };
@@ -183,8 +183,8 @@ impl Namenode {
                 }
             }
             Request::Heartbeat { heartbeat } => {
-                let mut orders = self.orders.borrow_mut();
-                let mine = orders.extract_if(.., |(datanode, _)| datanode == from);
+                let mut queued = self.queued.borrow_mut();
+                let mine = queued.extract_if(.., |(datanode, _)| datanode == from);
                 Response::Heartbeat {
                     claim,
                     commands: mine.map(|(_, command)| command).collect(),
@@ -234,7 +234,7 @@ impl Namenode {
                                 Request::ReportBadBlocks { .. } | Request::ErrorReport { .. }
                             );
                             let slow_ms = if is_notice { namenode.slow_ms.get() } else { 0 };
-                            namenode.heard.borrow_mut().push((from.clone(), request));
+                            namenode.received.borrow_mut().push((from.clone(), request));
                             let later = env.clone();
                             env.spawn("answer", async move {
                                 later.sleep_until(later.now().after_ms(slow_ms)).await;
@@ -430,8 +430,8 @@ impl Scene {
     #[track_caller]
     pub(crate) fn until(&self, what: &str, done: impl Fn(&Self) -> bool) {
         assert!(
-            self.world.run_until(SOON, || done(self)),
-            "not within {SOON:?}: {what}"
+            self.world.run_until(TIMEOUT, || done(self)),
+            "not within {TIMEOUT:?}: {what}"
         );
     }
 
@@ -475,13 +475,13 @@ impl Scene {
     }
 
     /// Runs a call to a DataNode, turning a timeout into a fault.
-    fn answered<T: 'static>(
+    fn with_timeout<T: 'static>(
         &self,
         task: impl Future<Output = Result<T, Fault>> + 'static,
     ) -> Result<T, Fault> {
         let env = self.world.env_of(self.client);
         self.block_on(async move {
-            let deadline = env.now().after_ms(SOON.as_millis() as u64);
+            let deadline = env.now().after_ms(TIMEOUT.as_millis() as u64);
             match select(pin!(task), pin!(env.sleep_until(deadline))).await {
                 Either::Left((answer, _)) => answer,
                 Either::Right(_) => Err(Fault::new(FaultClass::Retry, "no answer")),
@@ -543,7 +543,7 @@ impl Scene {
         then: FrameKind,
     ) -> Result<Writer, Fault> {
         let (mut writer, last) = self.push(writer, data, from, then)?;
-        self.answered(async move {
+        self.with_timeout(async move {
             writer.await_ack(Some(last)).await?;
             Ok(writer)
         })
@@ -559,7 +559,7 @@ impl Scene {
         then: FrameKind,
     ) -> Result<(Writer, u64), Fault> {
         let data = Bytes::copy_from_slice(data);
-        self.answered(async move {
+        self.with_timeout(async move {
             let mut at = from / CHUNK * CHUNK;
             while at < data.len() {
                 let end = (at + 8 * CHUNK).min(data.len());
@@ -589,7 +589,7 @@ impl Scene {
             .flat_map(|chunk| crc32c(chunk).to_le_bytes());
         let aux: Bytes = sums.collect();
         let lost = |reason: String| Fault::new(FaultClass::Retry, reason);
-        self.answered(async move {
+        self.with_timeout(async move {
             let mut at = 0;
             while writer
                 .frame(FrameKind::Data, at, aux.clone(), piece.clone())
@@ -713,7 +713,7 @@ impl Scene {
         let env = self.world.env_of(self.client);
         let (target, token) = (self.target(index), self.token.borrow().clone());
         let pool = self.pool.borrow().clone();
-        self.answered(async move {
+        self.with_timeout(async move {
             let conn = connect(&env, &target).await?;
             let header = ReadBlock {
                 pool,
@@ -736,7 +736,7 @@ impl Scene {
     /// Reads all readable bytes of a replica, verifying each chunk's checksum.
     pub(crate) fn read(&self, index: usize, id: u64) -> Result<Vec<u8>, Fault> {
         let mut frames = self.open_reader(index, id)?;
-        self.answered(async move {
+        self.with_timeout(async move {
             let mut bytes = Vec::new();
             loop {
                 let frame = frames

@@ -34,11 +34,11 @@ fn pool() -> BlockPoolId {
     BlockPoolId("BP-test".into())
 }
 
-type Door = fn(&Scene) -> Result<(), Fault>;
+type Operation = fn(&Scene) -> Result<(), Fault>;
 
 /// Every operation available to clients, with the access that its token must grant. All of them
 /// target block 1.
-const DOORS: [(&str, Access, Door); 8] = [
+const CLIENT_OPERATIONS: [(&str, Access, Operation); 8] = [
     ("read", Access::Read, |scene| {
         scene.open_reader(0, 1).map(drop)
     }),
@@ -84,7 +84,7 @@ const DOORS: [(&str, Access, Door); 8] = [
 ];
 
 /// Operations that are restricted to a single role, regardless of the token.
-const INNER_DOORS: [(&str, Role, Door); 6] = [
+const INTERNAL_OPERATIONS: [(&str, Role, Operation); 6] = [
     ("begin of a recovery", Role::Datanode, |scene| {
         let request = Request::InitReplicaRecovery {
             pool: pool(),
@@ -133,18 +133,18 @@ fn call(scene: &Scene, request: impl FnOnce(BlockToken) -> Request) -> Result<()
 
 /// Attempts an operation that must be denied. The log must record the denial and name the caller.
 #[track_caller]
-fn refused(scene: &Scene, door: &str, knock: Door) -> Fault {
-    let (outcome, log) = logged(|| knock(scene));
-    let fault = outcome.expect_err(door);
+fn refused(scene: &Scene, operation: &str, attempt: Operation) -> Fault {
+    let (outcome, log) = logged(|| attempt(scene));
+    let fault = outcome.expect_err(operation);
     let caller = scene.world.name(scene.client);
     let mut lines = log.lines();
-    let is_told = lines.any(|line| line.contains("refused") && line.contains(&caller));
-    assert!(is_told, "{caller} at {door}: {log}");
+    let is_reported = lines.any(|line| line.contains("refused") && line.contains(&caller));
+    assert!(is_reported, "{caller} at {operation}: {log}");
     fault
 }
 
 /// Makes all subsequent requests with a certificate for `role`.
-fn come_as(scene: &mut Scene, role: Role) {
+fn switch_role(scene: &mut Scene, role: Role) {
     let number = (1..).zip(Role::ALL).find(|(_, known)| *known == role);
     let number = number.expect("all are listed").0;
     let address = SocketAddr::from(([10, 0, 9, number], 40_000));
@@ -155,7 +155,7 @@ fn come_as(scene: &mut Scene, role: Role) {
 
 /// Returns a token that lets Alice create block 1 on the given DataNodes and write it with
 /// generation stamps up to `stamp`.
-fn creating(signer: &Signer, stamp: u64, datanodes: &[&str]) -> BlockToken {
+fn create_token(signer: &Signer, stamp: u64, datanodes: &[&str]) -> BlockToken {
     let new = (BlockId(1), GenerationStamp(stamp));
     signer.sign_new(NOW, "alice", new, datanodes.iter().copied())
 }
@@ -181,10 +181,10 @@ fn scene(keys: Vec<BlockKey>, token: &BlockToken) -> Scene {
 /// A client with an invalid token can neither read nor change anything. With a valid token, every
 /// operation is authorized.
 #[test]
-fn no_door_opens_without_the_right_token() {
+fn every_operation_requires_valid_token() {
     let (namenode, earlier, stranger) = (signer(1), signer(2), signer(3));
     let sign = |signer: &Signer, user, id, access| signer.sign(NOW, user, BlockId(id), access);
-    let right = creating(&namenode, 3, &["dn1", "dn3"]);
+    let right = create_token(&namenode, 3, &["dn1", "dn3"]);
     let reading = sign(&namenode, "alice", 1, Access::Read);
     let mut forged = right.bytes.to_vec();
     *forged.last_mut().expect("it is long") ^= 1;
@@ -216,43 +216,47 @@ fn no_door_opens_without_the_right_token() {
     let before = scene.replicas(0);
     for (reason, token, allowed) in wrong {
         *scene.token.borrow_mut() = token;
-        let doors = DOORS.into_iter();
-        for (door, _, knock) in doors.filter(|(_, needed, _)| allowed < Some(*needed)) {
-            let fault = refused(&scene, door, knock);
-            assert_eq!(fault.class, FaultClass::InvalidToken, "{door}: {fault}");
+        let operations = CLIENT_OPERATIONS.into_iter();
+        for (operation, _, attempt) in operations.filter(|(_, needed, _)| allowed < Some(*needed)) {
+            let fault = refused(&scene, operation, attempt);
+            assert_eq!(
+                fault.class,
+                FaultClass::InvalidToken,
+                "{operation}: {fault}"
+            );
             for part in ["blk_1", reason] {
-                assert!(fault.message.contains(part), "{door}: {fault}");
+                assert!(fault.message.contains(part), "{operation}: {fault}");
             }
         }
     }
     assert_eq!(scene.replicas(0), before);
     assert!(scene.replicas(1).is_empty() && scene.replicas(2).is_empty());
 
-    for (door, access, knock) in DOORS {
+    for (operation, access, attempt) in CLIENT_OPERATIONS {
         *scene.token.borrow_mut() = match access {
             Access::Read => reading.clone(),
             Access::Write(_) => right.clone(),
         };
         let refused = |fault: &Fault| fault.class == FaultClass::InvalidToken;
-        assert_eq!(knock(&scene).err().filter(refused), None, "{door}");
+        assert_eq!(attempt(&scene).err().filter(refused), None, "{operation}");
     }
 }
 
 /// Nodes and operators also need a user's token. A certificate alone grants no access.
 #[test]
-fn no_certificate_opens_a_block_without_a_token() {
+fn certificate_without_token_grants_no_block_access() {
     let namenode = signer(1);
-    let right = creating(&namenode, 3, &["dn1"]);
+    let right = create_token(&namenode, 3, &["dn1"]);
     let mut scene = scene(namenode.keys(NOW), &right);
     let before = scene.replicas(0);
     *scene.token.borrow_mut() = BlockToken::default();
     for role in Role::ALL {
-        come_as(&mut scene, role);
-        for (door, _, knock) in DOORS {
-            let fault = refused(&scene, door, knock);
+        switch_role(&mut scene, role);
+        for (operation, _, attempt) in CLIENT_OPERATIONS {
+            let fault = refused(&scene, operation, attempt);
             // A JournalNode is not allowed to talk to a DataNode at all.
             let is_refused = fault.class == FaultClass::InvalidToken || role == Role::Journalnode;
-            assert!(is_refused, "{role} at {door}: {fault}");
+            assert!(is_refused, "{role} at {operation}: {fault}");
         }
     }
     assert_eq!(scene.replicas(0), before);
@@ -263,9 +267,9 @@ fn no_certificate_opens_a_block_without_a_token() {
 /// An old token cannot modify the replica, because the replica's generation stamp is already at
 /// least as high as the token allows.
 #[test]
-fn a_used_token_changes_no_closed_replica() {
+fn used_token_cannot_modify_closed_replica() {
     let namenode = signer(1);
-    let sign = |stamp| creating(&namenode, stamp, &["dn1"]);
+    let sign = |stamp| create_token(&namenode, stamp, &["dn1"]);
     let scene = scene(namenode.keys(NOW), &sign(1));
     let (length, all) = (LENGTH, content(1, 6_000));
     let attack = |closed_under| {
@@ -307,9 +311,9 @@ fn a_used_token_changes_no_closed_replica() {
 /// An old token also cannot create an additional replica, or recreate one that was deleted. The
 /// NameNode would not be able to tell which replica is correct.
 #[test]
-fn a_used_token_creates_no_other_replica() {
+fn used_token_cannot_create_another_replica() {
     let namenode = signer(1);
-    let token = creating(&namenode, 1, &["dn1", "dn2"]);
+    let token = create_token(&namenode, 1, &["dn1", "dn2"]);
     let scene = scene(namenode.keys(NOW), &token);
     let create = |datanode: usize| {
         let stage = WriteStage::Create;
@@ -326,7 +330,7 @@ fn a_used_token_creates_no_other_replica() {
     let delete = Action::Invalidate {
         blocks: vec![block(1, 1, LENGTH)],
     };
-    scene.namenodes[0].order("dn1", 1, 1, delete);
+    scene.namenodes[0].queue_command("dn1", 1, 1, delete);
     scene.until("deleted", |scene| scene.replicas(0).is_empty());
     refused(0, "was used already");
     let renew_keys = || {
@@ -352,18 +356,18 @@ fn a_used_token_creates_no_other_replica() {
 
 /// Every role attempts every internal operation that is reserved for another role.
 #[test]
-fn inner_doors_open_for_one_role_only() {
+fn internal_operations_are_restricted_to_one_role() {
     let mut scene = Scene::ready(&Plan::new(2));
     scene.put(block(1, 1, 0), &content(1, LENGTH as usize), &[0]);
     let before = scene.replicas(0);
     for role in Role::ALL {
-        come_as(&mut scene, role);
-        let doors = INNER_DOORS.into_iter();
-        for (door, _, knock) in doors.filter(|(_, owner, _)| *owner != role) {
-            let fault = refused(&scene, door, knock);
+        switch_role(&mut scene, role);
+        let operations = INTERNAL_OPERATIONS.into_iter();
+        for (operation, _, attempt) in operations.filter(|(_, owner, _)| *owner != role) {
+            let fault = refused(&scene, operation, attempt);
             // A JournalNode is not allowed to talk to a DataNode at all.
             let is_refused = fault.class == FaultClass::Forbidden || role == Role::Journalnode;
-            assert!(is_refused, "{role} at {door}: {fault}");
+            assert!(is_refused, "{role} at {operation}: {fault}");
         }
     }
     assert_eq!(scene.replicas(0), before);
@@ -372,10 +376,10 @@ fn inner_doors_open_for_one_role_only() {
 
 /// The Java client does this if `replace-datanode-on-failure.min-replication` is set.
 #[test]
-fn a_failed_setup_is_retried_with_a_new_stamp() {
+fn failed_setup_is_retried_with_new_generation_stamp() {
     let namenode = signer(1);
     let pipeline = ["dn1", "dn2", "dn3"];
-    let scene = scene(namenode.keys(NOW), &creating(&namenode, 1, &pipeline));
+    let scene = scene(namenode.keys(NOW), &create_token(&namenode, 1, &pipeline));
     let create = |stamp, nodes: &[usize]| {
         let token = namenode.sign_new(NOW, "alice", (BlockId(2), GenerationStamp(stamp)), pipeline);
         scene.token.replace(token);

@@ -21,11 +21,11 @@ fn set_aside() -> Scene {
         blocks: blocks.clone(),
         upgrade: UPGRADE,
     };
-    scene.namenodes[0].order("dn1", 1, 1, action);
+    scene.namenodes[0].queue_command("dn1", 1, 1, action);
     scene.until("both are told as deleted", |scene| {
         let namenode = &scene.namenodes[0];
-        let is_told = |block| namenode.told("dn1", block, ChangeKind::Deleted);
-        blocks.iter().copied().all(is_told)
+        let is_reported = |block| namenode.reported("dn1", block, ChangeKind::Deleted);
+        blocks.iter().copied().all(is_reported)
     });
     assert_eq!(scene.replicas(0), []);
     scene
@@ -33,11 +33,14 @@ fn set_aside() -> Scene {
 
 /// Returns the upgrades for which the DataNode had replicas in its trash at its last heartbeat.
 fn kept(scene: &Scene) -> Vec<TxId> {
-    let heard = scene.namenodes[0].heard.borrow();
-    let last = heard.iter().rev().find_map(|(_, request)| match request {
-        Request::Heartbeat { heartbeat } => Some(heartbeat.set_aside.clone()),
-        _ => None,
-    });
+    let received = scene.namenodes[0].received.borrow();
+    let last = received
+        .iter()
+        .rev()
+        .find_map(|(_, request)| match request {
+            Request::Heartbeat { heartbeat } => Some(heartbeat.set_aside.clone()),
+            _ => None,
+        });
     last.expect("heartbeats come all the time")
 }
 
@@ -62,7 +65,7 @@ fn restart(scene: &Scene) {
 }
 
 #[test]
-fn replicas_come_back_after_a_rollback() {
+fn rollback_restores_replicas_from_trash() {
     for is_restarted in [true, false] {
         let scene = set_aside();
         restart(&scene);
@@ -71,7 +74,7 @@ fn replicas_come_back_after_a_rollback() {
         if is_restarted {
             restart(&scene);
         } else {
-            scene.namenodes[0].order("dn1", 1, 2, Action::Register);
+            scene.namenodes[0].queue_command("dn1", 1, 2, Action::Register);
         }
         scene.until("they are there again", |scene| {
             scene.replicas(0).len() == LENGTHS.len()
@@ -84,15 +87,15 @@ fn replicas_come_back_after_a_rollback() {
 }
 
 #[test]
-fn nothing_is_kept_after_the_upgrade() {
+fn emptied_trash_is_not_restored() {
     let scene = set_aside();
     scene.until("it says so", |scene| kept(scene) == [UPGRADE]);
     let empty = Action::EmptyTrash { upgrade: UPGRADE };
-    scene.namenodes[0].order("dn1", 1, 2, empty);
+    scene.namenodes[0].queue_command("dn1", 1, 2, empty);
     scene.until("nothing is kept any more", |scene| kept(scene).is_empty());
     roll_back(&scene);
     let before = scene.namenodes[0].count("dn1", "Register");
-    scene.namenodes[0].order("dn1", 1, 3, Action::Register);
+    scene.namenodes[0].queue_command("dn1", 1, 3, Action::Register);
     scene.until("it registers again", |scene| {
         scene.namenodes[0].count("dn1", "Register") > before
     });

@@ -32,9 +32,9 @@ fn fail_a_write(scene: &Scene, id: u64) {
 }
 
 /// Returns the errors that the DataNode has reported to a NameNode.
-fn errors_told(scene: &Scene, namenode: usize) -> Vec<String> {
-    let heard = scene.namenodes[namenode].heard.borrow();
-    heard
+fn reported_errors(scene: &Scene, namenode: usize) -> Vec<String> {
+    let received = scene.namenodes[namenode].received.borrow();
+    received
         .iter()
         .filter_map(|(_, request)| match request {
             Request::ErrorReport { message } => Some(message.clone()),
@@ -46,7 +46,7 @@ fn errors_told(scene: &Scene, namenode: usize) -> Vec<String> {
 /// When its only volume fails, the DataNode reports the failed storage to every NameNode and then
 /// exits.
 #[test]
-fn a_datanode_reports_its_only_volume_as_failed_and_ends() {
+fn datanode_reports_and_exits_when_only_volume_fails() {
     let scene = Scene::ready(&Plan::pair(1));
     fail_a_write(&scene, 1);
     let (code, reason) = scene.exit(0);
@@ -56,23 +56,23 @@ fn a_datanode_reports_its_only_volume_as_failed_and_ends() {
         "{reason}"
     );
     for namenode in 0..2 {
-        let errors = errors_told(&scene, namenode);
+        let errors = reported_errors(&scene, namenode);
         assert!(matches!(&errors[..], [error] if error.contains("1 of 1 volumes failed")));
-        let heard = scene.namenodes[namenode].heard.borrow();
-        let told = heard.iter().any(|(_, request)| match request {
+        let received = scene.namenodes[namenode].received.borrow();
+        let reported = received.iter().any(|(_, request)| match request {
             Request::Heartbeat { heartbeat } => {
                 heartbeat.failed_volumes == 1 && heartbeat.storages[0].failed
             }
             _ => false,
         });
-        assert!(told, "nn{}", namenode + 1);
+        assert!(reported, "nn{}", namenode + 1);
     }
 }
 
 /// The DataNode tolerates the failure of one of its two volumes. That volume's replicas are lost,
 /// but the other's are still served. A second failure makes the process exit.
 #[test]
-fn a_tolerated_failure_leaves_the_other_volume_serving() {
+fn other_volume_keeps_serving_after_tolerated_failure() {
     let plan = Plan {
         dirs: 2,
         tolerated: 1,
@@ -86,11 +86,11 @@ fn a_tolerated_failure_leaves_the_other_volume_serving() {
     fail_a_write(&scene, 3);
     scene.until(
         "the failure is told",
-        |scene| matches!(&errors_told(scene, 0)[..], [error] if error.starts_with("volume ")),
+        |scene| matches!(&reported_errors(scene, 0)[..], [error] if error.starts_with("volume ")),
     );
     scene.until("the heartbeat says so", |scene| {
-        let heard = scene.namenodes[0].heard.borrow();
-        let (_, last) = heard.last().expect("something");
+        let received = scene.namenodes[0].received.borrow();
+        let (_, last) = received.last().expect("something");
         matches!(last, Request::Heartbeat { heartbeat }
             if heartbeat.failed_volumes == 1
                 && heartbeat.storages.iter().filter(|storage| storage.failed).count() == 1)
@@ -111,8 +111,8 @@ fn a_tolerated_failure_leaves_the_other_volume_serving() {
 /// Returns the time a DataNode's disk takes to close a replica, in microseconds, according to its
 /// latest heartbeat.
 fn sync_us(scene: &Scene, datanode: &str) -> u32 {
-    let heard = scene.namenodes[0].heard.borrow();
-    let mut latest = heard.iter().rev();
+    let received = scene.namenodes[0].received.borrow();
+    let mut latest = received.iter().rev();
     let last = latest.find_map(|(from, request)| match request {
         Request::Heartbeat { heartbeat } if from == datanode => Some(heartbeat.storages[0].sync_us),
         _ => None,
@@ -121,7 +121,7 @@ fn sync_us(scene: &Scene, datanode: &str) -> u32 {
 }
 
 #[test]
-fn heartbeats_tell_how_slow_a_disk_is() {
+fn heartbeats_report_disk_latency() {
     let scene = Scene::ready(&Plan::new(2));
     scene.world.disk_of(scene.nodes[1]).set_slow(100);
     let data = content(1, 5_000);

@@ -29,7 +29,7 @@ fn mkdirs(
 #[test]
 fn many_calls_share_a_slow_sync() {
     let cluster = Cluster::start(31, &manual());
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     cluster.mkdirs("/first");
     cluster.slow_journal(300);
     let dfs = cluster.dfs.clone();
@@ -43,9 +43,9 @@ fn many_calls_share_a_slow_sync() {
         .collect();
     cluster.world.run_for(Duration::from_millis(5));
     assert!(!all_done(&started));
-    let asked = cluster.world.now();
+    let probed_at = cluster.world.now();
     assert_eq!(cluster.state(0), Some(HaState::Active));
-    assert!((cluster.world.now() - asked).as_millis() <= 20);
+    assert!((cluster.world.now() - probed_at).as_millis() <= 20);
     cluster.until("all are made", |_| all_done(&started));
     let together_ms = (cluster.world.now() - began).as_millis() as u64;
     for one in &started {
@@ -61,9 +61,9 @@ fn many_calls_share_a_slow_sync() {
 /// calls still complete immediately. The caller gets its responses once it is reachable again, and
 /// each of its calls is executed exactly once.
 #[test]
-fn an_unreachable_caller_and_a_mute_journalnode_delay_nobody() {
+fn unreachable_caller_and_silent_journalnode_do_not_delay_others() {
     let cluster = Cluster::start(32, &manual());
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     cluster.mkdirs_for_all("/home");
     let (alice_at, alice) = cluster.client("alice", &[0, 1], 60_000);
     let (bob_at, bob) = cluster.client("bob", &[0, 1], 15_000);
@@ -97,7 +97,7 @@ fn an_unreachable_caller_and_a_mute_journalnode_delay_nobody() {
 /// The first JournalNode accepts connections but never responds. A NameNode still starts, and
 /// becomes active using the other two.
 #[test]
-fn one_silent_journalnode_delays_no_start() {
+fn silent_journalnode_does_not_delay_startup() {
     let cluster = Cluster::start(33, &automatic());
     cluster.until("one is active", |cluster| cluster.active().is_some());
     cluster.mkdirs("/before");
@@ -118,7 +118,7 @@ fn one_silent_journalnode_delays_no_start() {
 /// All JournalNodes and NameNodes lose power during writes, and then restart one at a time. A
 /// NameNode becomes active without intervention, and every acknowledged edit survives.
 #[test]
-fn a_power_failure_of_the_whole_quorum_loses_nothing() {
+fn power_failure_of_entire_quorum_loses_no_edits() {
     for seed in 34..38 {
         let cluster = Cluster::start(seed, &automatic());
         cluster.until("one is active", |cluster| cluster.active().is_some());
@@ -165,9 +165,9 @@ fn a_power_failure_of_the_whole_quorum_loses_nothing() {
 /// A standby keeps responding to health probes while it applies thousands of edits. Afterward, its
 /// counts match the active NameNode's without a recount.
 #[test]
-fn a_standby_that_catches_up_answers_probes_at_once() {
+fn standby_responds_to_probes_while_catching_up() {
     let cluster = Cluster::start(39, &manual());
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     cluster.mkdirs("/first");
     let standby = cluster.namenodes[1];
     for jn in &cluster.journalnodes {
@@ -188,7 +188,7 @@ fn a_standby_that_catches_up_answers_probes_at_once() {
     cluster.until("it has caught up", |cluster| {
         for _ in 0..5 {
             let began = cluster.world.now();
-            let health = cluster.ask(1, Request::CheckHealth);
+            let health = cluster.send_admin(1, Request::CheckHealth);
             assert!(matches!(health, Ok(Response::Health { .. })), "{health:?}");
             let ms = (cluster.world.now() - began).as_millis() as u64;
             assert!(ms <= AT_ONCE_MS, "a probe took {ms} ms");

@@ -36,7 +36,7 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
         ..manual()
     };
     let cluster = Cluster::start(24, &setup);
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     let (mut made, mut arrived) = (BTreeSet::new(), BTreeSet::new());
     let mut live = |name: &str, periods: u64| {
         made.clear();
@@ -68,13 +68,13 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
 /// While a standby saves an image to a very slow disk, it still rejects reads and responds to
 /// health probes immediately. The save eventually completes.
 #[test]
-fn a_standby_that_saves_refuses_reads_at_once() {
+fn standby_rejects_reads_immediately_while_saving() {
     let setup = Setup {
         checkpoint: every(40),
         ..manual()
     };
     let cluster = Cluster::start(25, &setup);
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     let standby = cluster.namenodes[1];
     // With a failover window of half the limit, the client gives up on the last response that
     // arrives within that window.
@@ -88,14 +88,16 @@ fn a_standby_that_saves_refuses_reads_at_once() {
     });
     let incarnation = cluster.world.incarnation(standby);
     for _ in 0..10 {
-        let asking = dfs.clone();
-        let (refused, ms) =
-            cluster.timed(reader, async move { asking.try_file_status("/0").await });
+        let client_dfs = dfs.clone();
+        let (refused, ms) = cluster.timed(
+            reader,
+            async move { client_dfs.try_file_status("/0").await },
+        );
         let error = refused.expect_err("a standby answers no reads");
         assert_eq!(error.class(), Some(FaultClass::Standby), "{error}");
         assert!(ms <= AT_ONCE_MS, "refused after {ms} ms");
         let began = cluster.world.now();
-        let health = cluster.ask(1, Request::CheckHealth);
+        let health = cluster.send_admin(1, Request::CheckHealth);
         assert!(matches!(health, Ok(Response::Health { healthy: true, .. })));
         assert!((cluster.world.now() - began).as_millis() as u64 <= AT_ONCE_MS);
         assert!(cluster.images(1).is_empty(), "it saves all the while");
@@ -111,12 +113,12 @@ fn a_standby_that_saves_refuses_reads_at_once() {
 /// edit is durable, and the image includes it. The journal ends a segment after that edit and
 /// starts the next one there.
 #[test]
-fn an_image_waits_for_the_edits_under_way() {
+fn image_waits_for_in_flight_edits() {
     // Leave a delay between the messages, because messages sent at the same time can arrive in
     // either order.
     for lead_ms in [10, 50] {
         let cluster = Cluster::start(26, &manual());
-        assert_eq!(cluster.order_active(0), Ok(()));
+        assert_eq!(cluster.make_active(0), Ok(()));
         cluster.mkdirs("/a");
         cluster.slow_journal(8_000);
         let dfs = cluster.dfs.clone();
@@ -124,14 +126,14 @@ fn an_image_waits_for_the_edits_under_way() {
             dfs.mkdirs("/under-way", 0o755, true).await
         });
         cluster.world.run_for(Duration::from_millis(lead_ms));
-        let safe_mode = cluster.begin_asking(
+        let safe_mode = cluster.begin_request(
             0,
             Request::SafeMode {
                 action: SafeModeAction::Enter,
             },
         );
         cluster.world.run_for(Duration::from_millis(lead_ms));
-        let saving = cluster.begin_asking(0, Request::SaveNamespace);
+        let saving = cluster.begin_request(0, Request::SaveNamespace);
         cluster.world.run_for(Duration::from_millis(300));
         let made = making.borrow();
         assert!(made.is_none(), "the edit is under way: {made:?}");
@@ -154,18 +156,18 @@ fn an_image_waits_for_the_edits_under_way() {
         let leave = Request::SafeMode {
             action: SafeModeAction::Leave,
         };
-        assert!(cluster.ask(0, leave).is_ok());
+        assert!(cluster.send_admin(0, leave).is_ok());
         cluster.mkdirs("/later");
         cluster.until("the segment ends", |cluster| {
             let mut jns = cluster.journalnodes.iter();
             jns.all(|jn| segments(cluster, *jn).len() > 1)
         });
-        segments_are_contiguous(&cluster, txid);
+        assert_segments_are_contiguous(&cluster, txid);
         // After a restart, the image and the segments that follow it restore everything.
         cluster.world.crash(cluster.namenodes[0], Crash::Power);
         cluster.world.restart(cluster.namenodes[0]);
         cluster.until("it is active again", |cluster| {
-            cluster.order_active(0).is_ok()
+            cluster.make_active(0).is_ok()
         });
         for path in ["/a", "/under-way", "/later"] {
             assert!(cluster.exists(path), "{path} with a lead of {lead_ms} ms");
@@ -177,11 +179,11 @@ fn an_image_waits_for_the_edits_under_way() {
 /// image saved before then would be missing edits, and starting a new journal from it would lose
 /// them. The request is therefore rejected until a NameNode is active.
 #[test]
-fn no_image_is_ordered_before_the_journal_is_read_to_its_end() {
+fn save_is_rejected_until_journal_is_fully_read() {
     let cluster = Cluster::start(31, &manual());
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     cluster.mkdirs("/a");
-    assert!(cluster.ask(0, Request::RollEdits).is_ok());
+    assert!(cluster.send_admin(0, Request::RollEdits).is_ok());
     cluster.mkdirs("/b");
     let nodes = || cluster.namenodes.iter().chain(&cluster.journalnodes);
     for node in nodes() {
@@ -197,13 +199,13 @@ fn no_image_is_ordered_before_the_journal_is_read_to_its_end() {
     let enter = Request::SafeMode {
         action: SafeModeAction::Enter,
     };
-    assert!(cluster.ask(0, enter).is_ok());
-    let refused = cluster.ask(0, Request::SaveNamespace);
+    assert!(cluster.send_admin(0, enter).is_ok());
+    let refused = cluster.send_admin(0, Request::SaveNamespace);
     let refused = refused.expect_err("edits are missing").to_string();
     assert!(refused.contains("not read to its end"), "{refused}");
     assert!(cluster.images(0).is_empty());
-    cluster.until("it is active", |cluster| cluster.order_active(0).is_ok());
-    let saved = cluster.ask(0, Request::SaveNamespace);
+    cluster.until("it is active", |cluster| cluster.make_active(0).is_ok());
+    let saved = cluster.send_admin(0, Request::SaveNamespace);
     assert!(matches!(saved, Ok(Response::AtTxid { .. })), "{saved:?}");
     assert!(cluster.exists("/a") && cluster.exists("/b"));
 }
@@ -227,7 +229,7 @@ fn segments(cluster: &Cluster, jn: NodeId) -> Vec<(u64, Option<u64>)> {
 
 /// Asserts that on every JournalNode, each segment starts where the previous one ends, and some
 /// segment ends at or after `image`.
-fn segments_are_contiguous(cluster: &Cluster, image: TxId) {
+fn assert_segments_are_contiguous(cluster: &Cluster, image: TxId) {
     for jn in &cluster.journalnodes {
         let segments = segments(cluster, *jn);
         let mut ended = segments.iter().filter_map(|(_, last)| *last);
@@ -243,14 +245,14 @@ fn segments_are_contiguous(cluster: &Cluster, image: TxId) {
 /// An image is slowly uploaded to the active NameNode while the edit log is rolled repeatedly. The
 /// upload does not delay any call. The standby wrote the image at the same slow rate.
 #[test]
-fn an_arriving_image_delays_no_call() {
+fn image_upload_does_not_delay_calls() {
     let setup = Setup {
         checkpoint: every(300),
         image_bytes_per_second: 1_500,
         ..manual()
     };
     let cluster = Cluster::start(27, &setup);
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     let active = cluster.namenodes[0];
     for at in 0..310 {
         cluster.mkdirs(&format!("/{at}"));
@@ -271,7 +273,7 @@ fn an_arriving_image_delays_no_call() {
     while cluster.images(0).is_empty() {
         let began = cluster.world.now();
         cluster.mkdirs(&format!("/meanwhile-{calls}"));
-        assert!(cluster.ask(0, Request::RollEdits).is_ok());
+        assert!(cluster.send_admin(0, Request::RollEdits).is_ok());
         assert!(cluster.exists("/0"));
         let ms = (cluster.world.now() - began).as_millis() as u64;
         assert!(ms <= 3 * AT_ONCE_MS, "three calls took {ms} ms");
@@ -288,7 +290,7 @@ fn an_arriving_image_delays_no_call() {
 /// A failover discards the edits that a requested image is waiting for, and different edits reuse
 /// their txids. The image is not published, and the request fails.
 #[test]
-fn no_image_holds_discarded_edits() {
+fn image_never_contains_discarded_edits() {
     let cluster = Cluster::start(28, &automatic());
     cluster.until("one is active", |cluster| cluster.active().is_some());
     let old = cluster.active().expect("just seen");
@@ -303,7 +305,7 @@ fn no_image_holds_discarded_edits() {
         async move { only.mkdirs("/a/lost", 0o755, true).await },
     );
     cluster.world.run_for(Duration::from_millis(10));
-    let safe_mode = cluster.begin_asking(
+    let safe_mode = cluster.begin_request(
         old,
         Request::SafeMode {
             action: SafeModeAction::Enter,
@@ -313,7 +315,7 @@ fn no_image_holds_discarded_edits() {
         cluster.world.run_for(Duration::from_millis(1));
     }
     assert!(safe_mode.borrow_mut().take().expect("answered").is_ok());
-    let saving = cluster.begin_asking(old, Request::SaveNamespace);
+    let saving = cluster.begin_request(old, Request::SaveNamespace);
     cluster.until("the other one is active", |cluster| {
         cluster.state(1 - old) == Some(HaState::Active)
     });
@@ -322,9 +324,9 @@ fn no_image_holds_discarded_edits() {
     }
     cluster.world.heal();
     cluster.until("who ordered it is answered", |_| saving.borrow().is_some());
-    let said = saving.borrow_mut().take().expect("answered");
-    let said = said.expect_err("it was saved").to_string();
-    assert!(said.contains("discarded"), "{said}");
+    let outcome = saving.borrow_mut().take().expect("answered");
+    let outcome = outcome.expect_err("it was saved").to_string();
+    assert!(outcome.contains("discarded"), "{outcome}");
     cluster.until("the old one has followed", |cluster| {
         cluster.state(old) == Some(HaState::Standby) && cluster.stats(old).behind_txids == 0
     });

@@ -29,7 +29,7 @@ pub(crate) const JOURNALNODES: usize = 3;
 /// The directory where a JournalNode stores its segments.
 pub(crate) const EDITS: &str = "/journal/edits";
 /// The directory that tests move segments to in order to hide them.
-pub(crate) const AWAY: &str = "/away";
+pub(crate) const HIDDEN_DIR: &str = "/away";
 /// The checkpoint period for tests that need images, in milliseconds.
 pub(crate) const PERIOD_MS: u64 = 20_000;
 
@@ -56,7 +56,7 @@ pub(crate) struct Setup {
 /// A request to run `namenode -rollingUpgrade rollback`, and its outcome.
 #[derive(Default)]
 pub(crate) struct Rollback {
-    pub(crate) is_ordered: Cell<bool>,
+    pub(crate) is_requested: Cell<bool>,
     pub(crate) outcome: RefCell<Option<Result<(), String>>>,
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn namenode_config(index: usize, setup: &Setup) -> NamenodeConfig {
 /// (`-bootstrapStandby`).
 pub(crate) async fn namenode(env: SimEnv, index: usize, setup: Setup) {
     let config = namenode_config(index, &setup);
-    if setup.rollback.is_ordered.take() {
+    if setup.rollback.is_requested.take() {
         let ended = hadal_namenode::roll_back(env.clone(), config).await;
         let ended = ended.map(drop).map_err(|error| error.to_string());
         *setup.rollback.outcome.borrow_mut() = Some(ended);
@@ -164,7 +164,7 @@ impl Cluster {
         panic!("not within a minute: {what}");
     }
 
-    pub(crate) fn ask(&self, nn: usize, request: Request) -> Result<Response, ClientError> {
+    pub(crate) fn send_admin(&self, nn: usize, request: Request) -> Result<Response, ClientError> {
         let dfs = self.dfs.clone();
         self.world.block_on(self.admin, async move {
             let expect = Expect::node(Role::Namenode, namenode_name(nn));
@@ -173,7 +173,7 @@ impl Cluster {
     }
 
     pub(crate) fn state(&self, nn: usize) -> Option<HaState> {
-        match self.ask(nn, Request::GetStatus) {
+        match self.send_admin(nn, Request::GetStatus) {
             Ok(Response::Status { status }) if status.state != HaState::Initializing => {
                 Some(status.state)
             }
@@ -183,12 +183,12 @@ impl Cluster {
 
     /// Runs the equivalent of `haadmin -transitionToActive --forceactive`. On failure, returns the
     /// command's error message.
-    pub(crate) fn order_active(&self, nn: usize) -> Result<(), String> {
+    pub(crate) fn make_active(&self, nn: usize) -> Result<(), String> {
         let request = Request::Transition {
             to: HaState::Active,
             force: true,
         };
-        match self.ask(nn, request) {
+        match self.send_admin(nn, request) {
             Ok(_) => Ok(()),
             Err(error) => Err(error.to_string()),
         }
@@ -253,7 +253,7 @@ impl Cluster {
     }
 
     /// Sends a request from the admin's machine without waiting for the response.
-    pub(crate) fn begin_asking(
+    pub(crate) fn begin_request(
         &self,
         nn: usize,
         request: Request,
@@ -267,7 +267,7 @@ impl Cluster {
 
     /// Returns the statistics shown by `debug nn-stats`.
     pub(crate) fn stats(&self, nn: usize) -> NamenodeStats {
-        match self.ask(nn, Request::NamenodeStats) {
+        match self.send_admin(nn, Request::NamenodeStats) {
             Ok(Response::NamenodeStats { stats }) => *stats,
             other => panic!("nn{}: {other:?}", nn + 1),
         }

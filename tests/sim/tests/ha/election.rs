@@ -23,7 +23,7 @@ const FAILOVER_MS: u64 = 2_000;
 /// dies, failover takes at most two seconds, including detection, journal recovery and the first
 /// call. No acknowledged edit is lost.
 #[test]
-fn roles_move_when_the_active_dies_and_only_then() {
+fn failover_happens_only_when_active_dies() {
     for seed in 51..56 {
         let cluster = Cluster::start(seed, &automatic());
         cluster.until("one is active", |cluster| cluster.active().is_some());
@@ -61,7 +61,7 @@ fn roles_move_when_the_active_dies_and_only_then() {
 }
 
 /// Returns the name of the active NameNode, as a JournalNode reports it to a client.
-fn told_by_journalnode(cluster: &Cluster, from: NodeId, index: usize) -> String {
+fn active_according_to_journalnode(cluster: &Cluster, from: NodeId, index: usize) -> String {
     let env = cluster.world.env_of(from);
     let view = cluster.world.block_on(from, async move {
         let expect = Expect::node(Role::Journalnode, journalnode_name(index));
@@ -89,7 +89,7 @@ fn told_by_journalnode(cluster: &Cluster, from: NodeId, index: usize) -> String 
 /// Any NameNode or JournalNode can tell a client which NameNode is active, both before and after a
 /// failover, so no separate directory service is needed.
 #[test]
-fn any_namenode_or_journalnode_says_who_is_active() {
+fn every_namenode_and_journalnode_reports_the_active() {
     let cluster = Cluster::start(57, &automatic());
     cluster.until("one is active", |cluster| cluster.active().is_some());
     let (alice, _) = cluster.client("alice", &[0, 1], 1_000);
@@ -98,10 +98,10 @@ fn any_namenode_or_journalnode_says_who_is_active() {
         let name = namenode_name(active);
         for nn in (0..2).filter(|nn| Some(*nn) != silent) {
             let (node, dfs) = cluster.client(&format!("asker-{nn}-{active}"), &[nn], 1_000);
-            let told = cluster
+            let result = cluster
                 .timed(node, async move { dfs.service_state().await })
                 .0;
-            let (state, hint) = told.expect("an answer");
+            let (state, hint) = result.expect("an answer");
             if nn == active {
                 assert_eq!(state, HaState::Active);
             } else {
@@ -110,7 +110,7 @@ fn any_namenode_or_journalnode_says_who_is_active() {
         }
         for jn in 0..3 {
             assert_eq!(
-                told_by_journalnode(cluster, alice, jn),
+                active_according_to_journalnode(cluster, alice, jn),
                 name,
                 "jn{}",
                 jn + 1
@@ -175,7 +175,7 @@ async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
 /// The active NameNode is cut off from the JournalNodes but not from the DataNodes. It must send
 /// them no commands after its lease expires, because another NameNode may be active by then.
 #[test]
-fn a_namenode_whose_lease_lapsed_commands_no_datanode() {
+fn namenode_sends_no_commands_after_lease_expires() {
     let cluster = Cluster::start(58, &automatic());
     cluster.until("one is active", |cluster| cluster.active().is_some());
     let active = cluster.active().expect("active");

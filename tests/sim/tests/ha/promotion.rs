@@ -33,10 +33,10 @@ fn write(cluster: &Cluster, name: &str) {
 
 /// A standby does not start a checkpoint that comes due while it is claiming the journal.
 #[test]
-fn no_image_is_begun_while_the_journal_is_claimed() {
+fn checkpoint_does_not_start_while_claiming_journal() {
     const CHECK_MS: u64 = 10_000;
     let cluster = Cluster::start(29, &checked_every(CHECK_MS));
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     write(&cluster, "first");
     cluster.until("there is an image", |cluster| !cluster.images(1).is_empty());
     // The next check comes `CHECK_MS` after this image.
@@ -48,22 +48,22 @@ fn no_image_is_begun_while_the_journal_is_claimed() {
         .world
         .run_for(Duration::from_millis(CHECK_MS - 1_500));
     cluster.slow_journal(10_000);
-    let order = Request::Transition {
+    let command = Request::Transition {
         to: HaState::Active,
         force: true,
     };
-    let ordered = cluster.begin_asking(1, order);
+    let transition = cluster.begin_request(1, command);
     let due = Duration::from_millis(CHECK_MS + 1_100);
     while cluster.world.now() - saved < due {
         cluster.world.run_for(Duration::from_millis(100));
         let begun = cluster.files(cluster.namenodes[1], "fsimage.ckpt");
         assert!(begun.is_empty(), "{begun:?}");
     }
-    assert!(ordered.borrow().is_none(), "it claims all the while");
+    assert!(transition.borrow().is_none(), "it claims all the while");
     assert_eq!(cluster.images(1), images);
     cluster.slow_journal(1);
-    cluster.until("it is active", |_| ordered.borrow().is_some());
-    let outcome = ordered.borrow_mut().take().expect("answered");
+    cluster.until("it is active", |_| transition.borrow().is_some());
+    let outcome = transition.borrow_mut().take().expect("answered");
     assert!(outcome.is_ok(), "{outcome:?}");
     assert_eq!(cluster.images(1), images);
     assert!(cluster.exists("/second-0"));
@@ -73,9 +73,9 @@ fn no_image_is_begun_while_the_journal_is_claimed() {
 /// promotion cancels the save between two writes. The directory remains usable, and the next image
 /// is saved there.
 #[test]
-fn a_promotion_cancels_a_save_and_harms_no_directory() {
+fn promotion_cancels_save_and_leaves_directory_usable() {
     let cluster = Cluster::start(28, &checked_every(1_000));
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     let standby = cluster.namenodes[1];
     cluster.world.disk_of(standby).set_slow(400_000);
     write(&cluster, "a");
@@ -85,7 +85,7 @@ fn a_promotion_cancels_a_save_and_harms_no_directory() {
     let incarnation = cluster.world.incarnation(standby);
     cluster.world.crash(cluster.namenodes[0], Crash::Process);
     let began = cluster.world.now();
-    cluster.until("it is active", |cluster| cluster.order_active(1).is_ok());
+    cluster.until("it is active", |cluster| cluster.make_active(1).is_ok());
     let took = cluster.world.now() - began;
     assert!(
         took <= Duration::from_secs(2),
@@ -97,11 +97,11 @@ fn a_promotion_cancels_a_save_and_harms_no_directory() {
         cluster.stats(1).checkpoints_cancelled == 1
     });
     assert!(cluster.files(standby, "fsimage.ckpt").is_empty());
-    let order = |action| cluster.ask(1, Request::SafeMode { action });
-    assert!(order(SafeModeAction::Enter).is_ok());
-    let saved = cluster.ask(1, Request::SaveNamespace);
+    let command = |action| cluster.send_admin(1, Request::SafeMode { action });
+    assert!(command(SafeModeAction::Enter).is_ok());
+    let saved = cluster.send_admin(1, Request::SaveNamespace);
     assert!(matches!(saved, Ok(Response::AtTxid { .. })), "{saved:?}");
-    assert!(order(SafeModeAction::Leave).is_ok());
+    assert!(command(SafeModeAction::Leave).is_ok());
     assert_eq!(cluster.images(1).len(), 1);
     assert_eq!(cluster.world.incarnation(standby), incarnation);
 }
@@ -110,25 +110,25 @@ fn a_promotion_cancels_a_save_and_harms_no_directory() {
 /// waiting, the handover cancels the upload, and the partial image is not published. The other
 /// NameNode saves the next image.
 #[test]
-fn a_hand_over_cancels_an_upload() {
+fn handover_cancels_upload() {
     let setup = Setup {
         image_bytes_per_second: 100,
         ..checked_every(1_000)
     };
     let cluster = Cluster::start(30, &setup);
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     let first = cluster.namenodes[0];
     write(&cluster, "a");
     cluster.until("an image is on its way", |cluster| {
         !cluster.files(first, "fsimage.ckpt").is_empty()
     });
     let began = cluster.world.now();
-    let order = Request::Failover {
+    let command = Request::Failover {
         to: namenode_name(1),
         force_fence: false,
         force_active: false,
     };
-    let moved = cluster.ask(0, order);
+    let moved = cluster.send_admin(0, command);
     assert!(moved.is_ok(), "{moved:?}");
     let took = cluster.world.now() - began;
     assert!(
@@ -151,39 +151,42 @@ fn a_hand_over_cancels_an_upload() {
 /// when forced. The command fails with an explanation, and no roles change. The NameNode can become
 /// active once it leaves safe mode.
 #[test]
-fn no_promotion_in_safe_mode_when_configured_so() {
+fn promotion_in_safe_mode_is_rejected_when_configured() {
     let setup = Setup {
         not_become_active_in_safe_mode: true,
         ..manual()
     };
     let cluster = Cluster::start(31, &setup);
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     cluster.mkdirs("/a");
     let safe_mode = |action| {
-        let answer = cluster.ask(1, Request::SafeMode { action });
+        let answer = cluster.send_admin(1, Request::SafeMode { action });
         assert!(answer.is_ok(), "{answer:?}");
     };
     safe_mode(SafeModeAction::Enter);
-    let order = Request::Failover {
+    let command = Request::Failover {
         to: namenode_name(1),
         force_fence: false,
         force_active: true,
     };
-    let said = cluster.ask(0, order).expect_err("in safe mode").to_string();
-    assert!(said.contains("safe mode"), "{said}");
+    let message = cluster
+        .send_admin(0, command)
+        .expect_err("in safe mode")
+        .to_string();
+    assert!(message.contains("safe mode"), "{message}");
     cluster.until("the first serves again", |cluster| {
         cluster.state(0) == Some(HaState::Active)
     });
     cluster.mkdirs("/b");
     cluster.world.crash(cluster.namenodes[0], Crash::Process);
     let incarnation = cluster.world.incarnation(cluster.namenodes[1]);
-    let said = cluster.order_active(1).expect_err("in safe mode");
+    let message = cluster.make_active(1).expect_err("in safe mode");
     for word in ["safe mode", "ha.not_become_active_in_safe_mode"] {
-        assert!(said.contains(word), "{word}: {said}");
+        assert!(message.contains(word), "{word}: {message}");
     }
     assert_eq!(cluster.state(1), Some(HaState::Standby));
     assert_eq!(cluster.world.incarnation(cluster.namenodes[1]), incarnation);
     safe_mode(SafeModeAction::Leave);
-    cluster.until("it may", |cluster| cluster.order_active(1).is_ok());
+    cluster.until("it may", |cluster| cluster.make_active(1).is_ok());
     assert!(cluster.exists("/a") && cluster.exists("/b"));
 }

@@ -1,6 +1,6 @@
 //! Role changes requested by an operator.
 
-use crate::cluster::{AWAY, Cluster, EDITS, Setup, automatic, manual, namenode_name};
+use crate::cluster::{Cluster, EDITS, HIDDEN_DIR, Setup, automatic, manual, namenode_name};
 use hadal_proto::admin::Request;
 use hadal_types::HaState;
 use sim::{Crash, Status};
@@ -9,22 +9,22 @@ use std::time::Duration;
 /// An operator tells both NameNodes to become active. The second rejects the command with an error
 /// that names the first. Once the first is down, the second can become active.
 #[test]
-fn two_namenodes_told_to_become_active_never_both_are() {
+fn second_namenode_cannot_become_active() {
     let cluster = Cluster::start(21, &manual());
     assert_eq!(
         cluster.state(0),
         Some(HaState::Standby),
         "nobody stands by itself"
     );
-    assert_eq!(cluster.order_active(0), Ok(()));
-    let said = cluster.order_active(1).expect_err("refused");
-    assert!(said.contains("nn1 is active"), "{said}");
+    assert_eq!(cluster.make_active(0), Ok(()));
+    let message = cluster.make_active(1).expect_err("refused");
+    assert!(message.contains("nn1 is active"), "{message}");
     assert_eq!(cluster.state(0), Some(HaState::Active));
     assert_eq!(cluster.state(1), Some(HaState::Standby));
     cluster.mkdirs("/by-the-first");
     cluster.world.crash(cluster.namenodes[0], Crash::Process);
     cluster.until("the second is active", |cluster| {
-        cluster.order_active(1).is_ok()
+        cluster.make_active(1).is_ok()
     });
     assert!(cluster.exists("/by-the-first"));
     cluster.world.restart(cluster.namenodes[0]);
@@ -37,22 +37,22 @@ fn two_namenodes_told_to_become_active_never_both_are() {
 /// A NameNode that cannot reach any JournalNode does not become active, and the error names the
 /// unreachable nodes. Promotion succeeds once they are reachable again.
 #[test]
-fn no_promotion_without_the_journal() {
+fn promotion_fails_while_journal_is_unreachable() {
     let cluster = Cluster::start(22, &manual());
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     cluster.mkdirs("/a");
     cluster.world.crash(cluster.namenodes[0], Crash::Process);
     for jn in &cluster.journalnodes {
         cluster.world.cut(cluster.namenodes[1], *jn);
     }
-    let said = cluster.order_active(1).expect_err("no journal");
+    let message = cluster.make_active(1).expect_err("no journal");
     for name in ["jn1", "jn2", "jn3"] {
-        assert!(said.contains(name), "{name}: {said}");
+        assert!(message.contains(name), "{name}: {message}");
     }
     assert_eq!(cluster.state(1), Some(HaState::Standby));
     cluster.world.heal();
     cluster.until("it becomes active", |cluster| {
-        cluster.order_active(1).is_ok()
+        cluster.make_active(1).is_ok()
     });
     assert!(cluster.exists("/a"));
 }
@@ -61,24 +61,24 @@ fn no_promotion_without_the_journal() {
 /// missing range and the nodes that were queried. The NameNode remains a standby, and becomes
 /// active with all edits once the segments are restored.
 #[test]
-fn a_gap_in_the_journal_fails_the_promotion_not_the_process() {
+fn journal_gap_fails_promotion_without_crashing() {
     let cluster = Cluster::start(23, &manual());
-    assert_eq!(cluster.order_active(0), Ok(()));
+    assert_eq!(cluster.make_active(0), Ok(()));
     for at in 0..5 {
         cluster.mkdirs(&format!("/{at}"));
     }
-    assert!(cluster.ask(0, Request::RollEdits).is_ok());
+    assert!(cluster.send_admin(0, Request::RollEdits).is_ok());
     cluster.mkdirs("/behind");
     for nn in &cluster.namenodes {
         cluster.world.crash(*nn, Crash::Process);
     }
-    cluster.move_segments(EDITS, AWAY);
+    cluster.move_segments(EDITS, HIDDEN_DIR);
     cluster.world.restart(cluster.namenodes[1]);
     cluster.until("it is loaded", |cluster| {
         cluster.state(1) == Some(HaState::Standby)
     });
     let incarnation = cluster.world.incarnation(cluster.namenodes[1]);
-    let said = cluster.order_active(1).expect_err("edits are missing");
+    let message = cluster.make_active(1).expect_err("edits are missing");
     for word in [
         "gap in the edit log",
         "expected txid 1,",
@@ -86,14 +86,14 @@ fn a_gap_in_the_journal_fails_the_promotion_not_the_process() {
         "jn2",
         "jn3",
     ] {
-        assert!(said.contains(word), "{word}: {said}");
+        assert!(message.contains(word), "{word}: {message}");
     }
     assert_eq!(cluster.world.status(cluster.namenodes[1]), Status::Up);
     assert_eq!(cluster.world.incarnation(cluster.namenodes[1]), incarnation);
     assert_eq!(cluster.state(1), Some(HaState::Standby));
-    cluster.move_segments(AWAY, EDITS);
+    cluster.move_segments(HIDDEN_DIR, EDITS);
     cluster.until("it becomes active", |cluster| {
-        cluster.state(1) == Some(HaState::Active) || cluster.order_active(1).is_ok()
+        cluster.state(1) == Some(HaState::Active) || cluster.make_active(1).is_ok()
     });
     for path in ["/0", "/4", "/behind"] {
         assert!(cluster.exists(path), "{path}");
@@ -104,7 +104,7 @@ fn a_gap_in_the_journal_fails_the_promotion_not_the_process() {
 /// and have a newer epoch afterward. The old active NameNode steps down, and the handover request
 /// still gets a response.
 #[test]
-fn a_hand_over_ends_when_the_journal_is_lost() {
+fn handover_finishes_when_journal_is_lost() {
     let cluster = Cluster::start(24, &automatic());
     cluster.until("one is active", |cluster| cluster.active().is_some());
     let old = cluster.active().expect("just seen");
@@ -119,7 +119,7 @@ fn a_hand_over_ends_when_the_journal_is_lost() {
         dfs.mkdirs("/under-way", 0o755, true).await
     });
     cluster.world.run_for(Duration::from_millis(10));
-    let order = cluster.begin_asking(
+    let handover = cluster.begin_request(
         old,
         Request::Failover {
             to: namenode_name(new),
@@ -135,7 +135,7 @@ fn a_hand_over_ends_when_the_journal_is_lost() {
         cluster.state(old) == Some(HaState::Standby)
     });
     cluster.until("everybody is answered", |_| {
-        making.borrow().is_some() && order.borrow().is_some()
+        making.borrow().is_some() && handover.borrow().is_some()
     });
     assert!(making.borrow_mut().take().expect("answered").is_ok());
     for path in ["/a", "/under-way"] {
@@ -145,7 +145,7 @@ fn a_hand_over_ends_when_the_journal_is_lost() {
 
 /// A JournalNode that is connected but unresponsive does not delay a promotion.
 #[test]
-fn a_silent_journalnode_delays_no_promotion() {
+fn silent_journalnode_does_not_delay_promotion() {
     let alone = Setup {
         namenodes: 1,
         ..automatic()
@@ -155,7 +155,7 @@ fn a_silent_journalnode_delays_no_promotion() {
     for at in 0..5 {
         cluster.mkdirs(&format!("/{at}"));
     }
-    assert!(cluster.ask(0, Request::RollEdits).is_ok());
+    assert!(cluster.send_admin(0, Request::RollEdits).is_ok());
     cluster.mkdirs("/behind");
     cluster.world.crash(cluster.namenodes[0], Crash::Process);
     // Make every disk operation on this JournalNode take hours.

@@ -15,10 +15,10 @@ const NEXT: FormatRange = FormatRange {
 };
 
 /// Sends a request to the active NameNode, retrying until it is ready to respond.
-fn ask(cluster: &Cluster, request: &Request) -> Result<Response, Fault> {
+fn send_admin(cluster: &Cluster, request: &Request) -> Result<Response, Fault> {
     for _ in 0..600 {
         if let Some(active) = cluster.active() {
-            match cluster.ask(active, request.clone()) {
+            match cluster.send_admin(active, request.clone()) {
                 Ok(response) => return Ok(response),
                 Err(ClientError::Fault(fault))
                     if !matches!(fault.class, FaultClass::Retry | FaultClass::SafeMode) =>
@@ -34,7 +34,7 @@ fn ask(cluster: &Cluster, request: &Request) -> Result<Response, Fault> {
 }
 
 fn upgrade(cluster: &Cluster, action: UpgradeAction) -> UpgradeStatus {
-    match ask(cluster, &Request::RollingUpgrade { action }) {
+    match send_admin(cluster, &Request::RollingUpgrade { action }) {
         Ok(Response::RollingUpgrade { status }) => status,
         other => panic!("{action:?}: {other:?}"),
     }
@@ -42,7 +42,7 @@ fn upgrade(cluster: &Cluster, action: UpgradeAction) -> UpgradeStatus {
 
 fn note(cluster: &Cluster) -> Result<Response, Fault> {
     let text = "of the next version".into();
-    ask(cluster, &Request::SetNote { text })
+    send_admin(cluster, &Request::SetNote { text })
 }
 
 fn replace_software(cluster: &Cluster, node: NodeId, formats: FormatRange) {
@@ -74,7 +74,7 @@ fn replace_all(cluster: &Cluster, formats: FormatRange, name: &str) {
 /// Runs a complete upgrade. Once it is finalized, the new version's features become available and
 /// the old version no longer starts.
 #[test]
-fn a_cluster_takes_the_next_version_one_node_at_a_time() {
+fn cluster_upgrades_one_node_at_a_time() {
     let cluster = Cluster::start(41, &automatic());
     cluster.mkdirs("/before");
     let begun = upgrade(&cluster, UpgradeAction::Prepare).upgrade;
@@ -125,7 +125,7 @@ fn a_cluster_takes_the_next_version_one_node_at_a_time() {
 /// Until the upgrade is finalized, the cluster can be downgraded without losing anything written in
 /// the meantime.
 #[test]
-fn a_cluster_returns_to_the_old_version_with_all_its_data() {
+fn downgrade_keeps_all_data() {
     let cluster = Cluster::start(42, &automatic());
     upgrade(&cluster, UpgradeAction::Prepare);
     replace_all(&cluster, NEXT, "new");
@@ -141,14 +141,14 @@ fn a_cluster_returns_to_the_old_version_with_all_its_data() {
 /// while no NameNode is serving. If it is interrupted, the NameNode does not start until the
 /// rollback has been completed.
 #[test]
-fn a_rollback_that_was_killed_is_completed_and_not_done_again() {
+fn interrupted_rollback_completes_and_runs_only_once() {
     let setup = automatic();
     let cluster = Cluster::start(43, &setup);
     let (first, second) = (cluster.namenodes[0], cluster.namenodes[1]);
     let ended = || setup.rollback.outcome.borrow().is_some();
     let begin = || {
         cluster.world.crash(first, Crash::Process);
-        setup.rollback.is_ordered.set(true);
+        setup.rollback.is_requested.set(true);
         cluster.world.restart(first);
     };
     let roll_back = || {

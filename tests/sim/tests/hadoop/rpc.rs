@@ -50,7 +50,7 @@ impl Scene {
 
 /// A call assembled from several requests would not be atomic.
 #[test]
-fn each_call_is_one_request_and_hides_no_error() {
+fn each_call_makes_one_request_and_propagates_errors() {
     let methods = [
         "getFileInfo",
         "getLocatedFileInfo",
@@ -100,7 +100,7 @@ fn each_call_is_one_request_and_hides_no_error() {
 }
 
 #[test]
-fn a_retry_on_another_connection_runs_once_but_another_process_is_no_retry() {
+fn retries_are_deduplicated_across_connections_but_not_processes() {
     run(0, async |scene| {
         let request = CreateRequestProto {
             src: "/f".into(),
@@ -126,7 +126,7 @@ fn a_retry_on_another_connection_runs_once_but_another_process_is_no_retry() {
 }
 
 #[test]
-fn clients_that_are_not_let_in_hear_why_and_reach_no_namespace() {
+fn unauthorized_clients_are_rejected_before_reaching_namespace() {
     let only_ann = Access {
         users: Some(BTreeSet::from(["ann".to_owned()])),
         ..Access::default()
@@ -169,7 +169,7 @@ fn clients_that_are_not_let_in_hear_why_and_reach_no_namespace() {
 }
 
 #[test]
-fn what_is_not_there_is_refused_by_name() {
+fn unsupported_and_unknown_methods_throw_distinct_exceptions() {
     run(0, async |scene| {
         for (method, class) in [
             ("createSnapshot", exception::UNSUPPORTED),
@@ -203,7 +203,7 @@ async fn flood(connection: &Connection) -> i32 {
 }
 
 #[test]
-fn clients_that_stall_delay_nobody_and_are_dropped() {
+fn stalled_clients_are_dropped_without_delaying_others() {
     run(0, async |scene| {
         for name in 0..20 {
             scene
@@ -266,7 +266,7 @@ fn clients_that_hoard_memory_are_dropped_long_before_their_timeout() {
 }
 
 #[test]
-fn idle_connections_make_room_when_there_are_too_many() {
+fn idle_connections_are_evicted_at_connection_limit() {
     let options = Options {
         connections_max: 8,
         ..Options::default()
@@ -288,7 +288,7 @@ fn idle_connections_make_room_when_there_are_too_many() {
 /// The server reports that Kerberos is not available. A client that requires it then gives up, and
 /// other clients continue with a plain user name.
 #[test]
-fn a_client_that_wants_kerberos_is_told_that_there_is_none() {
+fn sasl_negotiation_reports_that_kerberos_is_unavailable() {
     run(0, async |scene| {
         let mut connection = scene.connect(namenode_address(0)).await;
         // Send what Hadoop 3.5.0 sends: the preamble, followed by a request for the available
@@ -304,7 +304,7 @@ fn a_client_that_wants_kerberos_is_told_that_there_is_none() {
 }
 
 #[test]
-fn browsers_learn_that_this_is_no_web_interface() {
+fn http_request_to_rpc_port_returns_404() {
     run(0, async |scene| {
         let mut connection = scene.connect(namenode_address(0)).await;
         connection

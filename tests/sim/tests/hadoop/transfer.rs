@@ -39,7 +39,7 @@ fn checksum(kind: ChecksumTypeProto, bytes_per_checksum: u32) -> DataChecksum {
 }
 
 #[track_caller]
-fn refusal<T>(outcome: Result<T, Error>) -> BlockOpResponseProto {
+fn rejection<T>(outcome: Result<T, Error>) -> BlockOpResponseProto {
     match outcome.map(drop) {
         Err(Error::Refused(response)) => *response,
         other => panic!("not refused: {other:?}"),
@@ -157,7 +157,7 @@ fn one_connection_reads_any_range_of_blocks_on_any_shard() {
                 }
             }
             assert_eq!(
-                refusal(reader.read(&block, length..length + 1).await).status(),
+                rejection(reader.read(&block, length..length + 1).await).status(),
                 Status::Error
             );
             let native = scene
@@ -197,7 +197,7 @@ fn every_chunk_size_and_checksum_type_is_accepted() {
 
 /// Hadoop's protocol does not distinguish an `hflush` from any other packet.
 #[test]
-fn every_acknowledged_packet_survives_the_death_of_the_process() {
+fn acknowledged_packets_survive_process_crash() {
     run(1, async |scene| {
         let world = scene.env.world();
         for (ends, crash) in [
@@ -298,7 +298,7 @@ fn java_appends_to_a_block_with_larger_chunks() {
 }
 
 #[test]
-fn the_node_at_fault_is_named() {
+fn failed_pipeline_node_is_identified() {
     for bad in [1, 2] {
         run(3, async move |scene| {
             let (streaming, mut starting) = (
@@ -319,7 +319,7 @@ fn the_node_at_fault_is_named() {
             );
             assert_eq!(pipeline.connection.read_to_end().await.unwrap(), "");
             // During setup, the failed node is identified by its address.
-            let response = refusal(scene.begin(&starting, write_request(&starting, JAVA)).await);
+            let response = rejection(scene.begin(&starting, write_request(&starting, JAVA)).await);
             assert_eq!(
                 response.first_bad_link,
                 Some(format!("{}:{}", victim.id.ip_addr, victim.id.xfer_port))
@@ -329,7 +329,7 @@ fn the_node_at_fault_is_named() {
 }
 
 #[test]
-fn a_writer_goes_on_without_any_one_node() {
+fn writer_survives_loss_of_any_single_node() {
     for (bad, more) in [(0, 90_000), (1, 90_000), (2, 90_000), (0, 0), (2, 0)] {
         run(3, async move |scene| {
             let mut java = scene.java("ann");
@@ -349,7 +349,7 @@ fn a_writer_goes_on_without_any_one_node() {
 }
 
 #[test]
-fn malformed_requests_and_other_protocols_end_the_connection() {
+fn malformed_requests_and_other_protocols_close_connection() {
     run(1, async |scene| {
         let block = scene.new_block("/f", 1).await;
         let (mut negative_chunk, mut unknown_stage) =
@@ -364,14 +364,14 @@ fn malformed_requests_and_other_protocols_end_the_connection() {
                 .unwrap();
             assert_eq!(connection.read_to_end().await.unwrap(), "");
         }
-        for words in [
+        for garbage in [
             &b"GET / HTTP/1.1\r\n"[..],
             &[0xde, 0xad, 0xbe, 0xef],
             &[0, 28, 80, 0xff, 0xff, 0xff, 0xff, 0x7f],
         ] {
             let mut connection = scene.to(&block.locs[0]).await;
-            connection.send(words).await.unwrap();
-            assert_eq!(connection.read_to_end().await.unwrap(), "", "{words:?}");
+            connection.send(garbage).await.unwrap();
+            assert_eq!(connection.read_to_end().await.unwrap(), "", "{garbage:?}");
         }
         // None of those requests created the replica.
         scene.create(&block, JAVA).await;
@@ -379,7 +379,7 @@ fn malformed_requests_and_other_protocols_end_the_connection() {
 }
 
 #[test]
-fn data_that_does_not_match_its_checksum_is_refused() {
+fn packet_with_bad_checksum_is_rejected() {
     run(1, async |scene| {
         for checksum in [JAVA, checksum(ChecksumTypeProto::ChecksumCrc32, 512)] {
             let block = scene.new_block(&format!("/{}", checksum == JAVA), 1).await;
@@ -407,7 +407,7 @@ fn block_checksum(block: &LocatedBlockProto) -> Operation {
 }
 
 #[test]
-fn clients_learn_a_blocks_checksum_and_how_it_was_made() {
+fn block_checksum_response_includes_crc_parameters() {
     run(1, async |scene| {
         let block = scene.closed_block("/f", 1, 7000).await;
         let response = scene
@@ -480,7 +480,7 @@ fn no_operation_succeeds_without_the_right_token() {
             ) {
                 let outcome = scene.to(&block.locs[0]).await.request(&operation).await;
                 assert_eq!(
-                    refusal(outcome).status(),
+                    rejection(outcome).status(),
                     Status::ErrorAccessToken,
                     "{operation:?}"
                 );
@@ -491,7 +491,7 @@ fn no_operation_succeeds_without_the_right_token() {
 }
 
 #[test]
-fn a_node_joins_a_pipeline() {
+fn transfer_block_adds_node_to_pipeline() {
     run(2, async |scene| {
         let mut block = scene.new_block("/f", 2).await;
         let joining = block.locs.pop().unwrap();
@@ -510,7 +510,7 @@ fn a_node_joins_a_pipeline() {
 }
 
 #[test]
-fn readers_learn_how_much_of_an_open_block_there_is() {
+fn readers_get_visible_length_of_open_block() {
     run(1, async |scene| {
         let (block, unwritten) = (
             scene.new_block("/f", 1).await,
@@ -539,7 +539,7 @@ fn readers_learn_how_much_of_an_open_block_there_is() {
 }
 
 #[test]
-fn only_superusers_command_a_datanode() {
+fn datanode_admin_commands_require_superuser() {
     run(1, async |scene| {
         let call = async |user, method| {
             let mut connection = scene.connect_as(datanode_address(0), user).await;
@@ -583,7 +583,7 @@ fn only_superusers_command_a_datanode() {
 }
 
 #[test]
-fn short_circuit_reads_are_refused_over_tcp() {
+fn short_circuit_reads_are_rejected_over_tcp() {
     run(1, async |scene| {
         let operation = Operation::RequestShortCircuitFds(Box::default());
         let outcome = scene
@@ -591,12 +591,12 @@ fn short_circuit_reads_are_refused_over_tcp() {
             .await
             .request(&operation)
             .await;
-        assert_eq!(refusal(outcome).status(), Status::ErrorUnsupported);
+        assert_eq!(rejection(outcome).status(), Status::ErrorUnsupported);
     });
 }
 
 #[test]
-fn silent_and_slow_clients_hold_nobody_up() {
+fn silent_and_slow_clients_do_not_block_others() {
     run(1, async |scene| {
         let block = scene.closed_block("/f", 1, BLOCK).await;
         let read = OpReadBlockProto {

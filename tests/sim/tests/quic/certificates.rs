@@ -32,7 +32,7 @@ fn revocations(ca: &ClusterCa, revoked: &IssuedCertificate) -> String {
 /// Every node rejects an invalid certificate during the handshake, regardless of role, and logs the
 /// reason. It then continues to serve other peers.
 #[test]
-fn no_node_accepts_a_wrong_certificate() {
+fn every_node_rejects_invalid_certificates() {
     let now = SystemTime::now();
     let ca = |name| ClusterCa::generate(name, Validity::days(30));
     let (ours, _) = ca("ours").expect("a CA");
@@ -83,7 +83,7 @@ fn no_node_accepts_a_wrong_certificate() {
     // The caller must trust the nodes, or it would never present its own certificate.
     let ca = ours.certificate_pem();
     let both = format!("{ca}{}", theirs.certificate_pem());
-    let (over, early) = (issue(&ours, now - 2 * HOUR), issue(&ours, now + HOUR));
+    let (expired, early) = (issue(&ours, now - 2 * HOUR), issue(&ours, now + HOUR));
     let callers = [
         (
             "certificate was issued by a foreign CA",
@@ -91,7 +91,7 @@ fn no_node_accepts_a_wrong_certificate() {
         ),
         (
             "certificate is expired",
-            identity(ca, &over, now - 3 * HOUR / 2),
+            identity(ca, &expired, now - 3 * HOUR / 2),
         ),
         (
             "certificate is not yet valid",
@@ -110,8 +110,8 @@ fn no_node_accepts_a_wrong_certificate() {
             let (env, address) = (env.clone(), *address);
             let node = Expect::node(*role, name.clone());
             let (outcome, log) = logged(|| {
-                let dialling = async move { env.net().connect(address, &node).await.map(drop) };
-                let outcome = world.block_on(machine, dialling);
+                let dialing = async move { env.net().connect(address, &node).await.map(drop) };
+                let outcome = world.block_on(machine, dialing);
                 world.run_for(Duration::from_secs(1));
                 outcome
             });
@@ -121,10 +121,10 @@ fn no_node_accepts_a_wrong_certificate() {
             }
             let error = outcome.expect_err(wrong);
             assert_eq!(error.kind, NetErrorKind::Untrusted, "{name}: {error}");
-            let told = format!("our {wrong}");
-            assert!(error.detail.contains(&told), "{name}: {error}");
-            let told = format!("the peer's {wrong}");
-            assert!(log.contains(&told), "{name}: {log}");
+            let expected = format!("our {wrong}");
+            assert!(error.detail.contains(&expected), "{name}: {error}");
+            let expected = format!("the peer's {wrong}");
+            assert!(log.contains(&expected), "{name}: {log}");
         }
     }
 }

@@ -38,7 +38,7 @@ pub(crate) fn add<F: Future<Output = ()> + 'static>(
 /// Writes a file while first a DataNode and then the NameNode are killed and restarted. The flushed
 /// and closed data must read back byte for byte.
 #[test]
-fn a_cluster_keeps_its_promises_over_quic() {
+fn file_survives_daemon_restarts_over_quic() {
     let world = World::new(23);
     let net = Datagrams::new(&world);
     let (ca, _) = ClusterCa::generate("simulated", Validity::days(30)).expect("a CA");

@@ -11,7 +11,7 @@ use sim::scenario::find;
 /// `HADAL_S12_SEEDS` to change the number of seeds. For a longer run, use `cargo run --release -p
 /// sim -- --scenario quic --seeds 0..2000 --minutes 2 --record`.
 #[test]
-fn calls_and_streams_keep_their_promises_over_a_bad_network() {
+fn calls_and_streams_uphold_invariants_on_unreliable_network() {
     let seeds = std::env::var("HADAL_S12_SEEDS").map_or(50, |n| n.parse().expect("a number"));
     let quic = find(Some("quic")).expect("QUIC in the loop");
     let summary = sweep(quic, 0..seeds, 1, None, false, 2, &|failure| {

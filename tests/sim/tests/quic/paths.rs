@@ -99,12 +99,12 @@ impl Scene {
         let world = World::new(seed);
         let net = Datagrams::new(&world);
         let (ca, _) = ClusterCa::generate("simulated", Validity::days(30)).unwrap();
-        let of_server = identity(&ca, Role::Datanode, "dn1");
+        let server_identity = identity(&ca, Role::Datanode, "dn1");
         let read = Rc::new(Cell::new(0));
         let (datagrams, counted) = (net.clone(), Rc::clone(&read));
         let server = world.add_node("dn1", Role::Datanode, server_addr(), move |env: SimEnv| {
             let env = datagrams
-                .env(&env, server_addr(), &of_server, &options(), true)
+                .env(&env, server_addr(), &server_identity, &options(), true)
                 .unwrap();
             Box::pin(serve(env, Rc::clone(&counted)))
         });
@@ -131,14 +131,10 @@ impl Scene {
     }
 
     fn connect(&self, env: &QuicEnv) -> QuicConn {
-        let dialling = env.clone();
+        let dialing = env.clone();
         self.world.block_on(self.client, async move {
             let expect = Expect::node(Role::Datanode, "dn1");
-            dialling
-                .net()
-                .connect(server_addr(), &expect)
-                .await
-                .unwrap()
+            dialing.net().connect(server_addr(), &expect).await.unwrap()
         })
     }
 }
@@ -158,18 +154,18 @@ pub(crate) fn bad() -> DatagramFaults {
 /// notices after one round trip, and an idle peer notices at its next keep-alive. Neither has to
 /// wait for a timeout.
 #[test]
-fn a_stateless_reset_is_noticed_at_once() {
-    for (asks, limit_ms) in [
+fn stateless_reset_is_detected_immediately() {
+    for (makes_call, limit_ms) in [
         (true, 700),
         (false, u64::from(options().keep_alive_ms) + 700),
     ] {
         let scene = Scene::new(7);
         let env = scene.alice();
         let conn = scene.connect(&env);
-        let asking = conn.clone();
+        let call_conn = conn.clone();
         let spawning = env.clone();
         let calls = scene.world.block_on(scene.client, async move {
-            let (calls, driver) = CallClient::<Echo>::open(&asking).await.unwrap();
+            let (calls, driver) = CallClient::<Echo>::open(&call_conn).await.unwrap();
             spawning.spawn("driver", async move {
                 driver.await;
             });
@@ -182,7 +178,7 @@ fn a_stateless_reset_is_noticed_at_once() {
         scene.world.restart(scene.server);
         let (error, took_ms) = scene.world.block_on(scene.client, async move {
             let began = env.now();
-            if asks {
+            if makes_call {
                 calls.call(&Bytes::from_static(b"after")).await.unwrap_err();
             }
             (conn.closed().await, env.now().ms_since(began))
@@ -191,7 +187,7 @@ fn a_stateless_reset_is_noticed_at_once() {
         assert!(error.detail.contains("the peer restarted"), "{error}");
         assert!(
             took_ms <= limit_ms,
-            "noticed after {took_ms} ms, asks: {asks}"
+            "noticed after {took_ms} ms, asks: {makes_call}"
         );
     }
 }
@@ -245,7 +241,7 @@ fn stream_through(
 /// The connection discovers that the path supports jumbo frames. When the MTU later shrinks, lost
 /// data is retransmitted in smaller datagrams and the stream continues.
 #[test]
-fn a_stream_survives_a_path_that_gets_narrow() {
+fn stream_survives_mtu_reduction() {
     let scene = Scene::new(11);
     let env = scene.alice();
     let conn = scene.connect(&env);
@@ -267,7 +263,7 @@ fn a_stream_survives_a_path_that_gets_narrow() {
 
 /// At this latency, windows sized for a LAN would limit throughput to 100 MB/s.
 #[test]
-fn a_stream_fills_a_long_path() {
+fn stream_saturates_high_latency_path() {
     let scene = Scene::new(17);
     scene.net.set_faults(DatagramFaults {
         delay_min_us: 10_000,
@@ -280,7 +276,7 @@ fn a_stream_fills_a_long_path() {
 }
 
 #[test]
-fn reordering_is_not_taken_for_loss() {
+fn reordering_is_not_mistaken_for_loss() {
     let scene = Scene::new(19);
     scene.net.set_faults(DatagramFaults {
         delay_min_us: 100,
@@ -300,7 +296,7 @@ fn reordering_is_not_taken_for_loss() {
 
 /// A client keeps its connection, stream and calls when its address changes.
 #[test]
-fn a_stream_survives_a_change_of_address() {
+fn stream_survives_address_change() {
     let scene = Scene::new(13);
     scene.net.set_faults(DatagramFaults {
         delay_min_us: 200,
@@ -321,7 +317,7 @@ fn a_stream_survives_a_change_of_address() {
 /// certificate or if it reaches the wrong node. Every attempt that gets a response reports the
 /// reason. Legitimate peers are accepted.
 #[test]
-fn identities_are_checked_whatever_the_network_does() {
+fn identities_are_verified_on_unreliable_network() {
     let scene = Scene::new(17);
     scene.net.set_faults(bad());
     let (other, _) = ClusterCa::generate("another", Validity::days(30)).unwrap();
@@ -336,28 +332,28 @@ fn identities_are_checked_whatever_the_network_does() {
     ];
     for (port, (who, expect, belongs)) in (50_000..).zip(cases) {
         let env = scene.client_env(who, SocketAddr::from(([10, 0, 0, 2], port)));
-        let mut told = 0;
+        let mut decided = 0;
         for _ in 0..20 {
-            let (dialling, wanted) = (env.clone(), expect.clone());
+            let (dialing, wanted) = (env.clone(), expect.clone());
             let (outcome, took_ms) = scene.world.block_on(scene.client, async move {
-                let began = dialling.now();
-                let outcome = dialling.net().connect(server_addr(), &wanted).await;
-                (outcome, dialling.now().ms_since(began))
+                let began = dialing.now();
+                let outcome = dialing.net().connect(server_addr(), &wanted).await;
+                (outcome, dialing.now().ms_since(began))
             });
             assert!(took_ms <= u64::from(options().handshake_timeout_ms) + 1);
             match outcome {
-                Ok(_) if belongs => told += 1,
+                Ok(_) if belongs => decided += 1,
                 Ok(_) => panic!("{expect:?} got through"),
                 Err(error) if error.kind == NetErrorKind::Untrusted => {
                     assert!(!belongs, "{error}");
-                    told += 1;
+                    decided += 1;
                 }
                 Err(error) => assert_eq!(error.kind, NetErrorKind::Unreachable, "{error}"),
             }
         }
         assert!(
-            told >= 15,
-            "{told} of 20 attempts of {expect:?} were decided"
+            decided >= 15,
+            "{decided} of 20 attempts of {expect:?} were decided"
         );
     }
 }
@@ -366,7 +362,7 @@ fn identities_are_checked_whatever_the_network_does() {
 /// length in the first flights come from the operating system, so the test compares the runs'
 /// outcomes instead of their datagrams.
 #[test]
-fn a_seed_repeats_what_a_run_does() {
+fn same_seed_reproduces_outcome() {
     let run = |seed: u64| {
         let scene = Scene::new(seed);
         scene.net.set_faults(DatagramFaults {

@@ -12,18 +12,18 @@ fn pool_and_peer(scene: &Scene) -> (ConnectionPool<SimEnv>, SocketAddr, Expect) 
 }
 
 #[test]
-fn streams_that_begin_together_get_one_connection() {
+fn concurrent_streams_share_one_connection() {
     Cluster::start(90, 1).run(|scene| async move {
         let (pool, address, expect) = pool_and_peer(&scene);
-        let dialled = join_all((0..10).map(|_| pool.connect(address, &expect))).await;
-        let conns: Vec<_> = dialled.into_iter().map(Result::unwrap).collect();
+        let dialed = join_all((0..10).map(|_| pool.connect(address, &expect))).await;
+        let conns: Vec<_> = dialed.into_iter().map(Result::unwrap).collect();
         conns[0].close(0, "enough");
         assert!(conns.iter().all(Conn::is_closed));
     });
 }
 
 #[test]
-fn callers_of_a_dead_node_do_not_wait_one_after_the_other() {
+fn dials_to_dead_node_do_not_queue_up() {
     Cluster::start(91, 1).run(|scene| async move {
         let (pool, address, expect) = pool_and_peer(&scene);
         scene.kill(scene.datanodes[0]).await;
@@ -43,7 +43,7 @@ fn callers_of_a_dead_node_do_not_wait_one_after_the_other() {
 }
 
 #[test]
-fn a_refusal_is_shared_only_by_callers_that_expect_the_same_name() {
+fn rejection_is_shared_only_by_callers_expecting_same_name() {
     Cluster::start(93, 1).run(|scene| async move {
         let (pool, address, expect) = pool_and_peer(&scene);
         let wrong = Expect::node(Role::Datanode, "another");
@@ -61,14 +61,14 @@ fn a_refusal_is_shared_only_by_callers_that_expect_the_same_name() {
 }
 
 #[test]
-fn a_caller_that_gives_up_leaves_the_dial_to_the_next() {
+fn next_caller_takes_over_abandoned_dial() {
     Cluster::start(92, 1).run(|scene| async move {
         let (pool, address, expect) = pool_and_peer(&scene);
         let node = scene.datanodes[0];
         scene.kill(node).await;
         let impatient = async {
-            let dialled = within(&scene.env, 1_000, pool.connect(address, &expect)).await;
-            assert!(dialled.is_none());
+            let dialed = within(&scene.env, 1_000, pool.connect(address, &expect)).await;
+            assert!(dialed.is_none());
             scene.env.world().restart(node);
         };
         let ((), patient) = join(impatient, pool.connect(address, &expect)).await;

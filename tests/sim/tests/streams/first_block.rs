@@ -15,7 +15,7 @@ async fn create(scene: &Scene, path: &str) -> DfsOutputStream<SimEnv> {
 
 /// A file that is closed while still empty has no blocks, and its preallocated block is released.
 #[test]
-fn a_file_closed_without_a_byte_has_no_block() {
+fn closed_empty_file_has_no_block() {
     let cluster = Cluster::start(80, 3);
     cluster.run(|scene| async move {
         let before = scene.dfs.fs_stats().await.expect("told").blocks;
@@ -35,7 +35,7 @@ fn a_file_closed_without_a_byte_has_no_block() {
 /// No DataNode has the block yet. A reader can conclude that the block is empty only if it can
 /// reach all of them.
 #[test]
-fn a_block_that_was_never_written_reads_as_empty() {
+fn unwritten_block_reads_as_empty() {
     let cluster = Cluster::start(88, 3);
     cluster.run(|scene| async move {
         let _file = create(&scene, "/f").await;
@@ -52,7 +52,7 @@ fn a_block_that_was_never_written_reads_as_empty() {
 
 /// Flushing before the first byte is written releases the block.
 #[test]
-fn a_file_that_was_flushed_empty_can_be_read() {
+fn file_flushed_while_empty_is_readable() {
     let cluster = Cluster::start(86, 3);
     cluster.run(|scene| async move {
         let all = content(10_000, 86);
@@ -68,7 +68,7 @@ fn a_file_that_was_flushed_empty_can_be_read() {
 /// Cancels a close that is releasing the block, at every possible point. Bytes flushed afterward
 /// must end up in the file.
 #[test]
-fn bytes_flushed_after_a_dropped_close_can_be_read() {
+fn bytes_flushed_after_canceled_close_are_readable() {
     let cluster = Cluster::start(87, 3);
     cluster.run(|scene| async move {
         let mut flushed = 0;
@@ -105,7 +105,7 @@ fn bytes_flushed_after_a_dropped_close_can_be_read() {
 /// The client writes the block without calling the NameNode again, even though the NameNode is down
 /// by then. After a restart, the NameNode recovers the block from the journal and closes the file.
 #[test]
-fn the_first_block_is_written_while_no_namenode_is_there() {
+fn first_block_is_written_while_namenode_is_down() {
     let cluster = Cluster::start(81, 3);
     cluster.run(|scene| async move {
         let all = content(BLOCK - 5, 81);
@@ -128,7 +128,7 @@ fn the_first_block_is_written_while_no_namenode_is_there() {
 /// A DataNode that dies between the create and the first write is excluded from the pipeline, just
 /// as it would be after `addBlock`.
 #[test]
-fn a_datanode_of_the_first_block_dies_before_the_first_byte() {
+fn writer_survives_datanode_death_before_first_byte() {
     for position in 0..3 {
         let cluster = Cluster::start(82 + position, 4);
         cluster.run(move |scene| async move {

@@ -8,7 +8,7 @@ fn few_locations(options: &mut ClientOptions) {
 }
 
 #[test]
-fn a_reader_stays_with_the_file_it_opened() {
+fn reader_keeps_reading_renamed_file() {
     let cluster = Cluster::start(70, 3);
     cluster.run_with(few_locations, |scene| async move {
         let (mine, other) = (content(4 * BLOCK, 70), content(4 * BLOCK, 71));
@@ -25,7 +25,7 @@ fn a_reader_stays_with_the_file_it_opened() {
 }
 
 #[test]
-fn a_reader_of_a_deleted_file_is_told_so() {
+fn reading_deleted_file_returns_file_gone() {
     let cluster = Cluster::start(71, 3);
     cluster.run_with(few_locations, |scene| async move {
         for replace in [false, true] {
@@ -74,7 +74,7 @@ fn a_reader_follows_replicas_that_moved() {
 /// The NameNode does not know the length of an open block, so a reader must keep the length it
 /// already knows when it refreshes block locations.
 #[test]
-fn a_reader_of_an_open_file_survives_fresh_locations() {
+fn reader_of_open_file_survives_location_refresh() {
     let cluster = Cluster::start(73, 3);
     cluster.run_with(few_locations, |scene| async move {
         let all = content(2 * BLOCK + 20_000, 75);
@@ -92,7 +92,7 @@ fn a_reader_of_an_open_file_survives_fresh_locations() {
 }
 
 #[test]
-fn short_seeks_forward_give_the_right_bytes() {
+fn short_forward_seeks_return_correct_bytes() {
     let cluster = Cluster::start(74, 3);
     cluster.run(|scene| async move {
         let all = content(3 * BLOCK, 76);
@@ -115,7 +115,7 @@ fn short_seeks_forward_give_the_right_bytes() {
 /// Even if no DataNode is reachable, a reader can consume data that has already arrived, including
 /// after a short forward seek.
 #[test]
-fn a_short_seek_forward_goes_on_with_the_stream_that_is_open() {
+fn short_forward_seek_reuses_open_stream() {
     let cluster = Cluster::start(77, 3);
     cluster.run(|scene| async move {
         let all = content(BLOCK, 79);
@@ -138,7 +138,7 @@ fn a_short_seek_forward_goes_on_with_the_stream_that_is_open() {
 /// A writer loses its lease, and another client appends to the file. The first writer's cleanup
 /// must not touch the file.
 #[test]
-fn a_writer_that_lost_its_lease_removes_nothing() {
+fn writer_cannot_discard_file_after_losing_lease() {
     let cluster = Cluster::start(75, 3);
     let theirs = cluster.dfs(|_| {});
     cluster.run(|scene| async move {
@@ -165,7 +165,7 @@ fn a_writer_that_lost_its_lease_removes_nothing() {
 /// A client can reopen a file after its own writer was dropped or its pipeline failed, even while
 /// it is writing other files.
 #[test]
-fn a_client_takes_back_the_file_of_its_own_lost_writer() {
+fn client_reclaims_file_from_its_own_dropped_writer() {
     let cluster = Cluster::start(76, 3);
     cluster.run(|scene| async move {
         let mut other = scene.create("/other", None).await;
@@ -207,7 +207,7 @@ fn a_client_takes_back_the_file_of_its_own_lost_writer() {
 }
 
 #[test]
-fn a_second_writer_beside_a_living_one_is_refused() {
+fn second_concurrent_writer_is_rejected() {
     let cluster = Cluster::start(77, 3);
     cluster.run(|scene| async move {
         let mut file = scene.create("/f", None).await;
@@ -227,7 +227,7 @@ fn a_second_writer_beside_a_living_one_is_refused() {
 /// The server's lease limit is shorter than the client's default renewal interval, so the client
 /// has to fetch the limit from the server.
 #[test]
-fn a_living_writer_keeps_its_lease() {
+fn live_writer_keeps_its_lease() {
     let cluster = Cluster::start(78, 3);
     let theirs = cluster.dfs(|_| {});
     cluster.run(|scene| async move {
@@ -249,7 +249,7 @@ fn a_living_writer_keeps_its_lease() {
 
 /// Renewing the lease on one file does not keep the lease on another file alive.
 #[test]
-fn the_lease_of_a_dropped_writer_expires_while_its_client_writes_on() {
+fn dropped_writer_lease_expires_while_client_writes_other_files() {
     let cluster = Cluster::start(79, 3);
     let theirs = cluster.dfs(|_| {});
     cluster.run(|scene| async move {

@@ -100,7 +100,7 @@ fn appends_continue_the_last_block_on_all_its_replicas() {
 }
 
 #[test]
-fn a_replica_that_missed_several_appends_is_never_served_and_is_replaced() {
+fn replica_that_missed_appends_is_replaced_and_never_served() {
     Cluster::start(2, 3).run(|scene| async move {
         let (stale, others) = scene.datanodes.split_at(1);
         let all = content(4_000, 2);
@@ -124,7 +124,7 @@ fn a_replica_that_missed_several_appends_is_never_served_and_is_replaced() {
 /// The writer dies after a flush. The stale replica is FINALIZED and matches the length that the
 /// NameNode has on record, so it would win block recovery if it were allowed to take part.
 #[test]
-fn a_replica_that_missed_an_open_append_decides_no_length() {
+fn replica_that_missed_open_append_does_not_determine_length() {
     for (syncs, reboots) in [(false, false), (false, true), (true, false), (true, true)] {
         Cluster::start(3, 3).run(move |scene| async move {
             let (stale, others) = scene.datanodes.split_at(1);
@@ -169,7 +169,7 @@ fn a_replica_that_missed_an_open_append_decides_no_length() {
 /// dead one have reopened their replicas. They must not end up with replicas that do not match the
 /// closed block.
 #[test]
-fn a_close_after_a_failed_setup_loses_no_replica() {
+fn close_after_failed_setup_loses_no_replica() {
     for dead in 0..3 {
         Cluster::start(4, 3).run(move |scene| async move {
             let all = content(2_000, 4);
@@ -190,7 +190,7 @@ fn a_close_after_a_failed_setup_loses_no_replica() {
 /// After a failure, hdfs-native requests a new generation stamp and passes the one it kept as the
 /// old stamp.
 #[test]
-fn a_writer_that_kept_the_stamp_recovers_its_pipeline() {
+fn writer_that_kept_generation_stamp_recovers_pipeline() {
     for (position, during_setup) in [(0, true), (2, true), (0, false), (2, false)] {
         Cluster::start(5, 4).run(move |scene| async move {
             let all = content(9_000, 5);
@@ -217,7 +217,7 @@ fn a_writer_that_kept_the_stamp_recovers_its_pipeline() {
 }
 
 #[test]
-fn an_append_survives_a_restart_of_the_namenode() {
+fn append_survives_namenode_restart() {
     Cluster::start(6, 3).run(|scene| async move {
         let all = content(2_000, 6);
         scene.make("/f", &all[..1_000]).await;

@@ -1,8 +1,8 @@
 //! Writes, flushes, appends to, truncates and reads files while nodes fail, using the real client
 //! and the real daemons in virtual time.
 
+mod access_control;
 mod dials;
-mod doors;
 mod first_block;
 mod identity;
 mod kept_stamp;
@@ -198,7 +198,7 @@ fn content(length: u64, seed: u64) -> Vec<u8> {
 /// A reader that opens the file after a flush sees all flushed bytes, no matter where in a chunk or
 /// block they end.
 #[test]
-fn flushed_bytes_are_seen_by_new_readers() {
+fn flushed_bytes_are_visible_to_new_readers() {
     for sync in [false, true] {
         let cluster = Cluster::start(1, 3);
         cluster.run(move |scene| async move {
@@ -265,7 +265,7 @@ fn hsync_records_the_length_or_ends_the_block() {
 /// The first DataNode that a reader would query for the visible length is dead, so the reader tries
 /// another.
 #[test]
-fn another_node_is_asked_for_the_visible_length() {
+fn visible_length_query_falls_back_to_another_node() {
     let cluster = Cluster::start(3, 3);
     cluster.run(|scene| async move {
         let all = content(10_000, 3);
@@ -280,7 +280,7 @@ fn another_node_is_asked_for_the_visible_length() {
 
 /// Appends start and end at every alignment relative to the last chunk and the last block.
 #[test]
-fn appends_go_on_at_every_alignment() {
+fn append_works_at_every_alignment() {
     let cluster = Cluster::start(4, 3);
     cluster.run(|scene| async move {
         let lengths = [
@@ -312,7 +312,7 @@ fn appends_go_on_at_every_alignment() {
 /// Appended bytes can be flushed and read while the file is open. An append can also request a new
 /// block.
 #[test]
-fn an_append_is_flushed_for_readers_and_may_begin_a_new_block() {
+fn append_is_visible_after_flush_and_can_start_new_block() {
     let cluster = Cluster::start(5, 3);
     cluster.run(|scene| async move {
         let mut all = content(6_000, 6);
@@ -343,7 +343,7 @@ fn an_append_is_flushed_for_readers_and_may_begin_a_new_block() {
 /// With the ALWAYS replacement policy, a new node receives the bytes written so far and then takes
 /// the dead node's place.
 #[test]
-fn a_dead_node_is_replaced_by_one_with_all_bytes() {
+fn replacement_node_receives_all_bytes() {
     for (seed, position) in [(6, 0), (7, 1), (8, 2)] {
         let cluster = Cluster::start(seed, 4);
         let always = |options: &mut ClientOptions| {
@@ -383,7 +383,7 @@ fn a_dead_node_is_replaced_by_one_with_all_bytes() {
 /// If there are too few nodes to satisfy the replacement policy, an append fails with an
 /// explanation. In best-effort mode it succeeds.
 #[test]
-fn without_another_node_an_append_fails_unless_best_effort() {
+fn append_without_replacement_node_fails_unless_best_effort() {
     let cluster = Cluster::start(9, 3);
     let scene = |scene: Scene| async move {
         scene.make("/f", b"one").await;
@@ -412,7 +412,7 @@ fn without_another_node_an_append_fails_unless_best_effort() {
 /// One node dies just before the close, and another during it. The file is still complete, and the
 /// NameNode restores its replication.
 #[test]
-fn a_file_is_whole_when_nodes_die_around_its_close() {
+fn file_is_complete_when_nodes_die_around_close() {
     let cluster = Cluster::start(10, 4);
     let best = |options: &mut ClientOptions| options.replacement.best_effort = true;
     cluster.run_with(best, |scene| async move {
@@ -436,7 +436,7 @@ fn a_file_is_whole_when_nodes_die_around_its_close() {
 
 /// Performs appends and truncates of random lengths, and compares the file with an in-memory copy.
 #[test]
-fn random_appends_and_truncates_match_a_copy_in_memory() {
+fn random_appends_and_truncates_match_in_memory_copy() {
     let cluster = Cluster::start(11, 3);
     cluster.run(|scene| async move {
         let mut rng = Rng::new(11, Stream::Schedule, 77);
@@ -465,7 +465,7 @@ fn random_appends_and_truncates_match_a_copy_in_memory() {
 /// When another client recovers the lease of an abandoned file, the file is closed at its flushed
 /// length.
 #[test]
-fn the_lease_of_a_writer_that_left_is_recovered() {
+fn lease_of_abandoned_file_is_recovered() {
     let cluster = Cluster::start(12, 3);
     cluster.run(|scene| async move {
         let all = content(7_777, 12);
@@ -510,7 +510,7 @@ fn an_idle_writer_keeps_its_lease() {
 }
 
 #[test]
-fn each_misuse_of_truncate_has_its_own_error() {
+fn invalid_truncates_return_distinct_errors() {
     let cluster = Cluster::start(13, 3);
     cluster.run(|scene| async move {
         scene.make("/f", b"12345").await;

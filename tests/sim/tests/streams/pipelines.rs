@@ -8,7 +8,7 @@ use std::pin::pin;
 /// A writer that pauses for longer than every timeout can continue with the same pipeline, even in
 /// the middle of a chunk.
 #[test]
-fn a_pause_keeps_the_pipeline() {
+fn idle_writer_keeps_its_pipeline() {
     let cluster = Cluster::start(20, 3);
     cluster.run(|scene| async move {
         let all = content(15_000, 20);
@@ -30,7 +30,7 @@ fn a_pause_keeps_the_pipeline() {
 
 /// When one node in a pipeline stalls, only that node is removed.
 #[test]
-fn the_node_that_stalls_is_left_out_not_its_neighbour() {
+fn stalled_node_is_removed_instead_of_its_neighbor() {
     for position in 0..3 {
         let cluster = Cluster::start(21 + position as u64, 3);
         let never = |options: &mut ClientOptions| {
@@ -57,7 +57,7 @@ fn the_node_that_stalls_is_left_out_not_its_neighbour() {
 
 /// Acknowledgments that arrive late but within the timeouts do not trigger a recovery.
 #[test]
-fn late_acknowledgements_are_waited_for() {
+fn late_acknowledgments_do_not_trigger_recovery() {
     let cluster = Cluster::start(24, 3);
     cluster.run(|scene| async move {
         let all = content(10_000, 24);
@@ -86,7 +86,7 @@ fn late_acknowledgements_are_waited_for() {
 
 /// A pipeline node dies around the last packet of every block, and is restarted later.
 #[test]
-fn a_write_goes_on_when_a_node_dies_at_the_end_of_every_block() {
+fn write_survives_node_death_at_end_of_every_block() {
     let cluster = Cluster::start(25, 5);
     cluster.run(|scene| async move {
         let blocks = 9;
@@ -114,7 +114,7 @@ fn a_write_goes_on_when_a_node_dies_at_the_end_of_every_block() {
 /// No matter when during a close a node dies, the file is closed and complete, and the NameNode
 /// knows its length.
 #[test]
-fn a_close_succeeds_whenever_a_node_dies() {
+fn close_survives_node_death_at_any_point() {
     let cluster = Cluster::start(26, 4);
     cluster.run(|scene| async move {
         for step in 0..24_u64 {
@@ -141,7 +141,7 @@ fn a_close_succeeds_whenever_a_node_dies() {
 /// A caller cancels writes, flushes and the close at arbitrary points, and later continues. Every
 /// accepted byte ends up in the file exactly once, and completed flushes remain valid.
 #[test]
-fn dropped_writes_and_flushes_neither_lose_nor_repeat_bytes() {
+fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
     let cluster = Cluster::start(27, 3);
     cluster.run(|scene| async move {
         let all = content(3 * BLOCK, 27);

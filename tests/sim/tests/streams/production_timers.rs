@@ -59,7 +59,7 @@ fn one_call_closes_a_file_whose_block_was_never_written() {
 /// The file's replication factor is three, but its pipeline had only one node, so recovery has no
 /// other nodes to wait for.
 #[test]
-fn a_short_pipeline_is_recovered_soon_after_the_whole_cluster_restarts() {
+fn short_pipeline_is_recovered_promptly_after_cluster_restart() {
     start(91, 1).run(|scene| async move {
         let bytes = content(10_000, 91);
         let mut file = scene.create("/f", Some(3)).await;

@@ -20,7 +20,7 @@ impl Scene {
     }
 
     /// Flips a bit in a DataNode's replica of `block`.
-    async fn rot(&self, name: &str, block: &LocatedBlock) {
+    async fn corrupt_replica(&self, name: &str, block: &LocatedBlock) {
         let index: usize = name[2..].parse().expect("dnN");
         let expect = Expect::node(Role::Datanode, name.to_owned());
         let request = Request::Replicas {
@@ -58,13 +58,13 @@ fn names(block: &LocatedBlock) -> BTreeSet<String> {
 /// replica reports none. Here all replicas really are corrupt, but the reader cannot tell the
 /// difference.
 #[test]
-fn a_reader_that_finds_every_replica_wrong_reports_none() {
+fn reader_reports_nothing_if_every_replica_looks_corrupt() {
     let cluster = Cluster::start(60, 3);
     cluster.run(|scene| async move {
         scene.make("/f", &content(20_000, 60)).await;
         let block = scene.only_block("/f").await;
         for node in &block.locations {
-            scene.rot(&node.name, &block).await;
+            scene.corrupt_replica(&node.name, &block).await;
         }
         let mut file = scene.dfs.open("/f").await.expect("it opens");
         let error = file.read_to_end().await.expect_err("no replica is right");
@@ -79,16 +79,16 @@ fn a_reader_that_finds_every_replica_wrong_reports_none() {
 /// Once a reader finds a good replica, it reports the corrupt ones that it tried first. Their
 /// DataNodes confirm the corruption, and readers are no longer directed to them.
 #[test]
-fn wrong_replicas_are_reported_once_another_is_right() {
+fn corrupt_replicas_are_reported_once_good_one_is_found() {
     let cluster = Cluster::start(61, 3);
     cluster.run(|scene| async move {
         let all = content(20_000, 61);
         scene.make("/f", &all).await;
         let block = scene.only_block("/f").await;
-        let mut rotten = names(&block);
-        let good = rotten.pop_last().expect("three");
-        for name in &rotten {
-            scene.rot(name, &block).await;
+        let mut corrupted = names(&block);
+        let good = corrupted.pop_last().expect("three");
+        for name in &corrupted {
+            scene.corrupt_replica(name, &block).await;
         }
         let mut found = BTreeSet::new();
         for _ in 0..500 {
@@ -96,19 +96,19 @@ fn wrong_replicas_are_reported_once_another_is_right() {
             scene.wait(200).await;
             let served = names(&scene.only_block("/f").await);
             assert!(served.contains(&good));
-            found.extend(rotten.difference(&served).cloned());
-            if found == rotten {
+            found.extend(corrupted.difference(&served).cloned());
+            if found == corrupted {
                 return;
             }
         }
-        panic!("of {rotten:?} only {found:?} were found");
+        panic!("of {corrupted:?} only {found:?} were found");
     });
 }
 
 /// With a single replica there is nothing to compare against, so the reader reports it immediately.
 /// The DataNode verifies the replica after its next heartbeat.
 #[test]
-fn the_only_replica_is_reported_at_once() {
+fn sole_corrupt_replica_is_reported_immediately() {
     let cluster = Cluster::start(62, 1);
     cluster.run(|scene| async move {
         let options = CreateOptions {
@@ -119,7 +119,7 @@ fn the_only_replica_is_reported_at_once() {
         file.write_all(&content(20_000, 62)).await.expect("written");
         file.close().await.expect("closed");
         let block = scene.only_block("/f").await;
-        scene.rot("dn1", &block).await;
+        scene.corrupt_replica("dn1", &block).await;
         let mut file = scene.dfs.open("/f").await.expect("it opens");
         file.read_to_end().await.expect_err("it is wrong");
         scene.wait(10_000).await;
@@ -129,7 +129,7 @@ fn the_only_replica_is_reported_at_once() {
 
 /// The NameNode returns a limited number of blocks per call.
 #[test]
-fn a_file_of_very_many_blocks_is_found_whole() {
+fn file_with_many_blocks_is_located_across_pages() {
     let cluster = Cluster::start(78, 1);
     cluster.run(|scene| async move {
         let all = content(2 * LOCATED_BLOCKS_MAX as u64 + 2, 80);

@@ -11,7 +11,7 @@ use std::cell::Cell;
 use std::pin::pin;
 
 impl Scene {
-    async fn order(&self, name: &str, request: &Request) {
+    async fn send_command(&self, name: &str, request: &Request) {
         let index: usize = name[2..].parse().expect("dnN");
         let expect = Expect::node(Role::Datanode, name.to_owned());
         let address = datanode_address(index - 1);
@@ -24,7 +24,7 @@ impl Scene {
     async fn upgrade(&self, name: &str, back_ms: Option<u64>) {
         let world = self.env.world();
         let node = world.node(name).expect("a DataNode");
-        self.order(name, &Request::ShutdownDatanode { for_upgrade: true })
+        self.send_command(name, &Request::ShutdownDatanode { for_upgrade: true })
             .await;
         if let Some(back_ms) = back_ms {
             world.at(Duration::from_millis(2_000 + back_ms), move |world| {
@@ -38,7 +38,7 @@ impl Scene {
 /// The only DataNode in a pipeline restarts within the timeout. The write resumes on that node
 /// where it left off, under a new generation stamp. Readers can see the flushed bytes throughout.
 #[test]
-fn the_only_datanode_restarts_and_the_write_goes_on_there() {
+fn write_resumes_after_only_datanode_restarts() {
     let cluster = Cluster::start(40, 1);
     cluster.run(|scene| async move {
         let all = content(4 * BLOCK / 5, 40);
@@ -67,7 +67,7 @@ fn the_only_datanode_restarts_and_the_write_goes_on_there() {
 /// One of two DataNodes never comes back. The writer waits for it first if it is on the writer's
 /// host. Either way, the write continues on the other node.
 #[test]
-fn the_other_goes_on_when_one_of_two_does_not_come_back() {
+fn write_continues_when_one_of_two_datanodes_stays_down() {
     for local in [false, true] {
         let cluster = Cluster::start(41 + u64::from(local), 2);
         let host = |options: &mut ClientOptions| {
@@ -97,7 +97,7 @@ fn the_other_goes_on_when_one_of_two_does_not_come_back() {
 /// The only DataNode never comes back. The write fails once the restart timeout expires, but not
 /// earlier.
 #[test]
-fn the_write_fails_when_the_only_datanode_does_not_come_back() {
+fn write_fails_when_only_datanode_stays_down() {
     let cluster = Cluster::start(43, 1);
     cluster.run(|scene| async move {
         let mut file = scene.create("/f", Some(1)).await;
@@ -116,7 +116,7 @@ fn the_write_fails_when_the_only_datanode_does_not_come_back() {
 /// If a restart takes too long, the open replica cannot be resumed. It waits for recovery, as it
 /// would after an unannounced restart.
 #[test]
-fn a_restart_that_takes_too_long_leaves_nothing_open() {
+fn open_replica_is_not_resumed_after_slow_restart() {
     let cluster = Cluster::start(44, 1);
     let patient = |options: &mut ClientOptions| options.datanode_restart_timeout_ms = 600_000;
     cluster.run_with(patient, |scene| async move {
@@ -136,7 +136,7 @@ fn a_restart_that_takes_too_long_leaves_nothing_open() {
 /// The client sees no error, the generation stamp increases each time, the pipeline keeps its
 /// length, and all replicas of the closed file are complete.
 #[test]
-fn a_rolling_restart_disturbs_no_steady_writer() {
+fn writer_survives_rolling_restart() {
     let cluster = Cluster::start(45, 5);
     let host = |options: &mut ClientOptions| {
         // Put the writer on dn1's host, so that the writer waits for that node.
@@ -178,7 +178,7 @@ fn a_rolling_restart_disturbs_no_steady_writer() {
 /// A DataNode that evicts its writers is removed from all pipelines. No data is lost, and the node
 /// keeps serving readers.
 #[test]
-fn evicted_writers_go_on_without_the_datanode() {
+fn evicted_writers_continue_without_the_datanode() {
     let cluster = Cluster::start(46, 4);
     cluster.run(|scene| async move {
         let all = content(20_000, 46);
@@ -189,7 +189,7 @@ fn evicted_writers_go_on_without_the_datanode() {
             file.hflush().await.expect("flushed");
             let (before, nodes) = scene.last_block(&path).await;
             let evicting = nodes[position].clone();
-            scene.order(&evicting, &Request::EvictWriters).await;
+            scene.send_command(&evicting, &Request::EvictWriters).await;
             file.write_all(&all[9_001..]).await.expect("written");
             file.hflush().await.expect("flushed");
             let (after, nodes) = scene.last_block(&path).await;
@@ -207,7 +207,7 @@ fn evicted_writers_go_on_without_the_datanode() {
 /// A DataNode with a slow disk flags itself in its acknowledgments, even when it is last in the
 /// pipeline. After enough such flags, it is replaced.
 #[test]
-fn a_slow_datanode_at_the_end_is_replaced() {
+fn slow_last_datanode_is_replaced() {
     let cluster = Cluster::start(47, 4);
     cluster.run(|scene| async move {
         let all = content(BLOCK, 47);
@@ -299,9 +299,12 @@ fn after_a_restart_safe_mode_waits_for_the_blocks_of_every_committed_edit() {
     let stats = |cluster: &Cluster| {
         cluster.run(|scene| async move {
             let expect = Expect::node(Role::Namenode, namenode_name(0));
-            let ask = Request::NamenodeStats;
+            let request = Request::NamenodeStats;
             loop {
-                let answer = scene.dfs.admin(namenode_address(0), &expect, &ask).await;
+                let answer = scene
+                    .dfs
+                    .admin(namenode_address(0), &expect, &request)
+                    .await;
                 match answer {
                     Ok(Response::NamenodeStats { stats }) if stats.live_datanodes > 0 => {
                         return stats;
@@ -365,7 +368,7 @@ async fn sharded_datanode(env: SimEnv, index: usize, shards: u16) {
 
 /// Puts the writer on dn1's host, so that dn1 comes first in new pipelines and the writer waits for
 /// it to restart.
-fn beside_dn1(options: &mut ClientOptions) {
+fn on_dn1_host(options: &mut ClientOptions) {
     options.host = Some(datanode_address(0).ip());
 }
 
@@ -410,7 +413,7 @@ impl Scene {
 }
 
 #[test]
-fn the_only_datanode_comes_back_with_other_shards_and_the_write_goes_on() {
+fn write_resumes_after_only_datanode_is_resharded() {
     for change in SHARD_CHANGES {
         resharding(50, 1, change).run(|scene| async move {
             let all = content(20_000, 50);
@@ -424,7 +427,7 @@ fn the_only_datanode_comes_back_with_other_shards_and_the_write_goes_on() {
 }
 
 #[test]
-fn the_last_datanode_of_a_pipeline_comes_back_with_other_shards_and_stays() {
+fn resharded_last_datanode_stays_in_pipeline() {
     for change in SHARD_CHANGES {
         let cluster = resharding(51, 4, change);
         // The writer is on dn1's host and therefore waits for it. Have dn1 join as a replacement,
@@ -432,14 +435,14 @@ fn the_last_datanode_of_a_pipeline_comes_back_with_other_shards_and_stays() {
         let dn1 = cluster.datanodes[0];
         cluster.world.crash(dn1, Crash::Process);
         cluster.world.run_for(Duration::from_secs(10));
-        cluster.run_with(beside_dn1, move |scene| async move {
+        cluster.run_with(on_dn1_host, move |scene| async move {
             let all = content(20_000, 51);
             let mut file = scene.create_moving(3).await;
             file.write_all(&all[..5_000]).await.expect("written");
             file.hflush().await.expect("flushed");
             scene.env.world().restart(dn1);
             scene.wait(3_000).await;
-            scene.order("dn2", &Request::EvictWriters).await;
+            scene.send_command("dn2", &Request::EvictWriters).await;
             file.write_all(&all[5_000..9_001]).await.expect("written");
             file.hflush().await.expect("flushed");
             assert_eq!(file.pipeline_nodes()[2], "dn1");
@@ -453,10 +456,10 @@ fn the_last_datanode_of_a_pipeline_comes_back_with_other_shards_and_stays() {
 }
 
 #[test]
-fn a_new_block_keeps_a_datanode_that_came_back_with_other_shards() {
+fn new_block_keeps_resharded_datanode() {
     for change in SHARD_CHANGES {
         for position in 0..2 {
-            resharding(52, 2, change).run_with(beside_dn1, move |scene| async move {
+            resharding(52, 2, change).run_with(on_dn1_host, move |scene| async move {
                 let file = scene.create_moving(2).await;
                 scene.kill_and_restart(position).await;
                 scene.finish_on(2, file, &content(20_000, 52)).await;
@@ -466,10 +469,10 @@ fn a_new_block_keeps_a_datanode_that_came_back_with_other_shards() {
 }
 
 #[test]
-fn an_append_keeps_a_datanode_that_came_back_with_other_shards() {
+fn append_keeps_resharded_datanode() {
     for change in SHARD_CHANGES {
         for position in 0..2 {
-            resharding(53, 2, change).run_with(beside_dn1, move |scene| async move {
+            resharding(53, 2, change).run_with(on_dn1_host, move |scene| async move {
                 let all = content(20_000, 53);
                 let file = scene.create_moving(2).await;
                 scene.finish_on(2, file, &all[..9_001]).await;
@@ -489,7 +492,7 @@ fn an_append_keeps_a_datanode_that_came_back_with_other_shards() {
 }
 
 #[test]
-fn readers_and_checksums_find_a_datanode_that_came_back_with_other_shards() {
+fn reads_and_checksums_find_resharded_datanode() {
     resharding(54, 1, (1, 3)).run(|scene| async move {
         let all = content(20_000, 54);
         let file = scene.create_moving(1).await;

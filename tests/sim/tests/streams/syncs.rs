@@ -3,7 +3,7 @@
 use super::*;
 
 /// Matches HDFS, where finishing a block does not by itself make it durable.
-fn not_on_close(options: &mut ClientOptions) {
+fn disable_sync_on_close(options: &mut ClientOptions) {
     options.sync_on_close = false;
 }
 
@@ -21,7 +21,7 @@ async fn blackout(scene: &Scene) {
 }
 
 /// Simulates a blackout, closes the file through lease recovery, and returns its contents.
-async fn after_a_blackout(scene: &Scene, path: &str) -> Vec<u8> {
+async fn read_after_blackout(scene: &Scene, path: &str) -> Vec<u8> {
     blackout(scene).await;
     let closed = scene.dfs.recover_lease_and_wait(path, 60_000).await;
     assert!(closed.expect("recovered"), "recovery ends");
@@ -41,10 +41,10 @@ fn a_closed_file_survives_a_power_failure_of_all_datanodes() {
 
 /// An hsync at the end of a block covers that block.
 #[test]
-fn an_hsync_at_the_end_of_a_block_is_on_the_device() {
+fn hsync_at_block_boundary_is_durable() {
     for blocks in [1, 2] {
         let cluster = Cluster::start(70 + blocks, 3);
-        cluster.run_with(not_on_close, move |scene| async move {
+        cluster.run_with(disable_sync_on_close, move |scene| async move {
             let all = content(blocks * BLOCK, 70);
             let made = scene.dfs.create("/f", &CreateOptions::default()).await;
             let mut file = made.expect("made");
@@ -53,7 +53,7 @@ fn an_hsync_at_the_end_of_a_block_is_on_the_device() {
                 file.hsync().await.expect("synced");
             }
             drop(file);
-            assert!(after_a_blackout(&scene, "/f").await == all);
+            assert!(read_after_blackout(&scene, "/f").await == all);
         });
     }
 }
@@ -61,9 +61,9 @@ fn an_hsync_at_the_end_of_a_block_is_on_the_device() {
 /// An hsync in a later block covers everything written since the previous hsync, including the end
 /// of the earlier block.
 #[test]
-fn the_end_of_a_block_between_two_hsyncs_is_on_the_device() {
+fn block_that_ends_between_two_hsyncs_is_durable() {
     let cluster = Cluster::start(73, 3);
-    cluster.run_with(not_on_close, |scene| async move {
+    cluster.run_with(disable_sync_on_close, |scene| async move {
         let all = content(2 * BLOCK + 5_000, 73);
         let made = scene.dfs.create("/f", &CreateOptions::default()).await;
         let mut file = made.expect("made");
@@ -72,6 +72,6 @@ fn the_end_of_a_block_between_two_hsyncs_is_on_the_device() {
         file.write_all(&all[9_000..]).await.expect("written");
         file.hsync().await.expect("synced");
         drop(file);
-        assert!(after_a_blackout(&scene, "/f").await == all);
+        assert!(read_after_blackout(&scene, "/f").await == all);
     });
 }

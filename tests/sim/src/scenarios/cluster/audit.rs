@@ -16,7 +16,7 @@ use super::images;
 use super::nodes::NAMENODE_DIR;
 use crate::disk::SimDisk;
 use crate::node::NodeId;
-use crate::report::Promise;
+use crate::report::Invariant;
 use crate::rng::Rng;
 use crate::world::Handle;
 use hadal_qjournal::acceptor::AcceptorRecord;
@@ -31,7 +31,7 @@ use store_record::SLOT_LEN;
 use store_record::checksum::{crc32c, crc32c_append};
 
 /// The maximum interval between full checks.
-const LOOK_EVERY_MS: u64 = 3_000;
+const CHECK_INTERVAL_MS: u64 = 3_000;
 /// The size of the header that precedes a segment's first record.
 const SEGMENT_HEAD: usize = 4096;
 const RECORD_HEAD: usize = 24;
@@ -102,7 +102,7 @@ struct Journal {
     /// The highest epoch ever durably promised on this disk.
     promised: u64,
     /// Whether a fault made this node lose data, which releases it from its earlier promises.
-    forgetful: bool,
+    lost_data: bool,
     /// Segment files that can still change, plus finalized segments that have not been read yet.
     open: Vec<PathBuf>,
     /// [`SimDisk::names_version`] at the last check.
@@ -233,7 +233,7 @@ impl Audit {
 
     /// Returns whether, at the last check, the edit after `txid` was missing from every JournalNode
     /// while later edits were present.
-    pub(super) fn is_gone_behind(&self, txid: u64) -> bool {
+    pub(super) fn has_gap_after(&self, txid: u64) -> bool {
         let mut segments = self.journals.iter().flat_map(|j| j.segments.values());
         let later = segments.any(|(_, segment)| segment.last().is_some_and(|last| last > txid));
         let next = self
@@ -264,15 +264,15 @@ impl Audit {
         self.handle.name(self.nodes[index])
     }
 
-    fn violate(&self, promise: Promise, detail: String) {
-        self.handle.violate(promise, detail);
+    fn violate(&self, invariant: Invariant, detail: String) {
+        self.handle.violate(invariant, detail);
     }
 
     /// Releases a JournalNode from its promises. Must be called before injecting a fault that makes
     /// the node lose data.
     pub(in crate::scenarios) fn forget(&mut self, index: usize) {
         let journal = &mut self.journals[index];
-        journal.forgetful = true;
+        journal.lost_data = true;
         journal.segments.clear();
         journal.names = u64::MAX;
     }
@@ -298,16 +298,16 @@ impl Audit {
     }
 
     /// Checks that a promise reported by a JournalNode is durable on its disk.
-    pub(in crate::scenarios) fn check_answer(&mut self, index: usize, promised: u64) {
+    pub(in crate::scenarios) fn check_reported_promise(&mut self, index: usize, promised: u64) {
         self.handle.count("promises asked for", 1);
         self.refresh(index);
         let durable = self.record(index).promised.0;
-        if durable < promised && !self.journals[index].forgetful {
+        if durable < promised && !self.journals[index].lost_data {
             let detail = format!(
                 "{} told of its promise of epoch {promised}, its disk of {durable}",
                 self.name(index)
             );
-            self.violate(Promise::P3, detail);
+            self.violate(Invariant::P3, detail);
         }
     }
 
@@ -325,10 +325,10 @@ impl Audit {
         let enough = self.majority();
         for writer in self.writers.iter().rev().take(1) {
             let bound = (0..promised.len())
-                .filter(|index| promised[*index] >= *writer || self.journals[*index].forgetful);
+                .filter(|index| promised[*index] >= *writer || self.journals[*index].lost_data);
             if bound.count() < enough {
                 self.violate(
-                    Promise::P3,
+                    Invariant::P3,
                     format!("a segment of epoch {writer} was started, promised are {promised:?}"),
                 );
             }
@@ -355,11 +355,11 @@ impl Audit {
             // from a peer. It is a violation only if every node with the record had made such a
             // promise.
             let journals = holders.iter().map(|index| &self.journals[*index]);
-            let mut bound = journals.map(|journal| !journal.forgetful && journal.promised > *epoch);
+            let mut bound = journals.map(|journal| !journal.lost_data && journal.promised > *epoch);
             if bound.all(|bound| bound) {
                 let names: Vec<String> = holders.iter().map(|index| self.name(*index)).collect();
                 self.violate(
-                    Promise::P3,
+                    Invariant::P3,
                     format!("{names:?} took edit {txid} of epoch {epoch} after a higher promise"),
                 );
             }
@@ -441,7 +441,7 @@ impl Audit {
                     edit.epoch,
                     self.name(index)
                 );
-                self.violate(Promise::P3, detail);
+                self.violate(Invariant::P3, detail);
             }
             Some(_) if !fresh.contains_key(&key) => {}
             _ => {
@@ -462,13 +462,13 @@ impl Audit {
                 first.epoch,
                 edit.epoch
             );
-            self.violate(Promise::P2, detail);
+            self.violate(Invariant::P2, detail);
         }
     }
 
     fn note_segment_end(&mut self, index: usize, path: &Path) {
         let journal = &self.journals[index];
-        if journal.forgetful {
+        if journal.lost_data {
             return;
         }
         let segment = &journal.segments[path].1;
@@ -483,7 +483,7 @@ impl Audit {
                 self.name(other),
                 self.name(index)
             );
-            self.violate(Promise::P2, detail);
+            self.violate(Invariant::P2, detail);
         }
     }
 
@@ -495,12 +495,12 @@ impl Audit {
             .keys()
             .next_back()
             .map_or(1, |last| last + 1);
-        let forgetful = self
+        let lost_data = self
             .journals
             .iter()
-            .filter(|journal| journal.forgetful)
+            .filter(|journal| journal.lost_data)
             .count();
-        let enough = self.majority() - forgetful.min(1);
+        let enough = self.majority() - lost_data.min(1);
         for txid in from..=frontier {
             let held: Vec<Edit> = self.journals.iter().flat_map(|j| j.edits(txid)).collect();
             let holders = |edit: &Edit| {
@@ -520,14 +520,17 @@ impl Audit {
                 if txid < self.purgeable {
                     continue;
                 }
-                return self.violate(Promise::P2, format!("acknowledged edit {txid} is nowhere"));
+                return self.violate(
+                    Invariant::P2,
+                    format!("acknowledged edit {txid} is nowhere"),
+                );
             };
             if holders(&edit) < enough && txid >= self.purgeable {
                 let detail = format!(
                     "acknowledged edit {txid} is durable at {} JournalNodes: {held:?}",
                     holders(&edit)
                 );
-                return self.violate(Promise::P2, detail);
+                return self.violate(Invariant::P2, detail);
             }
             self.handle
                 .count("acknowledged edits found at a majority", 1);
@@ -544,7 +547,7 @@ impl Audit {
                 .any(|journal| journal.holds(*txid, *edit));
             if !held && *txid >= self.purgeable {
                 let detail = format!("acknowledged edit {txid} of epoch {} is gone", edit.epoch);
-                return self.violate(Promise::P2, detail);
+                return self.violate(Invariant::P2, detail);
             }
         }
     }
@@ -603,7 +606,7 @@ pub(super) async fn watch(handle: Handle, audit: Rc<RefCell<Audit>>, mut rng: Rn
     while handle.now() < end {
         handle
             .sleep(Duration::from_millis(
-                rng.range(LOOK_EVERY_MS / 2, LOOK_EVERY_MS),
+                rng.range(CHECK_INTERVAL_MS / 2, CHECK_INTERVAL_MS),
             ))
             .await;
         audit.borrow_mut().check_all();

@@ -61,14 +61,14 @@ pub(super) fn start(world: &Handle, cluster: &Cluster, mut rng: Rng, end: Durati
         namenodes: cluster.namenodes.clone(),
         datanodes: cluster.datanodes.clone(),
     };
-    let (blackouts, last_words) = (rng.chance(1, 2), rng.chance(1, 2));
+    let (blackouts, cut_offs) = (rng.chance(1, 2), rng.chance(1, 2));
     if blackouts {
         world.spawn(
             "blackouts",
-            strike_together(world.clone(), groups.clone(), rng.fork(), end),
+            cut_power_together(world.clone(), groups.clone(), rng.fork(), end),
         );
     }
-    if last_words {
+    if cut_offs {
         world.spawn(
             "last words",
             cut_off_and_kill(world.clone(), groups, rng, end),
@@ -76,7 +76,7 @@ pub(super) fn start(world: &Handle, cluster: &Cluster, mut rng: Rng, end: Durati
     }
 }
 
-async fn strike_together(handle: Handle, groups: Groups, mut rng: Rng, end: Duration) {
+async fn cut_power_together(handle: Handle, groups: Groups, mut rng: Rng, end: Duration) {
     loop {
         handle
             .sleep(Duration::from_millis(rng.range(1_000, 30_000)))
@@ -130,14 +130,14 @@ async fn cut_off_and_kill(handle: Handle, groups: Groups, mut rng: Rng, end: Dur
         handle
             .sleep(Duration::from_millis(rng.range(50, 4_000)))
             .await;
-        let ends = groups.namenodes.len() == 1 || rng.chance(1, 2);
-        if ends {
+        let kill = groups.namenodes.len() == 1 || rng.chance(1, 2);
+        if kill {
             handle.crash(namenode, Crash::Process);
         }
         for journalnode in &groups.journalnodes {
             handle.heal_between(namenode, *journalnode);
         }
-        if ends {
+        if kill {
             let wait = Duration::from_millis(rng.range(100, 3_000));
             handle.at(wait, move |handle| handle.restart(namenode));
         }

@@ -9,7 +9,7 @@ use super::{Ctx, START_LIMIT};
 use crate::Crash;
 use crate::env::SimEnv;
 use crate::nemesis::make_whole;
-use crate::report::Promise;
+use crate::report::Invariant;
 use crate::rng::Stream;
 use crate::world::Handle;
 use hadal_client::{ClientError, CreateOptions};
@@ -69,7 +69,7 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
     }
     let dfs = cluster.admin_dfs(world);
     let mut up: Vec<usize> = (0..cluster.namenodes.len()).collect();
-    let Some(active) = wait_whole(world, ctx, cluster, &dfs, &up) else {
+    let Some(active) = wait_until_healthy(world, ctx, cluster, &dfs, &up) else {
         return;
     };
     // Only the active NameNode serves files, so fail over to check the standby's state.
@@ -77,7 +77,7 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
         world.count("last failovers", 1);
         world.crash(cluster.namenodes[active], Crash::Process);
         up.retain(|index| *index != active);
-        if wait_whole(world, ctx, cluster, &dfs, &up).is_none() {
+        if wait_until_healthy(world, ctx, cluster, &dfs, &up).is_none() {
             return;
         }
     }
@@ -106,13 +106,13 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
             finished.get(),
             audited.get()
         );
-        world.violate(Promise::P7, detail);
+        world.violate(Invariant::P7, detail);
     }
 }
 
 /// Clears all faults and waits until the cluster is healthy with the NameNodes in `up`. Clients
 /// must have finished or be paused. Returns the active NameNode, or `None` after a violation.
-pub(super) fn wait_whole(
+pub(super) fn wait_until_healthy(
     world: &Handle,
     ctx: &Ctx,
     cluster: &Cluster,
@@ -125,19 +125,19 @@ pub(super) fn wait_whole(
         namenode.is_none_or(|index| up.contains(&index))
     });
     let progress = Rc::new(RefCell::new("nothing".to_owned()));
-    let whole = Rc::new(Cell::new(None));
+    let healthy = Rc::new(Cell::new(None));
     make_whole(world, &daemons);
-    let task = becomes_whole(
+    let task = poll_until_healthy(
         ctx.clone(),
         dfs.clone(),
         up.to_vec(),
         world.env_of(cluster.admin),
         cluster.datanodes.len() as u64,
         Rc::clone(&progress),
-        Rc::clone(&whole),
+        Rc::clone(&healthy),
     );
     world.spawn_on(cluster.admin, "becomes whole", task);
-    let done = || whole.get().is_some();
+    let done = || healthy.get().is_some();
     for _ in 0..HEAL_LIMIT.as_secs() {
         if world.run_until(Duration::from_secs(1), done) || world.violation().is_some() {
             break;
@@ -155,10 +155,10 @@ pub(super) fn wait_whole(
             progress.borrow(),
             cluster.statuses(world)
         );
-        world.violate(Promise::P7, detail);
+        world.violate(Invariant::P7, detail);
         return None;
     }
-    whole.get()
+    healthy.get()
 }
 
 async fn stats_of(dfs: &Dfs, index: usize) -> Result<NamenodeStats, ClientError> {
@@ -200,14 +200,14 @@ async fn stats(dfs: &Dfs, up: &[usize]) -> Result<(usize, NamenodeStats), String
 
 /// Completes once a directory and a file can be created, safe mode is off, every block is fully
 /// replicated, and exactly one NameNode is active.
-async fn becomes_whole(
+async fn poll_until_healthy(
     ctx: Ctx,
     dfs: Dfs,
     up: Vec<usize>,
     env: SimEnv,
     live: u64,
     progress: Rc<RefCell<String>>,
-    whole: Rc<Cell<Option<usize>>>,
+    healthy: Rc<Cell<Option<usize>>>,
 ) {
     let mut attempt = 0;
     loop {
@@ -230,7 +230,7 @@ async fn becomes_whole(
                     && stats.live_datanodes == live
                 {
                     match probe(&dfs, &format!("/probe{attempt}")).await {
-                        Ok(()) => return whole.set(Some(active)),
+                        Ok(()) => return healthy.set(Some(active)),
                         Err(error) => format!("a new file: {error}"),
                     }
                 } else {
@@ -313,9 +313,9 @@ async fn compare_digests(world: &Handle, dfs: &Dfs, up: &[usize], env: &SimEnv) 
     for _ in 0..SETTLE_ATTEMPTS {
         for index in up {
             let expect = Expect::node(Role::Namenode, namenode_name(*index));
-            let ask = Request::NamespaceDigest;
-            let answer = dfs.admin(namenode_address(*index), &expect, &ask).await;
-            let Ok(Response::Digest { txid, digest }) = answer else {
+            let request = Request::NamespaceDigest;
+            let response = dfs.admin(namenode_address(*index), &expect, &request).await;
+            let Ok(Response::Digest { txid, digest }) = response else {
                 continue;
             };
             let (other, first) = *seen.entry(txid.0).or_insert((*index, digest));
@@ -326,7 +326,7 @@ async fn compare_digests(world: &Handle, dfs: &Dfs, up: &[usize], env: &SimEnv) 
                     namenode_name(other),
                     namenode_name(*index)
                 );
-                return world.violate(Promise::P1, detail);
+                return world.violate(Invariant::P1, detail);
             }
         }
         if compared {
@@ -335,7 +335,7 @@ async fn compare_digests(world: &Handle, dfs: &Dfs, up: &[usize], env: &SimEnv) 
         wait_ms(env, 500).await;
     }
     world.violate(
-        Promise::P7,
+        Invariant::P7,
         format!("no two NameNodes of {up:?} are at one txid: {seen:?}"),
     );
 }
@@ -361,7 +361,7 @@ async fn count_replicas(world: &Handle, dfs: &Dfs, path: &str, wanted: usize) {
         },
         Err(error) => format!("locations of {path} after healing: {error}"),
     };
-    world.violate(Promise::P7, detail);
+    world.violate(Invariant::P7, detail);
 }
 
 async fn verify(
@@ -380,10 +380,13 @@ async fn verify(
                 stats.committed,
                 ctx.frontier.get()
             );
-            world.violate(Promise::P2, detail);
+            world.violate(Invariant::P2, detail);
         }
         Ok(_) => {}
-        Err(error) => world.violate(Promise::P7, format!("no statistics after healing: {error}")),
+        Err(error) => world.violate(
+            Invariant::P7,
+            format!("no statistics after healing: {error}"),
+        ),
     }
     compare_digests(&world, &dfs, &up, &env).await;
     let trees = ctx.trees.borrow().clone();
@@ -392,13 +395,13 @@ async fn verify(
         let found = match walk(&dfs, &tree.path(0)).await {
             Ok(found) => found,
             Err(error) => {
-                return world.violate(Promise::P7, format!("listing after healing: {error}"));
+                return world.violate(Invariant::P7, format!("listing after healing: {error}"));
             }
         };
         match tree.check(&found) {
-            Err(words) => {
+            Err(message) => {
                 let last = ctx.last_operations(index);
-                return world.violate(Promise::P2, format!("{words}; last operations: {last}"));
+                return world.violate(Invariant::P2, format!("{message}; last operations: {last}"));
             }
             Ok(entries) => {
                 for (path, id) in entries {
@@ -418,7 +421,9 @@ async fn verify(
     recover_leases(&world, &dfs, &env, &fault, &open).await;
     let shared = match dfs.list(SHARED).await {
         Ok(entries) => entries,
-        Err(error) => return world.violate(Promise::P7, format!("listing after healing: {error}")),
+        Err(error) => {
+            return world.violate(Invariant::P7, format!("listing after healing: {error}"));
+        }
     };
     let there = |name: &str| {
         shared
@@ -432,7 +437,7 @@ async fn verify(
         };
         if !there(&path) {
             world.violate(
-                Promise::P2,
+                Invariant::P2,
                 format!("{path}, acknowledged to user{}, is lost", winner + 1),
             );
         }
@@ -449,11 +454,11 @@ async fn read_back(
     file: &File,
 ) {
     let mut reason = String::new();
-    let visible = file.witness.owes_visible(world, fault);
+    let visible = file.witness.guarantees_visible(world, fault);
     // Retry, because a file counts as lost only if it stays unreadable.
     for _ in 0..if file.closed || visible { 5 } else { 1 } {
         match read_whole(world, dfs, path, file).await {
-            Ok(read) if file.closed || read >= file.owed(world, fault) => return,
+            Ok(read) if file.closed || read >= file.guaranteed(world, fault) => return,
             // Until its lease is recovered, an open file may be unreadable. If the read succeeds,
             // it must include all guaranteed bytes.
             Ok(read) => {
@@ -461,7 +466,7 @@ async fn read_back(
                     "open file {path} reads {read} bytes, {} were flushed, {} synced: {:?}",
                     file.flushed, file.synced, file.witness
                 );
-                return world.violate(Promise::P4, detail);
+                return world.violate(Invariant::P4, detail);
             }
             Err(error) => reason = error.to_string(),
         }
@@ -469,7 +474,7 @@ async fn read_back(
     }
     if file.closed || visible {
         world.violate(
-            Promise::P4,
+            Invariant::P4,
             format!("{path} cannot be read (closed: {}): {reason}", file.closed),
         );
     }
@@ -485,8 +490,8 @@ async fn read_whole(
     file: &File,
 ) -> Result<u64, ClientError> {
     let bytes = dfs.open(path).await?.read_to_end().await?;
-    if let Err(words) = check_bytes(path, file, &bytes) {
-        world.violate(Promise::P5, words);
+    if let Err(message) = check_bytes(path, file, &bytes) {
+        world.violate(Invariant::P5, message);
     }
     world.count("files read back", 1);
     world.count("bytes read back", bytes.len() as u64);
@@ -530,15 +535,15 @@ async fn recover_leases(
         // hit by the final fault. Recovery never drops a block that some node may still hold, so it
         // waits for that node (`RecoveryError::Unknown`).
         world.count("leases not recovered", 1);
-        let owed = file.owed_in_the_end(world, fault);
+        let guaranteed = file.guaranteed_after_recovery(world, fault);
         let last_block = file.written.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;
-        if owed > last_block || (owed > 0 && !fault.struck()) {
+        if guaranteed > last_block || (guaranteed > 0 && !fault.struck()) {
             let why = reasons.get(path.as_str()).map_or("", String::as_str);
             let detail = format!(
-                "the lease of {path} is not recovered in {LEASE_ATTEMPTS} s: {why}; {owed} bytes are owed ({} written, {} flushed, {} synced): {:?}, {fault:?}",
+                "the lease of {path} is not recovered in {LEASE_ATTEMPTS} s: {why}; {guaranteed} bytes are owed ({} written, {} flushed, {} synced): {:?}, {fault:?}",
                 file.written, file.flushed, file.synced, file.witness
             );
-            world.violate(Promise::P7, detail);
+            world.violate(Invariant::P7, detail);
         }
     }
 }
@@ -552,34 +557,34 @@ async fn read_recovered(
     file: &File,
 ) {
     world.count("leases recovered", 1);
-    let owed = file.owed_in_the_end(world, fault);
+    let guaranteed = file.guaranteed_after_recovery(world, fault);
     let mut reason = String::new();
     for _ in 0..5 {
         match read_whole(world, dfs, path, file).await {
             Ok(read) if !file.may_have(read, false) => {
                 let detail = format!("{path} was closed with {read} bytes, expected {file:?}");
-                return world.violate(Promise::P1, detail);
+                return world.violate(Invariant::P1, detail);
             }
-            Ok(read) if read >= owed => {
+            Ok(read) if read >= guaranteed => {
                 let what = ["flushed bytes excused", "flushed files kept"];
-                return world.count(what[usize::from(owed >= file.flushed)], 1);
+                return world.count(what[usize::from(guaranteed >= file.flushed)], 1);
             }
             Ok(read) => {
                 let detail = format!(
-                    "{path} has {read} bytes, owed are {owed} ({} flushed, {} synced, {} seen): {:?}, {fault:?}",
+                    "{path} has {read} bytes, owed are {guaranteed} ({} flushed, {} synced, {} seen): {:?}, {fault:?}",
                     file.flushed, file.synced, file.seen, file.witness
                 );
-                return world.violate(Promise::P4, detail);
+                return world.violate(Invariant::P4, detail);
             }
             Err(error) => reason = error.to_string(),
         }
         wait_ms(env, 1000).await;
     }
-    if owed > 0 {
+    if guaranteed > 0 {
         let detail = format!(
-            "{path} cannot be read after its lease was recovered: {reason}; owed are {owed}: {:?}, {fault:?}",
+            "{path} cannot be read after its lease was recovered: {reason}; owed are {guaranteed}: {:?}, {fault:?}",
             file.witness
         );
-        world.violate(Promise::P4, detail);
+        world.violate(Invariant::P4, detail);
     }
 }

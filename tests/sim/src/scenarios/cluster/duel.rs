@@ -23,9 +23,9 @@ const SILENCE_MS: (u64, u64) = (500, 2_500);
 /// Most claims finish within this time.
 const CLAIM_MS: u64 = 400;
 /// How often to check the promises while a claim is expected.
-const GLANCE_MS: u64 = 3;
+const POLL_INTERVAL_MS: u64 = 3;
 /// The timeout for querying a JournalNode's promise.
-const CALL_LIMIT: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay between taking a snapshot of a JournalNode's disk and restoring it.
 const IMAGE_WAIT_MS: (u64, u64) = (2_000, 30_000);
 
@@ -37,7 +37,7 @@ pub(super) fn start(
     mut rng: Rng,
     end: Duration,
 ) {
-    let (duels, forgetful) = (rng.chance(1, 2), rng.chance(1, 3));
+    let (duels, lost_data) = (rng.chance(1, 2), rng.chance(1, 3));
     if duels && cluster.namenodes.len() > 1 {
         let duel = Duel {
             handle: world.clone(),
@@ -49,7 +49,7 @@ pub(super) fn start(
         };
         world.spawn("duels", duel.run(end));
     }
-    if forgetful {
+    if lost_data {
         let task = forget(
             world.clone(),
             cluster.journalnodes.clone(),
@@ -72,7 +72,7 @@ struct Duel {
 
 /// Polls a JournalNode for its promised epoch, and checks that each reported promise is already
 /// durable.
-async fn ask_promises(
+async fn poll_promises(
     handle: Handle,
     env: SimEnv,
     index: usize,
@@ -86,7 +86,7 @@ async fn ask_promises(
     let Ok((client, driver)) = CallClient::<QjournalProtocol>::open(&conn).await else {
         return;
     };
-    let asking = async {
+    let polling = async {
         while handle.now() < until {
             let request = qjournal::Request {
                 namespace_id: 0,
@@ -94,15 +94,17 @@ async fn ask_promises(
             };
             match client.call(&request).await {
                 Ok(qjournal::Response::State { state }) => {
-                    audit.borrow_mut().check_answer(index, state.promised.0);
+                    audit
+                        .borrow_mut()
+                        .check_reported_promise(index, state.promised.0);
                 }
                 _ => return,
             }
-            handle.sleep(Duration::from_millis(GLANCE_MS)).await;
+            handle.sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
         }
     };
-    let gone = handle.sleep(CALL_LIMIT);
-    select(pin!(asking), select(pin!(driver), pin!(gone))).await;
+    let gone = handle.sleep(CALL_TIMEOUT);
+    select(pin!(polling), select(pin!(driver), pin!(gone))).await;
 }
 
 impl Duel {
@@ -202,14 +204,14 @@ impl Duel {
         let handle = self.handle.clone();
         let until = handle.now() + Duration::from_millis(CLAIM_MS);
         for index in 0..self.journalnodes.len() {
-            let asked = ask_promises(
+            let task = poll_promises(
                 handle.clone(),
                 handle.env_of(self.auditor),
                 index,
                 Rc::clone(&self.audit),
                 until,
             );
-            handle.spawn_on(self.auditor, "promises", asked);
+            handle.spawn_on(self.auditor, "promises", task);
         }
         let victims = self.rng.range(0, 2) as usize;
         self.rng.shuffle(&mut self.journalnodes);
@@ -228,7 +230,7 @@ impl Duel {
                 let wait = Duration::from_millis(self.rng.range(1, 300));
                 handle.at(wait, move |handle| handle.restart(node));
             }
-            handle.sleep(Duration::from_millis(GLANCE_MS)).await;
+            handle.sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
         }
     }
 }

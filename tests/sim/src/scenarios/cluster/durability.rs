@@ -32,15 +32,15 @@ impl Member {
         }
     }
 
-    fn lives_on(&self, world: &Handle) -> bool {
+    fn kept_running(&self, world: &Handle) -> bool {
         world.incarnation(self.node) == self.incarnation
     }
 
     fn lost_nothing(&self, world: &Handle) -> bool {
-        losses(world, self.node) == self.losses && self.has_its_disk(world)
+        losses(world, self.node) == self.losses && self.has_same_disk(world)
     }
 
-    fn has_its_disk(&self, world: &Handle) -> bool {
+    fn has_same_disk(&self, world: &Handle) -> bool {
         world.disk_of(self.node).disk_counters().replacements == self.replacements
     }
 }
@@ -109,30 +109,30 @@ impl Witness {
     }
 
     /// Returns whether synced bytes are guaranteed to survive.
-    pub(super) fn owes_synced(&self, world: &Handle, fault: &FinalFault) -> bool {
+    pub(super) fn guarantees_synced(&self, world: &Handle, fault: &FinalFault) -> bool {
         if self.is_known() {
-            let has_them = |member: &Member| fault.spared(member) && member.has_its_disk(world);
+            let has_them = |member: &Member| fault.spared(member) && member.has_same_disk(world);
             self.members.iter().any(has_them)
         } else {
             // The pipeline may have shrunk to a single node that a fault then hit.
-            !fault.struck() && self.all.iter().all(|member| member.has_its_disk(world))
+            !fault.struck() && self.all.iter().all(|member| member.has_same_disk(world))
         }
     }
 
     /// Returns whether flushed bytes are guaranteed to survive lease recovery.
-    pub(super) fn owes_flushed(&self, world: &Handle, fault: &FinalFault) -> bool {
+    pub(super) fn guarantees_flushed(&self, world: &Handle, fault: &FinalFault) -> bool {
         if !self.is_known() {
             return !fault.struck() && self.all.iter().all(|member| member.lost_nothing(world));
         }
-        if self.owes_visible(world, fault) {
+        if self.guarantees_visible(world, fault) {
             return true;
         }
         let takes_part = |member: &&Member| Some(member.node) != fault.gone;
         let rotten_leads = self
             .members
             .iter()
-            .any(|member| Some(member.node) == fault.rotten && member.lives_on(world));
-        self.owes_synced(world, fault)
+            .any(|member| Some(member.node) == fault.rotten && member.kept_running(world));
+        self.guarantees_synced(world, fault)
             && !rotten_leads
             && self
                 .members
@@ -143,15 +143,15 @@ impl Witness {
 
     /// Returns whether flushed bytes must be readable even without lease recovery. This holds if at
     /// least one pipeline node has kept running.
-    pub(super) fn owes_visible(&self, world: &Handle, fault: &FinalFault) -> bool {
-        let serves = |member: &Member| fault.spared(member) && member.lives_on(world);
+    pub(super) fn guarantees_visible(&self, world: &Handle, fault: &FinalFault) -> bool {
+        let serves = |member: &Member| fault.spared(member) && member.kept_running(world);
         self.is_known() && self.members.iter().any(serves)
     }
 
     /// Returns whether bytes that a reader has seen are guaranteed to survive. This holds if every
     /// pipeline node has kept running.
-    pub(super) fn owes_seen(&self, world: &Handle, fault: &FinalFault) -> bool {
-        let serves = |member: &Member| fault.spared(member) && member.lives_on(world);
+    pub(super) fn guarantees_seen(&self, world: &Handle, fault: &FinalFault) -> bool {
+        let serves = |member: &Member| fault.spared(member) && member.kept_running(world);
         self.is_known() && self.members.iter().all(serves)
     }
 }

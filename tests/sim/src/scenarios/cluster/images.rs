@@ -28,22 +28,22 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The interval between requests to save an image.
-const ORDER_EVERY_MS: (u64, u64) = (3_000, 30_000);
+const SAVE_INTERVAL_MS: (u64, u64) = (3_000, 30_000);
 /// The timeout for an admin request.
-const ORDER_LIMIT: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often to check for new images.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between attempts to leave safe mode.
 const LEAVE_EVERY: Duration = Duration::from_millis(500);
 /// A request that got no response may still be executed this much later. No connection stays silent
 /// for longer.
-const LATE: Duration = Duration::from_secs(15);
+const MAX_REQUEST_DELAY: Duration = Duration::from_secs(15);
 
 /// How often to check for NameNodes that need purged edits.
 const GAP_EVERY: Duration = Duration::from_secs(2);
 /// How many consecutive checks, [`GAP_EVERY`] apart, must find a gap before the operator
 /// intervenes.
-const GAP_LOOKS: u32 = 3;
+const GAP_CHECKS: u32 = 3;
 /// More edits than any run produces.
 const ALL_EDITS: u64 = 1_000_000;
 
@@ -58,9 +58,9 @@ pub(in crate::scenarios) struct Images {
     /// The NameNodes that must copy a peer's image at startup.
     behind: Rc<RefCell<BTreeSet<usize>>>,
     /// Whether the superuser requests additional images.
-    ordered: bool,
+    on_demand: bool,
     /// Whether NameNodes are restarted after saving a requested image.
-    ends: bool,
+    restarts: bool,
 }
 
 impl Images {
@@ -72,8 +72,8 @@ impl Images {
             bytes_per_second: 0,
             extra_edits: ALL_EDITS,
             behind: Rc::default(),
-            ordered: false,
-            ends: false,
+            on_demand: false,
+            restarts: false,
         }
     }
 
@@ -108,8 +108,8 @@ impl Images {
             retained: rng.range(1, 2) as usize,
             bytes_per_second: if slow { rng.range(1_000, 20_000) } else { 0 },
             behind: Rc::default(),
-            ordered: rng.chance(1, 2),
-            ends: rng.chance(1, 2),
+            on_demand: rng.chance(1, 2),
+            restarts: rng.chance(1, 2),
             extra_edits: if rng.chance(1, 2) {
                 rng.range(0, 200)
             } else {
@@ -170,7 +170,7 @@ pub(super) fn start(
             handle: world.clone(),
             dfs: cluster.admin_dfs(world),
             namenodes: namenodes.clone(),
-            ends: false,
+            restarts: false,
             rng: rng.fork(),
         };
         audit
@@ -180,12 +180,12 @@ pub(super) fn start(
         world.spawn_on(cluster.admin, "gaps", task);
     }
     world.spawn("count images", count(world.clone(), namenodes.clone(), end));
-    if images.ordered || namenodes.len() == 1 {
+    if images.on_demand || namenodes.len() == 1 {
         let operator = Operator {
             handle: world.clone(),
             dfs: cluster.admin_dfs(world),
             namenodes,
-            ends: images.ends,
+            restarts: images.restarts,
             rng,
         };
         world.spawn_on(cluster.admin, "images", operator.run(end));
@@ -196,7 +196,7 @@ pub(super) fn start(
 pub(super) async fn count(handle: Handle, namenodes: Vec<NodeId>, end: Duration) {
     let mut known = vec![None; namenodes.len()];
     while handle.now() < end {
-        handle.sleep(LOOK_EVERY).await;
+        handle.sleep(COUNT_INTERVAL).await;
         for (node, known) in namenodes.iter().zip(&mut known) {
             let found = newest(&handle.disk_of(*node), Path::new(NAMENODE_DIR));
             if std::mem::replace(known, found) != found {
@@ -211,14 +211,14 @@ struct Operator {
     handle: Handle,
     dfs: Dfs,
     namenodes: Vec<NodeId>,
-    ends: bool,
+    restarts: bool,
     rng: Rng,
 }
 
 impl Operator {
     async fn run(mut self, end: Duration) {
         loop {
-            let wait = self.rng.range(ORDER_EVERY_MS.0, ORDER_EVERY_MS.1);
+            let wait = self.rng.range(SAVE_INTERVAL_MS.0, SAVE_INTERVAL_MS.1);
             self.handle.sleep(Duration::from_millis(wait)).await;
             if self.handle.now() >= end {
                 return;
@@ -232,31 +232,33 @@ impl Operator {
     /// meantime, the restart takes it out of safe mode.
     async fn save(&mut self, index: usize) {
         let (handle, node) = (self.handle.clone(), self.namenodes[index]);
-        let ask = Request::SafeMode {
+        let send_request = Request::SafeMode {
             action: SafeModeAction::Get,
         };
-        let Some(Ok(Response::SafeMode { on: false, .. })) = self.order(index, &ask).await else {
+        let Some(Ok(Response::SafeMode { on: false, .. })) =
+            self.send_command(index, &send_request).await
+        else {
             return;
         };
         let enter = Request::SafeMode {
             action: SafeModeAction::Enter,
         };
-        let entered = self.order(index, &enter).await;
+        let entered = self.send_command(index, &enter).await;
         // Read the incarnation only now, because the request may have waited through a restart and
         // reached the new process.
         let incarnation = handle.incarnation(node);
         let mut certain = matches!(entered, Some(Ok(_)));
         let saved = match entered {
-            Some(Ok(_)) => self.order(index, &Request::SaveNamespace).await,
+            Some(Ok(_)) => self.send_command(index, &Request::SaveNamespace).await,
             _ => None,
         };
-        let ends = self.ends && self.rng.chance(1, 2);
+        let restarts = self.restarts && self.rng.chance(1, 2);
         match saved {
             Some(Ok(Response::AtTxid { .. })) => handle.count("images saved by order", 1),
             Some(_) => handle.count("images refused", 1),
             None => {}
         }
-        if ends && handle.incarnation(node) == incarnation && matches!(saved, Some(Ok(_))) {
+        if restarts && handle.incarnation(node) == incarnation && matches!(saved, Some(Ok(_))) {
             handle.count("NameNode ended behind an image", 1);
             let wait = Duration::from_millis(self.rng.below(3_000));
             handle.sleep(wait).await;
@@ -273,11 +275,11 @@ impl Operator {
             action: SafeModeAction::Leave,
         };
         while handle.incarnation(node) == incarnation {
-            match self.order(index, &leave).await {
+            match self.send_command(index, &leave).await {
                 Some(Ok(_)) if certain => return,
                 Some(Ok(_)) => {
                     certain = true;
-                    handle.sleep(LATE).await;
+                    handle.sleep(MAX_REQUEST_DELAY).await;
                 }
                 _ => handle.sleep(LEAVE_EVERY).await,
             }
@@ -291,19 +293,19 @@ impl Operator {
         loop {
             self.handle.sleep(GAP_EVERY).await;
             for (index, seen) in seen.iter_mut().enumerate() {
-                let stats = self.order(index, &Request::NamenodeStats).await;
+                let stats = self.send_command(index, &Request::NamenodeStats).await;
                 let lacks = match stats {
                     Some(Ok(Response::NamenodeStats { stats }))
                         if stats.state == HaState::Standby =>
                     {
                         let mut audit = audit.borrow_mut();
                         audit.check_all();
-                        audit.is_gone_behind(stats.last_applied.0)
+                        audit.has_gap_after(stats.last_applied.0)
                     }
                     _ => false,
                 };
                 *seen = if lacks { *seen + 1 } else { 0 };
-                if *seen < GAP_LOOKS {
+                if *seen < GAP_CHECKS {
                     continue;
                 }
                 *seen = 0;
@@ -317,36 +319,36 @@ impl Operator {
         }
     }
 
-    async fn order(
+    async fn send_command(
         &self,
         index: usize,
         request: &Request,
     ) -> Option<Result<Response, ClientError>> {
-        order(&self.handle, &self.dfs, index, request).await
+        send_command(&self.handle, &self.dfs, index, request).await
     }
 }
 
 /// Sends an admin request to a NameNode. Returns `None` on timeout.
-pub(super) async fn order(
+pub(super) async fn send_command(
     handle: &Handle,
     dfs: &Dfs,
     index: usize,
     request: &Request,
 ) -> Option<Result<Response, ClientError>> {
     let expect = Expect::node(Role::Namenode, namenode_name(index));
-    ask(handle, dfs, namenode_address(index), &expect, request).await
+    send_request(handle, dfs, namenode_address(index), &expect, request).await
 }
 
 /// Sends an admin request to any node. Returns `None` on timeout.
-pub(super) async fn ask(
+pub(super) async fn send_request(
     handle: &Handle,
     dfs: &Dfs,
     address: SocketAddr,
     expect: &Expect,
     request: &Request,
 ) -> Option<Result<Response, ClientError>> {
-    let asked = pin!(dfs.admin(address, expect, request));
-    match select(asked, pin!(handle.sleep(ORDER_LIMIT))).await {
+    let call = pin!(dfs.admin(address, expect, request));
+    match select(call, pin!(handle.sleep(REQUEST_TIMEOUT))).await {
         Either::Left((outcome, _)) => Some(outcome),
         Either::Right(_) => None,
     }

@@ -3,7 +3,7 @@
 use super::Ctx;
 use super::nodes::{JOURNALNODES, journalnode_address, journalnode_name, wait_ms};
 use crate::env::SimEnv;
-use crate::report::Promise;
+use crate::report::Invariant;
 use futures_util::future::{Either, select};
 use hadal_env::{Clock, Expect, Net, Runtime};
 use hadal_proto::qjournal::{self, QjournalProtocol};
@@ -28,7 +28,7 @@ pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>
                 Ok(known) => break known,
                 Err(reason) if attempts == AUDIT_ATTEMPTS => {
                     let detail = format!("{} cannot be read: {reason}", journalnode_name(index));
-                    return ctx.handle.violate(Promise::P7, detail);
+                    return ctx.handle.violate(Invariant::P7, detail);
                 }
                 Err(_) => attempts += 1,
             }
@@ -48,7 +48,7 @@ pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>
                             journalnode_name(*other),
                             journalnode_name(index)
                         );
-                        ctx.handle.violate(Promise::P2, detail);
+                        ctx.handle.violate(Invariant::P2, detail);
                     }
                 }
             }
@@ -59,7 +59,7 @@ pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>
             "no JournalNode has committed edits beyond {furthest}, {} was acknowledged",
             ctx.frontier.get()
         );
-        ctx.handle.violate(Promise::P2, detail);
+        ctx.handle.violate(Invariant::P2, detail);
     }
     audited.set(true);
 }
@@ -79,13 +79,13 @@ async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, 
         .await
         .map_err(|error| error.to_string())?;
     let reading = async {
-        let ask = async |namespace_id, call| {
+        let send = async |namespace_id, call| {
             client
                 .call(&qjournal::Request { namespace_id, call })
                 .await
                 .map_err(|error| error.to_string())
         };
-        let namespace_id = match ask(0, qjournal::Call::GetState).await? {
+        let namespace_id = match send(0, qjournal::Call::GetState).await? {
             qjournal::Response::State { state } => state.info.map_or(0, |info| info.namespace_id),
             other => return Err(other.name().to_owned()),
         };
@@ -93,7 +93,7 @@ async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, 
             from: TxId(1),
             in_progress: true,
         };
-        let segments = match ask(namespace_id, call).await? {
+        let segments = match send(namespace_id, call).await? {
             qjournal::Response::Manifest { manifest } => manifest.segments,
             other => return Err(other.name().to_owned()),
         };
@@ -108,7 +108,7 @@ async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, 
                 };
                 // A node that missed the end of a segment does not yet know how much of it is
                 // committed.
-                let Ok(qjournal::Response::Edits { edits }) = ask(namespace_id, call).await else {
+                let Ok(qjournal::Response::Edits { edits }) = send(namespace_id, call).await else {
                     break;
                 };
                 if edits.count == 0 {

@@ -176,10 +176,10 @@ impl File {
     }
 
     /// Returns the minimum number of bytes that a successful read must return.
-    pub(super) fn owed(&self, world: &Handle, fault: &FinalFault) -> u64 {
-        if self.witness.owes_flushed(world, fault) {
+    pub(super) fn guaranteed(&self, world: &Handle, fault: &FinalFault) -> u64 {
+        if self.witness.guarantees_flushed(world, fault) {
             self.flushed
-        } else if self.witness.owes_synced(world, fault) {
+        } else if self.witness.guarantees_synced(world, fault) {
             self.synced
         } else {
             0
@@ -187,12 +187,12 @@ impl File {
     }
 
     /// Returns the minimum length of the file after lease recovery.
-    pub(super) fn owed_in_the_end(&self, world: &Handle, fault: &FinalFault) -> u64 {
-        let owed = self.owed(world, fault);
-        if self.witness.owes_seen(world, fault) {
-            owed.max(self.seen)
+    pub(super) fn guaranteed_after_recovery(&self, world: &Handle, fault: &FinalFault) -> u64 {
+        let guaranteed = self.guaranteed(world, fault);
+        if self.witness.guarantees_seen(world, fault) {
+            guaranteed.max(self.seen)
         } else {
-            owed
+            guaranteed
         }
     }
 }
@@ -308,7 +308,7 @@ impl Entry {
             return Err(format!("{path} is {status:?}, expected {self:?}"));
         }
         let checked = self.attributes.check(status);
-        checked.map_err(|words| format!("{path} {words}"))
+        checked.map_err(|message| format!("{path} {message}"))
     }
 }
 
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attribute_has_the_old_or_the_new_value_until_its_change_is_acknowledged() {
+    fn attribute_has_old_or_new_value_until_change_is_acknowledged() {
         let is_accepted = |permission| {
             let mut tree = Tree::new("u");
             let id = tree.add(0, "a", Some(file()));
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn content_does_not_depend_on_how_it_is_cut() {
+    fn content_is_independent_of_range_boundaries() {
         let whole = content(7, 0, 1000);
         for (from, length) in [(0, 1), (3, 9), (8, 8), (501, 0), (13, 987)] {
             let end = (from + length) as usize;
@@ -573,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn certain_entries_must_be_there_and_no_others() {
+    fn check_rejects_missing_unexpected_and_mismatched_entries() {
         let mut tree = Tree::new("u");
         let dir = tree.add(0, "d", None);
         tree.add(dir, "f", Some(file()));
@@ -599,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rename_of_unknown_outcome_leaves_exactly_one_name() {
+    fn rename_with_unknown_outcome_leaves_exactly_one_name() {
         let mut tree = Tree::new("u");
         let id = tree.add(0, "a", Some(file()));
         tree.entry_mut(id).names.push("b".into());
@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_deleted_stays_deleted() {
+    fn deleted_entry_must_not_reappear() {
         let mut tree = Tree::new("u");
         let id = tree.add(0, "a", Some(file()));
         tree.entry_mut(id).gone = true;

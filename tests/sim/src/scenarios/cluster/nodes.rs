@@ -1,7 +1,7 @@
 //! Configures and starts the cluster's daemons.
 
 use super::images::{self, Images};
-use super::tempo::Tempo;
+use super::tempo::Intervals;
 use crate::daemons;
 pub(in crate::scenarios) use crate::daemons::{
     NAMENODE_DIR, SUPERUSER, datanode_address, datanode_name, journalnode_address,
@@ -44,7 +44,7 @@ pub(super) type Dfs = DistributedFileSystem<SimEnv>;
 #[derive(Clone)]
 pub(in crate::scenarios) struct Settings {
     pub(super) images: Images,
-    pub(super) tempo: Tempo,
+    pub(super) tempo: Intervals,
     /// The names of the DataNodes to decommission. NameNodes treat this set like the
     /// `dfs.hosts.exclude` file.
     pub(super) excluded: Arc<Mutex<BTreeSet<String>>>,
@@ -52,7 +52,7 @@ pub(in crate::scenarios) struct Settings {
 
 impl Settings {
     /// Creates settings with no excluded DataNodes.
-    pub(in crate::scenarios) fn new(images: Images, tempo: Tempo) -> Self {
+    pub(in crate::scenarios) fn new(images: Images, tempo: Intervals) -> Self {
         Self {
             images,
             tempo,
@@ -76,7 +76,10 @@ pub(super) struct Cluster {
 /// The number of JournalNodes.
 pub(in crate::scenarios) const JOURNALNODES: usize = 3;
 
-pub(in crate::scenarios) fn journalnode_config(index: usize, tempo: Tempo) -> JournalnodeConfig {
+pub(in crate::scenarios) fn journalnode_config(
+    index: usize,
+    tempo: Intervals,
+) -> JournalnodeConfig {
     let mut config = daemons::journalnode_config(index, JOURNALNODES);
     config.lease_ttl_ms = tempo.lease_ttl_ms();
     // The space reserved for each new segment. Small segments are faster to scan and must grow more
@@ -117,7 +120,7 @@ fn namenode_config(index: usize, namenodes: usize, settings: &Settings) -> Namen
     config
 }
 
-fn datanode_config(index: usize, namenodes: usize, tempo: Tempo) -> DatanodeConfig {
+fn datanode_config(index: usize, namenodes: usize, tempo: Intervals) -> DatanodeConfig {
     let mut config = daemons::datanode_config(index, namenodes);
     config.actor = ActorConfig {
         report_interval_ms: 60_000,
@@ -201,7 +204,7 @@ pub(in crate::scenarios) async fn namenode(
 }
 
 /// Runs a DataNode, picking a new random shard count at every startup.
-async fn datanode(env: SimEnv, index: usize, namenodes: usize, tempo: Tempo) {
+async fn datanode(env: SimEnv, index: usize, namenodes: usize, tempo: Intervals) {
     env.world().count("datanode starts", 1);
     let mut config = datanode_config(index, namenodes, tempo);
     config.shards = 1 + (env.random_u64() % u64::from(DATANODE_SHARDS)) as u16;
@@ -215,7 +218,12 @@ async fn datanode(env: SimEnv, index: usize, namenodes: usize, tempo: Tempo) {
 }
 
 /// Adds and starts a DataNode.
-pub(super) fn add_datanode(world: &Handle, index: usize, namenodes: usize, tempo: Tempo) -> NodeId {
+pub(super) fn add_datanode(
+    world: &Handle,
+    index: usize,
+    namenodes: usize,
+    tempo: Intervals,
+) -> NodeId {
     let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index, namenodes, tempo)) };
     let mut address = datanode_address(index);
     let mut spec = NodeSpec::new(datanode_name(index), Role::Datanode, address);

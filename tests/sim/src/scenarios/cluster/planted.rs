@@ -1,11 +1,11 @@
 //! The planted faults in the daemons and the client that the `cluster` scenario must detect.
 
 /// Faults that only surface with two NameNodes.
-const TWO: [&str; 1] = ["forget-promise"];
+const NEED_TWO_NAMENODES: [&str; 1] = ["forget-promise"];
 
 /// Returns whether a fault only surfaces with two NameNodes.
 pub(super) fn needs_two(name: &str) -> bool {
-    TWO.contains(&name)
+    NEED_TWO_NAMENODES.contains(&name)
 }
 
 /// The faults that this scenario must detect, each within 300 seeds.

@@ -21,7 +21,7 @@ use crate::env::SimEnv;
 use crate::nemesis::make_whole;
 use crate::node::{Crash, NodeId};
 use crate::planted::built_in;
-use crate::report::{Counters, Promise, Violation};
+use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
@@ -42,15 +42,15 @@ const PLANTED: [&str; 1] = ["ignore-newer"];
 /// The replication factor of every file.
 const REPLICATION: u16 = 3;
 /// The timeout for any operation that must eventually succeed.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum time that the cluster runs with stale metadata.
-const OLD_TIMES: Duration = Duration::from_secs(120);
+const MAX_STALE_DURATION: Duration = Duration::from_secs(120);
 /// The timeout for the entire run.
 const LIMIT: Duration = Duration::from_secs(3_600);
 
 /// The nodes whose metadata is restored from the backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Whose {
+enum RestoreScope {
     OneNamenode,
     OneJournalnode,
     AllNamenodes,
@@ -58,7 +58,7 @@ enum Whose {
     All,
 }
 
-impl Whose {
+impl RestoreScope {
     fn nodes(self, cluster: &Cluster, rng: &mut Rng) -> Vec<NodeId> {
         let one = |nodes: &[NodeId], rng: &mut Rng| rng.pick(nodes).copied().into_iter().collect();
         match self {
@@ -109,14 +109,14 @@ impl Scenario for SetBack {
         let settings = Settings::new(Images::never(), QUICK);
         let cluster = Cluster::start(&world, &mut rng, namenodes, &settings);
         let cluster = Rc::new(cluster);
-        let whose = match rng.below(8) {
-            0 => Whose::OneNamenode,
-            1 => Whose::OneJournalnode,
-            2 => Whose::AllNamenodes,
-            3 => Whose::AllJournalnodes,
-            _ => Whose::All,
+        let scope = match rng.below(8) {
+            0 => RestoreScope::OneNamenode,
+            1 => RestoreScope::OneJournalnode,
+            2 => RestoreScope::AllNamenodes,
+            3 => RestoreScope::AllJournalnodes,
+            _ => RestoreScope::All,
         };
-        let story = Story {
+        let script = Script {
             handle: world.handle(),
             dfs: cluster.admin_dfs(&world),
             env: world.env_of(cluster.admin),
@@ -126,15 +126,15 @@ impl Scenario for SetBack {
         };
         let done = Rc::new(Cell::new(false));
         let ended = Rc::clone(&done);
-        let old_times = run.duration.min(OLD_TIMES);
+        let stale_duration = run.duration.min(MAX_STALE_DURATION);
         world.spawn_on(cluster.admin, "story", async move {
-            story.run(whose, old_times).await;
+            script.run(scope, stale_duration).await;
             ended.set(true);
         });
         let over = || done.get() || world.violation().is_some();
         if !world.run_until(LIMIT, over) {
             let statuses = cluster.statuses(&world);
-            world.violate(Promise::P7, format!("{whose:?}: no end: {statuses}"));
+            world.violate(Invariant::P7, format!("{scope:?}: no end: {statuses}"));
         }
         run.finish(&world)
     }
@@ -143,7 +143,7 @@ impl Scenario for SetBack {
 /// The replicas on the DataNodes' disks, as pairs of DataNode index and block.
 type Replicas = BTreeSet<(usize, Block)>;
 
-struct Story {
+struct Script {
     handle: Handle,
     dfs: Dfs,
     env: SimEnv,
@@ -153,12 +153,12 @@ struct Story {
     files: Vec<(u64, u64)>,
 }
 
-impl Story {
-    async fn run(mut self, whose: Whose, old_times: Duration) {
+impl Script {
+    async fn run(mut self, scope: RestoreScope, stale_duration: Duration) {
         for _ in 0..self.rng.range(1, 5) {
             self.write_acknowledged().await;
         }
-        let victims = whose.nodes(&self.cluster, &mut self.rng);
+        let victims = scope.nodes(&self.cluster, &mut self.rng);
         let backup = self.images(&victims);
         for _ in 0..self.rng.range(0, 3) {
             self.write_acknowledged().await;
@@ -181,16 +181,16 @@ impl Story {
             _ => "metadata of all nodes set back",
         };
         self.handle.count(count, 1);
-        self.live_with_old_metadata(old_times, &acknowledged, &before)
+        self.run_with_stale_metadata(stale_duration, &acknowledged, &before)
             .await;
-        if !whose.forgets_edits() {
+        if !scope.forgets_edits() {
             self.read_back("what one forgot others know").await;
             return self.must_write("what one forgot others know").await;
         }
-        self.find_all(&before).await;
-        let gives_up = whose == Whose::All && self.rng.chance(1, 2);
+        self.check_no_replica_deleted(&before).await;
+        let gives_up = scope == RestoreScope::All && self.rng.chance(1, 2);
         if gives_up {
-            self.give_newer_up().await;
+            self.abandon_newer_metadata().await;
         }
         self.stop(&metadata(&self.cluster));
         self.put_back(&newest);
@@ -252,7 +252,7 @@ impl Story {
 
     /// Runs the cluster on stale metadata. NameNodes fail over so that epochs increase, DataNodes
     /// restart, and clients try to write.
-    async fn live_with_old_metadata(
+    async fn run_with_stale_metadata(
         &mut self,
         time: Duration,
         acknowledged: &[Block],
@@ -278,7 +278,7 @@ impl Story {
             self.fail_over().await;
             self.handle.count("failovers with old metadata", 1);
             // Check on every iteration, before re-replication can hide a loss.
-            self.find_enough(acknowledged, before).await;
+            self.check_replica_counts(acknowledged, before).await;
         }
         make_whole(&self.handle, &self.cluster.daemons());
     }
@@ -288,14 +288,17 @@ impl Story {
         let mut found = Replicas::new();
         for index in 0..self.cluster.datanodes.len() {
             let expect = Expect::node(Role::Datanode, datanode_name(index));
-            let ask = Request::Replicas {
+            let request = Request::Replicas {
                 pool: None,
                 after: 0,
                 limit: 10_000,
             };
             let replicas = loop {
-                let answer = self.dfs.admin(datanode_address(index), &expect, &ask).await;
-                match answer {
+                let response = self
+                    .dfs
+                    .admin(datanode_address(index), &expect, &request)
+                    .await;
+                match response {
                     Ok(Response::Replicas { replicas, .. }) => break replicas,
                     _ => wait_ms(&self.env, 500).await,
                 }
@@ -327,7 +330,7 @@ impl Story {
     ///
     /// Replicas may have moved. A working cluster re-replicates the blocks of a DataNode that is
     /// down, and deletes an arbitrary excess replica when the node returns.
-    async fn find_enough(&self, blocks: &[Block], before: &Replicas) {
+    async fn check_replica_counts(&self, blocks: &[Block], before: &Replicas) {
         // The DataNodes are queried one at a time, so a single pass can miss a replica that is
         // moving.
         let mut now = self.replicas().await;
@@ -338,13 +341,13 @@ impl Story {
             self.handle.count("replicas found again", has as u64);
             if has < had.min(usize::from(REPLICATION)) {
                 let detail = format!("{block} was acknowledged, had {had} replicas, and has {has}");
-                return self.handle.violate(Promise::P4, detail);
+                return self.handle.violate(Invariant::P4, detail);
             }
         }
     }
 
     /// Checks that every replica in `before` still exists.
-    async fn find_all(&self, before: &Replicas) {
+    async fn check_no_replica_deleted(&self, before: &Replicas) {
         let now = self.replicas().await;
         self.handle.count(
             "replicas found again",
@@ -353,7 +356,7 @@ impl Story {
         if let Some((datanode, block)) = before.difference(&now).next() {
             let name = datanode_name(*datanode);
             let detail = format!("{name} deleted {block}, of which old metadata do not know");
-            self.handle.violate(Promise::P4, detail);
+            self.handle.violate(Invariant::P4, detail);
         }
     }
 
@@ -363,7 +366,7 @@ impl Story {
     }
 
     async fn read_back(&self, when: &str) {
-        let end = self.handle.now() + PATIENCE;
+        let end = self.handle.now() + TIMEOUT;
         for (file, length) in &self.files {
             loop {
                 let error = match self.read(*file, *length).await {
@@ -377,36 +380,36 @@ impl Story {
                     Err(error) => error.to_string(),
                 };
                 let detail = format!("{when}, /{file} was acknowledged: {error}");
-                return self.handle.violate(Promise::P4, detail);
+                return self.handle.violate(Invariant::P4, detail);
             }
         }
     }
 
     async fn must_write(&self, when: &str) {
-        let end = self.handle.now() + PATIENCE;
+        let end = self.handle.now() + TIMEOUT;
         while let Err(error) = self.write(u64::from(u32::MAX), 1_000).await {
             if self.handle.now() >= end {
                 let detail = format!("{when}, and no file can be written: {error}");
-                return self.handle.violate(Promise::P7, detail);
+                return self.handle.violate(Invariant::P7, detail);
             }
             wait_ms(&self.env, 500).await;
         }
     }
 
     /// Runs `dfsadmin -safemode forceExit` repeatedly until a file can be written.
-    async fn give_newer_up(&self) {
+    async fn abandon_newer_metadata(&self) {
         self.handle.count("newer metadata given up", 1);
-        let end = self.handle.now() + PATIENCE;
+        let end = self.handle.now() + TIMEOUT;
         loop {
             for index in 0..self.cluster.namenodes.len() {
                 let expect = Expect::node(Role::Namenode, namenode_name(index));
                 let action = SafeModeAction::ForceExit;
-                let order = Request::SafeMode { action };
+                let command = Request::SafeMode { action };
                 // Ignore errors: a standby rejects this command, because only the active NameNode
                 // can make the decision.
                 let _ = self
                     .dfs
-                    .admin(namenode_address(index), &expect, &order)
+                    .admin(namenode_address(index), &expect, &command)
                     .await;
             }
             wait_ms(&self.env, 3_000).await;
@@ -414,7 +417,7 @@ impl Story {
                 Ok(()) => return,
                 Err(error) if self.handle.now() >= end => {
                     let detail = format!("newer metadata were given up, and still: {error}");
-                    return self.handle.violate(Promise::P7, detail);
+                    return self.handle.violate(Invariant::P7, detail);
                 }
                 Err(_) => {}
             }

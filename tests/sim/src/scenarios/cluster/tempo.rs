@@ -16,7 +16,7 @@ const DEAD_BEATS: u64 = 10;
 /// The intervals for a run. They vary by seed, to expose logic that only works for one particular
 /// setting. Longer intervals also make an idle cluster cheaper to simulate.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::scenarios) struct Tempo {
+pub(in crate::scenarios) struct Intervals {
     lease_ttl_ms: u32,
     heartbeat_ms: u64,
     /// The interval between full block scans, in milliseconds.
@@ -32,7 +32,7 @@ pub(in crate::scenarios) struct Tempo {
 
 /// The shortest intervals: the default lease duration, and frequent heartbeats so that a lot
 /// happens in a short run.
-pub(in crate::scenarios) const QUICK: Tempo = Tempo {
+pub(in crate::scenarios) const QUICK: Intervals = Intervals {
     lease_ttl_ms: hadal_failover::LEASE_TTL_MS,
     heartbeat_ms: 500,
     scan_ms: 60_000,
@@ -41,7 +41,7 @@ pub(in crate::scenarios) const QUICK: Tempo = Tempo {
     lease_hard_limit_ms: 3_600_000,
 };
 
-impl Tempo {
+impl Intervals {
     /// Chooses the intervals for a run. Long runs get random intervals. Short runs and runs with a
     /// planted fault get the shortest ones, because they cannot afford to wait.
     pub(super) fn of(run: &Run<'_>, rng: &mut Rng) -> Self {
@@ -61,7 +61,7 @@ impl Tempo {
 
     /// Shortens the periods that normally last hours, so that they elapse several times in a few
     /// minutes.
-    pub(super) fn of_a_year(self) -> Self {
+    pub(super) fn for_year_scenario(self) -> Self {
         Self {
             // This must be long enough that any DataNode silent for this long has been declared
             // dead.

@@ -2,7 +2,7 @@
 //! one at a time and in random order, while the workload and the faults continue. The operator then
 //! finalizes the upgrade and uses the new version's features.
 
-use super::images::order;
+use super::images::send_command;
 use super::nodes::{Cluster, Dfs};
 use crate::node::{Crash, NodeId};
 use crate::rng::Rng;
@@ -48,7 +48,7 @@ struct Operator {
 impl Operator {
     async fn run(mut self, mut nodes: Vec<NodeId>) {
         let action = UpgradeAction::Prepare;
-        if !self.order(Request::RollingUpgrade { action }).await {
+        if !self.send_command(Request::RollingUpgrade { action }).await {
             return;
         }
         self.handle.count("upgrades begun", 1);
@@ -66,14 +66,14 @@ impl Operator {
             }
         }
         let action = UpgradeAction::Finalize;
-        if !self.order(Request::RollingUpgrade { action }).await {
+        if !self.send_command(Request::RollingUpgrade { action }).await {
             return;
         }
         self.handle.count("upgrades finalized", 1);
         for number in 0.. {
             self.pause().await;
             let text = format!("note {number}");
-            if !self.order(Request::SetNote { text }).await {
+            if !self.send_command(Request::SetNote { text }).await {
                 return;
             }
             self.handle.count("edits of the next version", 1);
@@ -87,14 +87,14 @@ impl Operator {
 
     /// Sends a request to each NameNode in turn until one executes it. Returns `false` if the run
     /// ends first.
-    async fn order(&mut self, request: Request) -> bool {
+    async fn send_command(&mut self, request: Request) -> bool {
         for index in (0..self.namenodes).cycle() {
             if self.handle.now() >= self.end {
                 return false;
             }
-            let answer = order(&self.handle, &self.dfs, index, &request).await;
+            let response = send_command(&self.handle, &self.dfs, index, &request).await;
             if matches!(
-                answer,
+                response,
                 Some(Ok(Response::RollingUpgrade { .. } | Response::Done))
             ) {
                 return true;

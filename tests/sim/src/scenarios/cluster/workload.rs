@@ -13,7 +13,7 @@ use super::model::{Expected, File, Tree, content};
 use super::nodes::{BLOCK_BYTES, Dfs, namenode_address, wait_ms};
 use super::{Ctx, Operation};
 use crate::env::SimEnv;
-use crate::report::Promise;
+use crate::report::Invariant;
 use crate::rng::Rng;
 use hadal_client::{ClientError, CreateOptions, FaultClass, SyncOptions, WrittenFile};
 use std::cell::{Ref, RefMut};
@@ -23,7 +23,7 @@ use std::time::Duration;
 /// The maximum file size.
 const FILE_BYTES_MAX: u64 = 200 << 10;
 /// How often a paused client checks whether it may resume.
-const REST_MS: u64 = 100;
+const PAUSE_POLL_MS: u64 = 100;
 /// The directory that all clients share.
 pub(super) const SHARED: &str = "/shared";
 /// The length of a race round. In each round, all clients try to create the same name in the shared
@@ -93,7 +93,7 @@ enum Failed {
     /// The operation may have taken effect, or may still do so.
     Unknown,
     /// The operation was rejected because of the state of the namespace.
-    Refused(FaultClass, String),
+    Rejected(FaultClass, String),
 }
 
 impl From<ClientError> for Failed {
@@ -106,7 +106,7 @@ impl From<ClientError> for Failed {
             Some(
                 class @ (NotFound | AlreadyExists | AccessDenied | ParentNotDirectory | IsDirectory
                 | NotEmpty | InvalidArgument | AlreadyBeingCreated),
-            ) => Self::Refused(class, error.to_string()),
+            ) => Self::Rejected(class, error.to_string()),
             _ => Self::Unknown,
         }
     }
@@ -166,11 +166,11 @@ impl Client {
     }
 
     /// Waits until clients may resume.
-    async fn rest(&self) {
+    async fn wait_while_paused(&self) {
         let ended = &self.ctx.ended;
         ended.set(ended.get() + 1);
-        while self.ctx.rests.get() && !self.ctx.stop.get() {
-            wait_ms(&self.env, REST_MS).await;
+        while self.ctx.clients_paused.get() && !self.ctx.stop.get() {
+            wait_ms(&self.env, PAUSE_POLL_MS).await;
         }
         ended.set(ended.get() - 1);
     }
@@ -178,8 +178,8 @@ impl Client {
     /// Issues operations until told to stop.
     pub(super) async fn run(mut self) {
         while !self.ctx.stop.get() {
-            if self.ctx.rests.get() {
-                self.rest().await;
+            if self.ctx.clients_paused.get() {
+                self.wait_while_paused().await;
                 continue;
             }
             match self.rng.below(100) {
@@ -207,13 +207,13 @@ impl Client {
         self.ctx.ended.set(self.ctx.ended.get() + 1);
     }
 
-    fn violate(&self, promise: Promise, words: &str) {
+    fn violate(&self, invariant: Invariant, message: &str) {
         let detail = format!(
-            "user{}: {words}; last operations: {}",
+            "user{}: {message}; last operations: {}",
             self.index + 1,
             self.ctx.last_operations(self.index)
         );
-        self.ctx.handle.violate(promise, detail);
+        self.ctx.handle.violate(invariant, detail);
     }
 
     /// Runs and records a namespace operation. Checks that the txid it observes is at least as high
@@ -245,10 +245,10 @@ impl Client {
         if result.is_ok() {
             self.ctx.handle.count("operations acknowledged", 1);
             if seen < frontier {
-                let words = format!(
+                let message = format!(
                     "saw txid {seen}, but {frontier} had been acknowledged before it began"
                 );
-                self.violate(Promise::P1, &words);
+                self.violate(Invariant::P1, &message);
             }
             // Like an acknowledged write, state that a read has observed must never be rolled back.
             self.ctx.frontier.set(self.ctx.frontier.get().max(seen));
@@ -268,10 +268,10 @@ impl Client {
         work: impl Future<Output = Result<T, ClientError>>,
     ) -> Option<T> {
         let result = self.operation(what.clone(), work).await;
-        if let Err(Failed::Refused(class, words)) = &result {
+        if let Err(Failed::Rejected(class, message)) = &result {
             self.violate(
-                Promise::P1,
-                &format!("{what} refused with {class:?}: {words}"),
+                Invariant::P1,
+                &format!("{what} refused with {class:?}: {message}"),
             );
         }
         result.ok()
@@ -285,10 +285,10 @@ impl Client {
     ) {
         match self.operation(what.clone(), work).await.map(drop) {
             Err(Failed::Unknown) => {}
-            Err(Failed::Refused(FaultClass::AccessDenied, _)) => {
+            Err(Failed::Rejected(FaultClass::AccessDenied, _)) => {
                 self.ctx.handle.count("trespasses refused", 1);
             }
-            outcome => self.violate(Promise::P8, &format!("{what}: {outcome:?}, not denied")),
+            outcome => self.violate(Invariant::P8, &format!("{what}: {outcome:?}, not denied")),
         }
     }
 
@@ -296,13 +296,13 @@ impl Client {
     fn check_error(&self, error: &ClientError) {
         match error.class() {
             Some(FaultClass::Internal) => {
-                self.violate(Promise::P10, &format!("an internal error: {error}"));
+                self.violate(Invariant::P10, &format!("an internal error: {error}"));
             }
             // The client must never lose a lease: no other client opens its files, and it never
             // pauses for as long as the lease hard limit.
             Some(FaultClass::LeaseExpired) => {
                 self.violate(
-                    Promise::P2,
+                    Invariant::P2,
                     &format!("an acknowledged lease is lost: {error}"),
                 );
             }
@@ -444,7 +444,7 @@ impl Client {
                 self.ctx.handle.count("files not closed", 1);
                 self.ctx.handle.trace_note(
                     "not closed",
-                    u64::from(matches!(failed, Failed::Refused(..))),
+                    u64::from(matches!(failed, Failed::Rejected(..))),
                 );
                 None
             }
@@ -549,7 +549,7 @@ impl Client {
         let work = self.dfs.move_path(&from, &to);
         match self.expect_success(what.clone(), work).await {
             Some(moved) if moved != is_possible => {
-                self.violate(Promise::P1, &format!("{what} returned {moved}"));
+                self.violate(Invariant::P1, &format!("{what} returned {moved}"));
             }
             Some(true) => self.tree_mut().finish_move(id),
             Some(false) | None => {}
@@ -582,8 +582,8 @@ impl Client {
         match self.expect_success(what.clone(), work).await {
             Some(true) => self.tree_mut().entry_mut(id).gone = true,
             Some(false) => {
-                let words = format!("{what}: nothing was there, or the call ran twice");
-                self.violate(Promise::P1, &words);
+                let message = format!("{what}: nothing was there, or the call ran twice");
+                self.violate(Invariant::P1, &message);
             }
             None => {}
         }
@@ -606,12 +606,12 @@ impl Client {
             Err(_) => {}
             Ok(None) if entry.gone => {}
             Ok(Some(_)) if entry.gone => {
-                self.violate(Promise::P6, &format!("{path} was deleted and is there"))
+                self.violate(Invariant::P6, &format!("{path} was deleted and is there"))
             }
-            Ok(None) => self.violate(Promise::P2, &format!("{path} was made and is not there")),
+            Ok(None) => self.violate(Invariant::P2, &format!("{path} was made and is not there")),
             Ok(Some(status)) => {
-                if let Err(words) = entry.check(&path, &status) {
-                    self.violate(Promise::P1, &words);
+                if let Err(message) = entry.check(&path, &status) {
+                    self.violate(Invariant::P1, &message);
                 }
             }
         }
@@ -624,12 +624,12 @@ impl Client {
         match self.operation(format!("list {path}"), work).await {
             Ok(entries) => {
                 let checked = self.tree().check_listing(dir, &path, &entries);
-                if let Err(words) = checked {
-                    self.violate(Promise::P1, &words);
+                if let Err(message) = checked {
+                    self.violate(Invariant::P1, &message);
                 }
             }
             Err(Failed::Unknown) => {}
-            Err(Failed::Refused(_, words)) => self.violate(Promise::P2, &words),
+            Err(Failed::Rejected(_, message)) => self.violate(Invariant::P2, &message),
         }
     }
 
@@ -647,16 +647,16 @@ impl Client {
         let work = async { dfs.open(&path).await?.read_to_end().await };
         match self.operation(format!("read {path}"), work).await {
             Ok(bytes) => {
-                if let Err(words) = check_bytes(&path, &file, &bytes) {
-                    self.violate(Promise::P5, &words);
+                if let Err(message) = check_bytes(&path, &file, &bytes) {
+                    self.violate(Invariant::P5, &message);
                 }
                 self.ctx.handle.count("reads under faults", 1);
             }
             Err(Failed::Unknown) => self.ctx.handle.count("reads failed under faults", 1),
-            Err(Failed::Refused(class, words)) => {
+            Err(Failed::Rejected(class, message)) => {
                 self.violate(
-                    Promise::P2,
-                    &format!("read of {path} refused with {class:?}: {words}"),
+                    Invariant::P2,
+                    &format!("read of {path} refused with {class:?}: {message}"),
                 );
             }
         }
@@ -699,8 +699,8 @@ impl Client {
             .borrow_mut()
             .insert(key.clone(), self.index);
         if let Some(other) = other {
-            let words = format!("{key} succeeded twice, for user{} too", other + 1);
-            self.violate(Promise::P1, &words);
+            let message = format!("{key} succeeded twice, for user{} too", other + 1);
+            self.violate(Invariant::P1, &message);
         }
     }
 }

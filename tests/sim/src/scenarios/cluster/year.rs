@@ -8,22 +8,22 @@
 //! **Time is compressed.** Nothing would happen in the half month between episodes, so the wall
 //! clocks simply jump ahead. Certificates expire by the wall clocks and are renewed in time. Leases
 //! and heartbeats use other clocks, which do not jump. Periods that normally last hours on those
-//! clocks last seconds here ([`Tempo::of_a_year`]), so block token keys rotate and the leases on
+//! clocks last seconds here ([`Intervals::for_year_scenario`]), so block token keys rotate and the leases on
 //! abandoned files expire.
 
 use super::audit::Audit;
-use super::check::{HEAL_LIMIT, after_healing, wait_whole};
-use super::images::{self, Images, ask, order};
+use super::check::{HEAL_LIMIT, after_healing, wait_until_healthy};
+use super::images::{self, Images, send_command, send_request};
 use super::nodes::{
     Cluster, Dfs, JOURNALNODES, Settings, add_datanode, journalnode_address, journalnode_name,
 };
-use super::tempo::Tempo;
+use super::tempo::Intervals;
 use super::{Ctx, start_clients, world_of};
 use crate::nemesis::{Fault, Nemesis};
 use crate::network::REFUSED_WITHIN;
 use crate::node::{Crash, NodeId};
 use crate::planted::built_in;
-use crate::report::{Counters, Promise, Violation};
+use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
@@ -50,7 +50,7 @@ enum Episode {
     /// The disk of a node with this role dies and is replaced by an empty one.
     DeadDisk(Role),
     /// A new DataNode joins, and another is decommissioned.
-    OtherDatanode,
+    ReplaceDatanode,
     /// A node's certificate is revoked, and the node later gets a new one.
     Revocation,
     /// One or all of the wall clocks are temporarily wrong.
@@ -107,8 +107,8 @@ const OTHERS: [Episode; 14] = [
     Episode::DeadDisk(Role::Journalnode),
     Episode::DeadDisk(Role::Journalnode),
     Episode::DeadDisk(Role::Namenode),
-    Episode::OtherDatanode,
-    Episode::OtherDatanode,
+    Episode::ReplaceDatanode,
+    Episode::ReplaceDatanode,
     Episode::Revocation,
     Episode::Revocation,
     Episode::WrongClocks,
@@ -157,9 +157,9 @@ const STEP_MS: u64 = 3_000;
 const TROUBLE_MS: u64 = 10_000;
 /// The timeout for anything the operator waits for. A DataNode that holds the only replica of a
 /// file's last block cannot be decommissioned until that file is closed.
-const PATIENCE: Duration = Duration::from_secs(300);
+const OPERATOR_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often the operator checks for progress.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the year's episodes in the order in which they happen.
 fn plan(rng: &mut Rng) -> Vec<Episode> {
@@ -209,7 +209,7 @@ impl Scenario for Year {
     fn run(&self, run: &mut Run<'_>) -> Result<Counters, Violation> {
         let world = world_of(run);
         let mut rng = world.rng(Stream::Workload, 0);
-        let tempo = Tempo::of(run, &mut world.rng(Stream::Faults, 8)).of_a_year();
+        let tempo = Intervals::of(run, &mut world.rng(Stream::Faults, 8)).for_year_scenario();
         let settings = Settings::new(Images::regular(), tempo);
         let cluster = Cluster::start(&world, &mut rng, NAMENODES, &settings);
         let ctx = Ctx::new(world.handle(), &cluster.datanodes);
@@ -227,7 +227,7 @@ impl Scenario for Year {
             &cluster.journalnodes,
         );
         audit.allow_purges(&cluster.namenodes, settings.images.extra_edits);
-        let mut life = Life {
+        let mut year = YearRun {
             world: world.handle(),
             dfs: cluster.admin_dfs(&world),
             ctx,
@@ -241,22 +241,22 @@ impl Scenario for Year {
             certificates: BTreeMap::new(),
             has_new: BTreeSet::new(),
         };
-        life.certify_all();
-        for episode in plan(&mut life.rng) {
-            tracing::info!("day {}: {episode:?}", life.day);
-            if !life.live_through(episode) {
+        year.certify_all();
+        for episode in plan(&mut year.rng) {
+            tracing::info!("day {}: {episode:?}", year.day);
+            if !year.run_episode(episode) {
                 return run.finish(&world);
             }
         }
-        after_healing(&world, &life.ctx, &life.cluster, false);
+        after_healing(&world, &year.ctx, &year.cluster, false);
         if world.violation().is_none() {
-            life.audit.check_all();
+            year.audit.check_all();
         }
         run.finish(&world)
     }
 }
 
-struct Life {
+struct YearRun {
     world: Handle,
     /// The operator's client.
     dfs: Dfs,
@@ -277,30 +277,30 @@ struct Life {
     has_new: BTreeSet<NodeId>,
 }
 
-impl Life {
+impl YearRun {
     /// Runs the cluster through the next episode. Returns `false` after a violation.
-    fn live_through(&mut self, episode: Episode) -> bool {
+    fn run_episode(&mut self, episode: Episode) -> bool {
         self.pass_days(QUIET_DAYS);
         // A connection is closed when the certificate it was opened with expires. Files written
         // during that time may be under-replicated.
         self.world.run_for(REFUSED_WITHIN);
-        if !self.becomes_whole() {
+        if !self.pause_until_healthy() {
             return false;
         }
         if matches!(episode, Episode::DeadDisk(Role::Datanode)) {
             self.close_open_files();
-            if !self.becomes_whole() {
+            if !self.pause_until_healthy() {
                 return false;
             }
         }
         let end = self.world.now() + self.span;
-        self.let_pass(self.span.as_millis() as u64);
+        self.run_for_up_to(self.span.as_millis() as u64);
         match episode {
             Episode::DeadDisk(role) => self.lose_disk(role),
-            Episode::OtherDatanode => self.replace_datanode(),
+            Episode::ReplaceDatanode => self.replace_datanode(),
             Episode::Revocation => self.revoke_certificate(),
             Episode::WrongClocks => self.set_clocks_wrong(),
-            Episode::Faults => self.suffer(),
+            Episode::Faults => self.inject_faults(),
             Episode::Prepare => self.prepare_upgrade(),
             Episode::Software { is_new, everywhere } => self.change_software(is_new, everywhere),
             Episode::Finalize => self.finalize_upgrade(),
@@ -311,26 +311,26 @@ impl Life {
     }
 
     /// Lets the clients run for a random time of up to `most_ms`.
-    fn let_pass(&mut self, most_ms: u64) {
+    fn run_for_up_to(&mut self, most_ms: u64) {
         let time = Duration::from_millis(self.rng.below(most_ms));
         self.world.run_for(time);
     }
 
     /// Pauses the clients until the cluster is healthy. Returns `false` after a violation.
-    fn becomes_whole(&self) -> bool {
+    fn pause_until_healthy(&self) -> bool {
         let up: Vec<usize> = (0..NAMENODES).collect();
-        self.ctx.rests.set(true);
-        let active = wait_whole(&self.world, &self.ctx, &self.cluster, &self.dfs, &up);
+        self.ctx.clients_paused.set(true);
+        let active = wait_until_healthy(&self.world, &self.ctx, &self.cluster, &self.dfs, &up);
         // Every JournalNode must catch up, or the cluster could not survive losing another
         // JournalNode's disk.
-        let whole = active.is_some()
+        let healthy = active.is_some()
             && (0..JOURNALNODES).all(|index| {
                 let name = journalnode_name(index);
                 let what = format!("{name} votes and has all edits");
-                self.until(&what, HEAL_LIMIT, || self.is_in_step(index))
+                self.until(&what, HEAL_LIMIT, || self.is_caught_up(index))
             });
-        self.ctx.rests.set(false);
-        whole
+        self.ctx.clients_paused.set(false);
+        healthy
     }
 
     /// Closes all open files by recovering their leases.
@@ -339,9 +339,9 @@ impl Life {
     /// reality its lease would expire in the weeks between disk failures, but here those weeks pass
     /// only on the wall clocks.
     fn close_open_files(&self) {
-        self.ctx.rests.set(true);
+        self.ctx.clients_paused.set(true);
         let (dfs, world) = (self.dfs.clone(), self.world.clone());
-        self.answer_of(async move {
+        self.run_as_operator(async move {
             for file in dfs.list_open_files("/").await.ok()? {
                 dfs.recover_lease(&file.path).await.ok()?;
             }
@@ -351,16 +351,16 @@ impl Life {
     }
 
     /// Returns whether a JournalNode is voting and has all acknowledged edits.
-    fn is_in_step(&self, journalnode: usize) -> bool {
+    fn is_caught_up(&self, journalnode: usize) -> bool {
         let name = journalnode_name(journalnode);
         let expect = Expect::node(Role::Journalnode, name);
         let (world, dfs) = (self.world.clone(), self.dfs.clone());
-        let answer = self.answer_of(async move {
+        let reply = self.run_as_operator(async move {
             let address = journalnode_address(journalnode);
-            let answer = ask(&world, &dfs, address, &expect, &Request::JournalStats).await;
-            answer?.ok()
+            let reply = send_request(&world, &dfs, address, &expect, &Request::JournalStats).await;
+            reply?.ok()
         });
-        let Some(Response::JournalStats { stats }) = answer else {
+        let Some(Response::JournalStats { stats }) = reply else {
             return false;
         };
         let last = stats.segments.iter().map(|segment| segment.last.0).max();
@@ -368,30 +368,33 @@ impl Life {
     }
 
     /// Runs the world until the operator gets a response.
-    fn answer_of(
+    fn run_as_operator(
         &self,
-        asking: impl Future<Output = Option<Response>> + 'static,
+        call: impl Future<Output = Option<Response>> + 'static,
     ) -> Option<Response> {
-        let answer = Rc::new(RefCell::new(None));
-        let told = Rc::clone(&answer);
+        let reply = Rc::new(RefCell::new(None));
+        let slot = Rc::clone(&reply);
         self.world
             .spawn_on(self.cluster.admin, "operator", async move {
-                let response = asking.await;
-                *told.borrow_mut() = Some(response);
+                let response = call.await;
+                *slot.borrow_mut() = Some(response);
             });
-        self.world.run_until(PATIENCE, || answer.borrow().is_some());
-        answer.take().flatten()
+        self.world
+            .run_until(OPERATOR_TIMEOUT, || reply.borrow().is_some());
+        reply.take().flatten()
     }
 
     /// Sends a command to one NameNode. Returns `None` if the NameNode did not execute it.
-    fn order(&self, namenode: usize, request: &Request) -> Option<Response> {
+    fn send_command(&self, namenode: usize, request: &Request) -> Option<Response> {
         let (world, dfs, request) = (self.world.clone(), self.dfs.clone(), request.clone());
-        self.answer_of(async move { order(&world, &dfs, namenode, &request).await?.ok() })
+        self.run_as_operator(
+            async move { send_command(&world, &dfs, namenode, &request).await?.ok() },
+        )
     }
 
     /// Sends a command to whichever NameNode is active.
-    fn order_active(&self, request: &Request) -> Option<Response> {
-        (0..NAMENODES).find_map(|index| self.order(index, request))
+    fn send_to_active(&self, request: &Request) -> Option<Response> {
+        (0..NAMENODES).find_map(|index| self.send_command(index, request))
     }
 
     /// Waits for a condition that must eventually hold. On timeout, reports a violation and returns
@@ -405,10 +408,10 @@ impl Life {
             if self.world.now() >= end {
                 let statuses = self.cluster.statuses(&self.world);
                 let detail = format!("in vain for {limit:?}: {what}; {statuses}");
-                self.world.violate(Promise::P7, detail);
+                self.world.violate(Invariant::P7, detail);
                 return false;
             }
-            self.world.run_for(LOOK_EVERY);
+            self.world.run_for(POLL_INTERVAL);
         }
         true
     }
@@ -465,7 +468,7 @@ impl Life {
         let index = self.rng.below(nodes.len() as u64) as usize;
         let node = nodes[index];
         self.world.disk_of(node).set_dead(true);
-        self.let_pass(TROUBLE_MS);
+        self.run_for_up_to(TROUBLE_MS);
         match role {
             Role::Journalnode => self.audit.forget(index),
             // The operator reinitializes the node with `namenode -bootstrapStandby`.
@@ -488,7 +491,7 @@ impl Life {
         let index = self.ctx.datanodes.borrow().len();
         let newcomer = add_datanode(&self.world, index, NAMENODES, self.settings.tempo);
         if !self.has_new.is_empty() {
-            self.give_software(newcomer, true);
+            self.install_version(newcomer, true);
         }
         self.certify(newcomer, VALID_DAYS);
         self.ctx.datanodes.borrow_mut().push(newcomer);
@@ -502,11 +505,14 @@ impl Life {
         excluded.insert(name.clone());
         drop(excluded);
         for namenode in 0..NAMENODES {
-            let is_read = || self.order(namenode, &Request::RefreshNodes).is_some();
-            self.until("the NameNodes read their lists", PATIENCE, is_read);
+            let is_read = || {
+                self.send_command(namenode, &Request::RefreshNodes)
+                    .is_some()
+            };
+            self.until("the NameNodes read their lists", OPERATOR_TIMEOUT, is_read);
         }
         let what = format!("{name} is decommissioned");
-        let may_go = self.until(&what, PATIENCE, || self.is_decommissioned(&name));
+        let may_go = self.until(&what, OPERATOR_TIMEOUT, || self.is_decommissioned(&name));
         if may_go {
             self.world.count("DataNodes decommissioned", 1);
         }
@@ -516,7 +522,8 @@ impl Life {
     }
 
     fn is_decommissioned(&self, name: &str) -> bool {
-        let reports = (0..NAMENODES).map(|index| self.order(index, &Request::DatanodeReport));
+        let reports =
+            (0..NAMENODES).map(|index| self.send_command(index, &Request::DatanodeReport));
         let mut nodes = reports.flat_map(|report| match report {
             Some(Response::Datanodes { nodes, .. }) => nodes,
             _ => Vec::new(),
@@ -533,7 +540,7 @@ impl Life {
         let node = self.some_daemon();
         self.world.revoke(node);
         self.world.count("certificates revoked", 1);
-        self.let_pass(TROUBLE_MS);
+        self.run_for_up_to(TROUBLE_MS);
         self.certify(node, VALID_DAYS);
     }
 
@@ -551,11 +558,11 @@ impl Life {
             }
         }
         self.world.count("clocks set wrong", 1);
-        self.let_pass(TROUBLE_MS);
+        self.run_for_up_to(TROUBLE_MS);
         self.set_clocks();
     }
 
-    fn suffer(&mut self) {
+    fn inject_faults(&mut self) {
         let (daemons, clients) = (self.cluster.daemons(), &self.clients);
         let rng = self.rng.fork();
         let nemesis = Nemesis::with(rng, &self.world, &daemons, clients, &FAULTS);
@@ -567,17 +574,17 @@ impl Life {
     /// Sends a rolling upgrade command. Returns `None` if the active NameNode cannot execute it
     /// right now.
     fn upgrade(&self, action: UpgradeAction) -> Option<UpgradeStatus> {
-        match self.order_active(&Request::RollingUpgrade { action })? {
+        match self.send_to_active(&Request::RollingUpgrade { action })? {
             Response::RollingUpgrade { status } => Some(status),
             _ => None,
         }
     }
 
     fn prepare_upgrade(&self) {
-        self.until("an upgrade begins", PATIENCE, || {
+        self.until("an upgrade begins", OPERATOR_TIMEOUT, || {
             self.upgrade(UpgradeAction::Prepare).is_some()
         });
-        self.until("it has an image for a rollback", PATIENCE, || {
+        self.until("it has an image for a rollback", OPERATOR_TIMEOUT, || {
             let status = self.upgrade(UpgradeAction::Query);
             status.is_some_and(|status| status.has_image)
         });
@@ -585,7 +592,7 @@ impl Life {
     }
 
     /// Installs the new or the old version, which the daemon runs from its next startup.
-    fn give_software(&mut self, node: NodeId, is_new: bool) {
+    fn install_version(&mut self, node: NodeId, is_new: bool) {
         let formats = if is_new {
             self.has_new.insert(node);
             FormatRange::KNOWN
@@ -605,10 +612,10 @@ impl Life {
         }
         for node in nodes {
             self.world.crash(node, Crash::Process);
-            self.give_software(node, is_new);
+            self.install_version(node, is_new);
             self.world.restart(node);
             self.world.count("nodes with other software", 1);
-            self.let_pass(STEP_MS);
+            self.run_for_up_to(STEP_MS);
         }
     }
 
@@ -622,7 +629,7 @@ impl Life {
             FormatRange::default().newest
         };
         let what = format!("the upgrade ends with version {wanted}");
-        self.until(&what, PATIENCE, || {
+        self.until(&what, OPERATOR_TIMEOUT, || {
             let status = self.upgrade(UpgradeAction::Finalize);
             status.is_some_and(|status| status.format == wanted)
         });
@@ -631,8 +638,8 @@ impl Life {
         if wanted == hadal_types::FormatVersion::NEXT {
             let text = "of the next version".into();
             let request = Request::SetNote { text };
-            self.until("what is new can be used", PATIENCE, || {
-                self.order_active(&request).is_some()
+            self.until("what is new can be used", OPERATOR_TIMEOUT, || {
+                self.send_to_active(&request).is_some()
             });
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{Scene, WRITERS};
 use crate::env::SimEnv;
-use crate::report::Promise;
+use crate::report::Invariant;
 use crate::rng::Rng;
 use crate::scenarios::cluster::nodes::{namenode_address, namenode_name};
 use futures_util::future::{Either, select};
@@ -110,8 +110,8 @@ impl Caller {
             request,
             trace: None,
         };
-        let late = self.env.sleep_until(self.env.now().after_ms(CALL_MS));
-        match select(pin!(client.call(&call)), pin!(late)).await {
+        let timeout = self.env.sleep_until(self.env.now().after_ms(CALL_MS));
+        match select(pin!(client.call(&call)), pin!(timeout)).await {
             Either::Left((Ok(reply), _)) => Some(Ok(reply)),
             Either::Left((Err(error), _)) => error.fault().map(|_| Err(())),
             Either::Right(_) => None,
@@ -141,7 +141,7 @@ impl Caller {
                             "{name} was made at txid {}, but {before} had been acknowledged before",
                             reply.txid
                         );
-                        handle.violate(Promise::P1, detail);
+                        handle.violate(Invariant::P1, detail);
                     }
                     self.scene.made.borrow_mut().insert(name);
                     let frontier = &self.scene.frontier;
@@ -175,7 +175,7 @@ impl Caller {
                             reply.txid,
                             namenode_name(self.scene.acknowledged_by.get())
                         );
-                        handle.violate(Promise::P1, detail);
+                        handle.violate(Invariant::P1, detail);
                     }
                 }
                 Some(Err(())) => {}
@@ -198,8 +198,9 @@ impl Caller {
             limit: PAGE,
             locations: false,
         };
-        let asked = self.call(&client, request);
-        let Either::Left((Some(Ok(reply)), _)) = select(pin!(asked), pin!(driver)).await else {
+        let pending_call = self.call(&client, request);
+        let Either::Left((Some(Ok(reply)), _)) = select(pin!(pending_call), pin!(driver)).await
+        else {
             return None;
         };
         match reply.response {
@@ -216,15 +217,15 @@ impl Caller {
 pub(super) async fn list(scene: Scene, env: SimEnv, listed: Rc<RefCell<Option<BTreeSet<String>>>>) {
     let mut names: BTreeSet<String> = BTreeSet::new();
     let rng = Rng::new(0, crate::rng::Stream::Workload, 1);
-    let mut asker = Caller::new(&scene, env, 0, WRITERS, rng);
+    let mut caller = Caller::new(&scene, env, 0, WRITERS, rng);
     loop {
         let after = names.last().cloned().unwrap_or_default();
-        match asker.page(&after).await {
+        match caller.page(&after).await {
             Some(page) if page.is_empty() => break,
             Some(page) => names.extend(page),
             None => {
-                asker.namenode = (asker.namenode + 1) % scene.namenodes.len();
-                asker.pause(REDIAL_MS).await;
+                caller.namenode = (caller.namenode + 1) % scene.namenodes.len();
+                caller.pause(REDIAL_MS).await;
             }
         }
     }

@@ -38,7 +38,7 @@ pub(super) async fn run(scene: Scene, rng: Rng, end: Duration) {
         rng.shuffle(journalnodes);
         match claims.rng.below(6) {
             0 => claims.accepted_beats_longer_tail().await,
-            1 => claims.equal_lengths_other_records().await,
+            1 => claims.same_length_different_records().await,
             2 => claims.committed_beats_longer_tail().await,
             3 => claims.records_after_a_promise().await,
             _ => claims.random_writers().await,
@@ -224,7 +224,7 @@ impl Claims {
     /// X has a record from W1, and Y has a different record from W2 at the same txid. W3 recovers
     /// from Y and Z, and X hears about the recovery late. X's log has the same length as the
     /// recovered log but different contents, so comparing lengths is not enough.
-    async fn equal_lengths_other_records(&mut self) {
+    async fn same_length_different_records(&mut self) {
         let [a, b, c] = self.writers;
         let [x, y, z] = self.journalnodes;
         self.scene.handle.count("schedule equal length", 1);

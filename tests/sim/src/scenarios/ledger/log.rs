@@ -19,7 +19,7 @@ pub(super) enum LogError {
     /// The disk reported an error.
     Disk(DiskError),
     /// A previously complete record is corrupt.
-    Rotten(PathBuf),
+    Corrupt(PathBuf),
 }
 
 impl From<DiskError> for LogError {
@@ -32,7 +32,7 @@ impl fmt::Display for LogError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Disk(error) => write!(f, "{error}"),
-            Self::Rotten(path) => {
+            Self::Corrupt(path) => {
                 write!(f, "bad record in the finished segment {}", path.display())
             }
         }
@@ -122,7 +122,7 @@ impl<D: Disk> Log<D> {
             let bytes = read_all(&disk, &path).await?;
             let (records, good) = Record::parse_all(&bytes, !bugs.trust_torn_tail);
             if good < bytes.len() && number != last {
-                return Err(LogError::Rotten(path));
+                return Err(LogError::Corrupt(path));
             }
             segments.push(Segment {
                 number,

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::env::SimEnv;
 use crate::quic::QuicEnv;
-use crate::report::Promise;
+use crate::report::Invariant;
 use bytes::Bytes;
 use futures_util::future::{Either, join, join_all, select};
 use hadal_env::{Clock, Env, Expect, Net, NetError, NetErrorKind, Random, Runtime};
@@ -43,7 +43,7 @@ async fn timed<T>(
         Either::Left((outcome, _)) => Some(outcome),
         Either::Right(_) => {
             let detail = format!("{what} is not over after {limit:?}");
-            ctx.handle.violate(Promise::P7, detail);
+            ctx.handle.violate(Invariant::P7, detail);
             None
         }
     }
@@ -106,26 +106,26 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
         driver.await;
     });
     let one = async |id: u64| {
-        let asked = 12 + (env.random_u64() % 2_000) as usize;
-        let told = (env.random_u64() % 20_000) as u32;
+        let request_len = 12 + (env.random_u64() % 2_000) as usize;
+        let response_len = (env.random_u64() % 20_000) as u32;
         let request = [
             Bytes::copy_from_slice(&id.to_le_bytes()),
-            Bytes::copy_from_slice(&told.to_le_bytes()),
-            pattern(id, 12, asked - 12),
+            Bytes::copy_from_slice(&response_len.to_le_bytes()),
+            pattern(id, 12, request_len - 12),
         ];
         let request = request.concat().into();
         match timed(ctx, env, "a call", LIMIT, client.call(&request)).await {
-            Some(Ok(answer)) => {
-                let good = answer.len() == 8 + told as usize
-                    && answer[..8] == id.to_le_bytes()
-                    && is_pattern(id, 8, &answer[8..]);
+            Some(Ok(response)) => {
+                let good = response.len() == 8 + response_len as usize
+                    && response[..8] == id.to_le_bytes()
+                    && is_pattern(id, 8, &response[8..]);
                 let executed = ctx.log.borrow().executed.get(&id).copied();
                 if !good || executed != Some(1) {
                     let detail = format!(
-                        "call {id:#x} is answered with {} bytes for {told}, and ran {executed:?} times",
-                        answer.len()
+                        "call {id:#x} is answered with {} bytes for {response_len}, and ran {executed:?} times",
+                        response.len()
                     );
-                    ctx.handle.violate(Promise::P1, detail);
+                    ctx.handle.violate(Invariant::P1, detail);
                 }
                 ctx.handle.count("operations acknowledged", 1);
                 true
@@ -139,7 +139,7 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
                 };
                 if !named {
                     let detail = format!("call {id:#x} fails with {error}, ran {executed:?} times");
-                    ctx.handle.violate(Promise::P1, detail);
+                    ctx.handle.violate(Invariant::P1, detail);
                 }
                 ctx.handle.count("calls failed by name", 1);
                 matches!(error, CallError::Fault(_))
@@ -194,7 +194,7 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
             let window = LONG_PATH_FACTOR * u64::from(options().stream_window) + FRAME as u64;
             if ahead > window {
                 let detail = format!("stream {id:#x} is {ahead} bytes ahead of its reader");
-                ctx.handle.violate(Promise::P9, detail);
+                ctx.handle.violate(Invariant::P9, detail);
             }
         }
         sender.finish();
@@ -212,7 +212,7 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
                             ack.offset,
                             sent.get()
                         );
-                        ctx.handle.violate(Promise::P5, detail);
+                        ctx.handle.violate(Invariant::P5, detail);
                     }
                     last = ack.offset;
                 }
@@ -222,29 +222,29 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
         }
     };
     let (all_sent, all_acked) = join(sending, listening).await;
-    let whole = all_sent && all_acked.is_some();
-    if whole && (all_acked, received()) != (Some(sent.get()), (sent.get(), true)) {
+    let complete = all_sent && all_acked.is_some();
+    if complete && (all_acked, received()) != (Some(sent.get()), (sent.get(), true)) {
         let detail = format!(
             "stream {id:#x} ended well with {all_acked:?} acknowledged, {:?} read, {} sent",
             received(),
             sent.get()
         );
-        ctx.handle.violate(Promise::P5, detail);
+        ctx.handle.violate(Invariant::P5, detail);
     }
     ctx.handle.count(
-        if whole {
+        if complete {
             "streams finished"
         } else {
             "streams ended early"
         },
         1,
     );
-    whole
+    complete
 }
 
 /// Until `until`, repeatedly dials the server with a certificate from another cluster, or while
 /// expecting the wrong peer. Every attempt must fail.
-pub(super) async fn dial_in_vain(ctx: Ctx, env: SimEnv, addr: SocketAddr, until: Duration) {
+pub(super) async fn dial_untrusted(ctx: Ctx, env: SimEnv, addr: SocketAddr, until: Duration) {
     debug_assert_eq!(addr, client_addr(CLIENTS));
     let elsewhere = SocketAddr::new(addr.ip(), addr.port() + 1);
     let stranger = endpoint(&ctx, &env, addr, &certificates().stranger, false);
@@ -263,7 +263,7 @@ pub(super) async fn dial_in_vain(ctx: Ctx, env: SimEnv, addr: SocketAddr, until:
             match dial(&ctx, env, expect).await {
                 Ok(_) => {
                     let detail = format!("a dial for {expect:?} got through");
-                    ctx.handle.violate(Promise::P8, detail);
+                    ctx.handle.violate(Invariant::P8, detail);
                 }
                 Err(error) if error.kind == NetErrorKind::Untrusted => {
                     ctx.handle.count("strangers refused", 1);

@@ -3,7 +3,7 @@
 use super::{Ctx, Echo, certificates, endpoint, is_pattern, pattern, server_addr};
 use crate::env::SimEnv;
 use crate::quic::QuicEnv;
-use crate::report::Promise;
+use crate::report::Invariant;
 use bytes::Bytes;
 use hadal_env::{Clock, Conn, Env, Net, Random, Runtime};
 use hadal_proto::frame::{Ack, FrameKind};
@@ -14,7 +14,7 @@ pub(super) async fn serve(ctx: Ctx, env: SimEnv) {
     while let Some(conn) = env.net().accept().await {
         if conn.peer().name != "alice" {
             let detail = format!("{} was let in", conn.peer());
-            ctx.handle.violate(Promise::P8, detail);
+            ctx.handle.violate(Invariant::P8, detail);
         }
         let (ctx, env) = (ctx.clone(), env.clone());
         env.clone().spawn("connection", async move {
@@ -50,7 +50,7 @@ async fn calls(ctx: Ctx, env: QuicEnv, stream: CallStream<QuicConn>) {
             let length = u32::from_le_bytes(request[8..12].try_into().expect("a length"));
             if !is_pattern(id, 12, &request[12..]) {
                 let detail = format!("request {id:#x} arrived with other bytes");
-                ctx.handle.violate(Promise::P5, detail);
+                ctx.handle.violate(Invariant::P5, detail);
             }
             *ctx.log.borrow_mut().executed.entry(id).or_default() += 1;
             pause(&now, 40).await;
@@ -84,7 +84,7 @@ async fn append(ctx: Ctx, env: QuicEnv, stream: AppendReceiver<QuicConn>) {
         .is_some()
     {
         let detail = format!("stream {id:#x} was opened twice");
-        ctx.handle.violate(Promise::P5, detail);
+        ctx.handle.violate(Invariant::P5, detail);
     }
     let (mut frames, mut acks) = stream.into_parts();
     while let Ok(Some(frame)) = frames.next().await {
@@ -103,7 +103,7 @@ async fn append(ctx: Ctx, env: QuicEnv, stream: AppendReceiver<QuicConn>) {
                     "stream {id:#x}: frame {} of {length} bytes at {} where {} is due, or other bytes",
                     frame.head.sequence, frame.head.offset, received.bytes
                 );
-                ctx.handle.violate(Promise::P5, detail);
+                ctx.handle.violate(Invariant::P5, detail);
             }
             received.bytes += length as u64;
             received.finished = frame.head.kind == FrameKind::Finish;

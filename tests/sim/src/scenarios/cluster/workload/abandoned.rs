@@ -6,7 +6,7 @@ use super::super::model::content;
 use super::super::nodes::{BLOCK_BYTES, wait_ms};
 use super::{Client, Stream, check_bytes};
 use crate::node::NodeId;
-use crate::report::Promise;
+use crate::report::Invariant;
 use futures_util::future::select;
 use hadal_proto::client::{Request, Response};
 use std::pin::pin;
@@ -120,19 +120,19 @@ impl Client {
         };
         self.ctx.handle.count("tails recovered at once", 1);
         let file = self.file(id, |file| file.clone());
-        if let Err(words) = check_bytes(path, &file, &bytes) {
-            self.violate(Promise::P5, &words);
+        if let Err(message) = check_bytes(path, &file, &bytes) {
+            self.violate(Invariant::P5, &message);
         }
         // Checking now is safe: a node that is still running was also running when the lease was
         // recovered.
-        let owed = file.owed_in_the_end(&self.ctx.handle, &FinalFault::default());
+        let guaranteed = file.guaranteed_after_recovery(&self.ctx.handle, &FinalFault::default());
         let left = bytes.len() as u64;
-        if left < owed {
-            let words = format!(
-                "{path} has {left} bytes after its lease was recovered, owed are {owed} ({} flushed, {} synced, {} seen): {:?}",
+        if left < guaranteed {
+            let message = format!(
+                "{path} has {left} bytes after its lease was recovered, owed are {guaranteed} ({} flushed, {} synced, {} seen): {:?}",
                 file.flushed, file.synced, file.seen, file.witness
             );
-            self.violate(Promise::P4, &words);
+            self.violate(Invariant::P4, &message);
         }
     }
 
@@ -150,14 +150,14 @@ impl Client {
             }
         };
         self.ctx.handle.count("reads of open files", 1);
-        if let Err(words) = check_bytes(path, &file, &bytes) {
-            self.violate(Promise::P5, &words);
+        if let Err(message) = check_bytes(path, &file, &bytes) {
+            self.violate(Invariant::P5, &message);
         }
         let seen = bytes.len() as u64;
-        let owed = file.owed(&self.ctx.handle, &FinalFault::default());
-        if seen < owed {
-            let words = format!("{path}: a reader sees {seen} bytes, {owed} are owed");
-            self.violate(Promise::P4, &words);
+        let guaranteed = file.guaranteed(&self.ctx.handle, &FinalFault::default());
+        if seen < guaranteed {
+            let message = format!("{path}: a reader sees {seen} bytes, {guaranteed} are owed");
+            self.violate(Invariant::P4, &message);
         }
         Some(seen)
     }

@@ -3,7 +3,7 @@
 use super::super::model::{Attributes, Expected};
 use super::super::nodes::GROUPS;
 use super::Client;
-use crate::report::Promise;
+use crate::report::Invariant;
 use hadal_client::ClientError;
 use hadal_proto::client::{AclEntry, AclKind, Request};
 
@@ -68,7 +68,7 @@ impl Client {
 
     async fn set_owner(&mut self, id: usize, path: &str) {
         if self.rng.chance(1, 8) {
-            return self.give_away(path).await;
+            return self.try_change_owner(path).await;
         }
         let group = GROUPS[self.rng.below(GROUPS.len() as u64) as usize];
         let work = self.dfs.set_owner(path, None, Some(group));
@@ -78,7 +78,7 @@ impl Client {
     }
 
     /// Tries to change the owner, which only the superuser may do.
-    async fn give_away(&self, path: &str) {
+    async fn try_change_owner(&self, path: &str) {
         let work = self.dfs.set_owner(path, Some("mallory"), None);
         self.expect_denial(format!("chown {path}"), work).await;
     }
@@ -111,7 +111,7 @@ impl Client {
         let what = format!("setrep {replication} {path}");
         let work = async {
             if !self.dfs.set_replication(&path, replication).await? {
-                self.violate(Promise::P1, &format!("setrep {path} returned false"));
+                self.violate(Invariant::P1, &format!("setrep {path} returned false"));
             }
             Ok(())
         };

@@ -7,12 +7,12 @@ use super::super::nodes::BLOCK_BYTES;
 use super::Client;
 use crate::daemons::{datanode_address, datanode_name};
 use crate::hadoop::{self, Error, Writer};
-use crate::report::Promise;
+use crate::report::Invariant;
 use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::DatanodeInfoProto;
 
 /// Class name suffixes of the exceptions that must never occur, regardless of faults.
-const REFUSALS: [&str; 6] = [
+const FORBIDDEN_EXCEPTIONS: [&str; 6] = [
     exception::FILE_NOT_FOUND,
     exception::ACCESS_CONTROL,
     ".FileAlreadyExistsException",
@@ -35,10 +35,10 @@ impl Client {
         };
         tracing::info!("{what} over Hadoop's protocols: {error}");
         self.ctx.handle.count("hadoop operations failed", 1);
-        if matches!(&error, Error::Remote { class, .. } if REFUSALS.iter().any(|end| class.ends_with(end)))
+        if matches!(&error, Error::Remote { class, .. } if FORBIDDEN_EXCEPTIONS.iter().any(|end| class.ends_with(end)))
         {
             self.violate(
-                Promise::P1,
+                Invariant::P1,
                 &format!("{what} over Hadoop's protocols: {error}"),
             );
         }
@@ -108,7 +108,7 @@ impl Client {
             != wanted[range.start as usize..range.end as usize]
         {
             self.violate(
-                Promise::P5,
+                Invariant::P5,
                 &format!("{range:?} of {path} reads other bytes over Hadoop's protocols"),
             );
         }

@@ -24,7 +24,7 @@ const OPERATORS: &[Role] = &[Role::Namenode, Role::Admin];
 
 /// The permitted combinations of node, protocol, stream kinds and caller roles. Everything else is
 /// denied.
-const OPEN: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
+const ALLOWED: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
     (Role::Namenode, ProtocolId::Client, CALLS, CALLERS),
     (
         Role::Namenode,
@@ -50,7 +50,7 @@ const OPEN: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
 
 /// Returns whether a node denies a stream with this prelude. If the node admits the stream, it
 /// fails later on the malformed body.
-async fn refuses(env: SimEnv, address: SocketAddr, node: Expect, prelude: Prelude) -> bool {
+async fn is_denied(env: SimEnv, address: SocketAddr, node: Expect, prelude: Prelude) -> bool {
     let conn = env.net().connect(address, &node).await.expect("connected");
     let (mut send, mut recv) = conn.open().await.expect("opened");
     let mut bytes = encode(&prelude, conn.version()).to_vec();
@@ -96,7 +96,7 @@ fn strangers(world: &World) -> [(Role, NodeId); 5] {
 
 /// Every role tries every protocol and stream kind on every node.
 #[test]
-fn doors_open_to_the_right_roles_only() {
+fn protocols_admit_only_permitted_roles() {
     let cluster = Cluster::start(95, 1);
     let world = &cluster.world;
     for (caller, stranger) in strangers(world) {
@@ -107,9 +107,9 @@ fn doors_open_to_the_right_roles_only() {
             {
                 let prelude = Prelude { kind, protocol };
                 let node = Expect::node(*role, name.clone());
-                let knocking = refuses(world.env_of(stranger), *address, node, prelude);
-                let refused = world.block_on(stranger, knocking);
-                let mut open = OPEN.iter().filter(|(at, spoken, kinds, _)| {
+                let attempt = is_denied(world.env_of(stranger), *address, node, prelude);
+                let refused = world.block_on(stranger, attempt);
+                let mut open = ALLOWED.iter().filter(|(at, spoken, kinds, _)| {
                     at == role && *spoken == protocol && kinds.contains(&kind)
                 });
                 let may_enter = open.any(|(.., callers)| callers.contains(&caller));
@@ -120,18 +120,18 @@ fn doors_open_to_the_right_roles_only() {
 }
 
 /// The future result of a call.
-type Ended = Pin<Box<dyn Future<Output = Result<(), Fault>>>>;
+type CallFuture = Pin<Box<dyn Future<Output = Result<(), Fault>>>>;
 
 /// What a caller knows about the cluster.
-struct Known {
+struct ClusterFacts {
     info: NamespaceInfo,
     datanode: DatanodeUuid,
 }
 
 /// A function that makes a call on the given connection.
-type Call = fn(SimConn, &Known) -> Ended;
+type Call = fn(SimConn, &ClusterFacts) -> CallFuture;
 
-fn call<P: Protocol>(conn: SimConn, request: P::Request) -> Ended
+fn call<P: Protocol>(conn: SimConn, request: P::Request) -> CallFuture
 where
     P::Request: 'static,
     P::Response: 'static,
@@ -146,13 +146,13 @@ where
 }
 
 /// Deletes a file, optionally on behalf of another user.
-fn delete(conn: SimConn, user: Option<&str>) -> Ended {
+fn delete(conn: SimConn, user: Option<&str>) -> CallFuture {
     let proxied = user.map(|name| ProxiedUser {
         name: name.into(),
         may_be_superuser: true,
         client: None,
     });
-    let asked = ClientCall {
+    let body = ClientCall {
         client: ClientId(1),
         call: CallId(1),
         seen: TxId(0),
@@ -164,21 +164,21 @@ fn delete(conn: SimConn, user: Option<&str>) -> Ended {
         },
         trace: None,
     };
-    call::<ClientProtocol>(conn, asked)
+    call::<ClientProtocol>(conn, body)
 }
 
-fn of_the_lease(conn: SimConn, known: &Known, asked: election::Call) -> Ended {
+fn election_call(conn: SimConn, known: &ClusterFacts, body: election::Call) -> CallFuture {
     let request = election::Request {
         namespace_id: known.info.namespace_id,
-        call: asked,
+        call: body,
     };
     call::<ElectionProtocol>(conn, request)
 }
 
-fn of_the_journal(conn: SimConn, known: &Known, asked: qjournal::Call) -> Ended {
+fn journal_call(conn: SimConn, known: &ClusterFacts, body: qjournal::Call) -> CallFuture {
     let request = qjournal::Request {
         namespace_id: known.info.namespace_id,
-        call: asked,
+        call: body,
     };
     call::<QjournalProtocol>(conn, request)
 }
@@ -190,7 +190,7 @@ const USURPER: Epoch = Epoch(1_000);
 
 /// Calls that exceed the caller's privileges. Each entry holds a description, the target node, and
 /// the roles that are denied even though they may use the protocol.
-const TOO_FAR: [(&str, Role, &[Role], Call); 9] = [
+const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
     (
         "speak for the superuser",
         Role::Namenode,
@@ -229,7 +229,7 @@ const TOO_FAR: [(&str, Role, &[Role], Call); 9] = [
                 last_epoch: Epoch(0),
                 serving: false,
             };
-            of_the_lease(conn, known, election::Call::Lease { lease })
+            election_call(conn, known, election::Call::Lease { lease })
         },
     ),
     (
@@ -238,7 +238,7 @@ const TOO_FAR: [(&str, Role, &[Role], Call); 9] = [
         NO_NAMENODES,
         |conn, known| {
             let (term, seq) = (u64::MAX, u64::MAX);
-            of_the_lease(conn, known, election::Call::Release { term, seq })
+            election_call(conn, known, election::Call::Release { term, seq })
         },
     ),
     (
@@ -251,7 +251,7 @@ const TOO_FAR: [(&str, Role, &[Role], Call); 9] = [
                 seq: u64::MAX,
                 to: "nn9".into(),
             };
-            of_the_lease(conn, known, reserve)
+            election_call(conn, known, reserve)
         },
     ),
     (
@@ -264,7 +264,7 @@ const TOO_FAR: [(&str, Role, &[Role], Call); 9] = [
                 initial: false,
                 force: true,
             };
-            of_the_journal(conn, known, format)
+            journal_call(conn, known, format)
         },
     ),
     (
@@ -277,7 +277,7 @@ const TOO_FAR: [(&str, Role, &[Role], Call); 9] = [
                 epoch: USURPER,
                 claim: 1,
             };
-            of_the_journal(conn, known, claim)
+            journal_call(conn, known, claim)
         },
     ),
     (
@@ -289,13 +289,13 @@ const TOO_FAR: [(&str, Role, &[Role], Call); 9] = [
                 epoch: USURPER,
                 below: TxId(u64::MAX),
             };
-            of_the_journal(conn, known, purge)
+            journal_call(conn, known, purge)
         },
     ),
 ];
 
 /// Sends an admin request to the NameNode or the JournalNode.
-fn ask(cluster: &Cluster, role: Role, request: Request) -> Response {
+fn send_admin(cluster: &Cluster, role: Role, request: Request) -> Response {
     let [namenode, journalnode, _] = nodes();
     let (_, name, address) = match role {
         Role::Journalnode => journalnode,
@@ -311,37 +311,38 @@ fn ask(cluster: &Cluster, role: Role, request: Request) -> Response {
 /// Access to a protocol does not grant access to all of its calls. Denied calls are logged and have
 /// no effect.
 #[test]
-fn calls_that_go_too_far_are_refused() {
+fn calls_beyond_role_privileges_are_denied() {
     let cluster = Cluster::start(96, 1);
-    let Response::Status { status } = ask(&cluster, Role::Namenode, Request::GetStatus) else {
+    let Response::Status { status } = send_admin(&cluster, Role::Namenode, Request::GetStatus)
+    else {
         panic!("a status");
     };
-    let report = ask(&cluster, Role::Namenode, Request::DatanodeReport);
+    let report = send_admin(&cluster, Role::Namenode, Request::DatanodeReport);
     let Response::Datanodes {
         nodes: datanodes, ..
     } = report
     else {
         panic!("a report");
     };
-    let known = Known {
+    let known = ClusterFacts {
         info: status.info,
         datanode: datanodes[0].uuid,
     };
-    let epochs = || match ask(&cluster, Role::Journalnode, Request::JournalStats) {
+    let epochs = || match send_admin(&cluster, Role::Journalnode, Request::JournalStats) {
         Response::JournalStats { stats } => (stats.promised, stats.writer),
         other => panic!("{other:?}"),
     };
     let before = epochs();
     let world = &cluster.world;
     for (caller, stranger) in strangers(world) {
-        let calls = TOO_FAR.into_iter();
+        let calls = FORBIDDEN_CALLS.into_iter();
         for (what, at, _, make) in calls.filter(|(_, _, callers, _)| callers.contains(&caller)) {
             let node = nodes().into_iter().find(|(role, ..)| *role == at);
             let (role, name, address) = node.expect("there is one");
             let (env, node) = (world.env_of(stranger), Expect::node(role, name));
             let (outcome, log) = logged(|| {
-                let dialling = async move { env.net().connect(address, &node).await };
-                let conn = world.block_on(stranger, dialling).expect("connected");
+                let dialing = async move { env.net().connect(address, &node).await };
+                let conn = world.block_on(stranger, dialing).expect("connected");
                 world.block_on(stranger, make(conn, &known))
             });
             let fault = outcome.expect_err(what);
@@ -350,8 +351,8 @@ fn calls_that_go_too_far_are_refused() {
                 FaultClass::Forbidden,
                 "{caller}, {what}: {fault}"
             );
-            let told = format!("refused: {fault}");
-            assert!(log.contains(&told), "{caller}, {what}: {log}");
+            let expected = format!("refused: {fault}");
+            assert!(log.contains(&expected), "{caller}, {what}: {log}");
         }
     }
     assert_eq!(epochs(), before);
@@ -362,7 +363,7 @@ fn calls_that_go_too_far_are_refused() {
 /// One stream's header may be blocked by data on later streams, so the DataNode must read those
 /// first.
 #[test]
-fn a_datanode_looks_at_later_streams_while_one_lacks_its_header() {
+fn stream_without_header_does_not_block_later_streams() {
     let cluster = Cluster::start(95, 1);
     let user = cluster.world.add_client("many");
     let env = cluster.world.env_of(user);

@@ -4,7 +4,7 @@
 /// operations mask bugs in others. For example, if no client removes files by name, any file that
 /// vanishes indicates a bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Habits {
+pub struct OperationMix {
     /// The number of paths that the clients share.
     pub names: u64,
     /// Whether clients delete and replace files by name.
@@ -21,7 +21,7 @@ pub struct Habits {
     pub soft_limit_ms: u64,
 }
 
-impl Habits {
+impl OperationMix {
     /// Derives a subset of operations from the bits of `random`.
     #[must_use]
     pub fn of(random: u64, block_bytes: u64, soft_limit_ms: u64) -> Self {
