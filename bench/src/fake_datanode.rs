@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use hadal_proto::datanode::{
-    BlockReport, DigestAsk, DigestReport, DigestRound, Newest, REPORT_PART_MAX, Registration,
+    BlockReport, DigestReport, DigestRequest, DigestRound, Newest, REPORT_PART_MAX, Registration,
     ReportEntries, Request, Response, StorageReport,
 };
 use hadal_proto::encode;
@@ -211,7 +211,7 @@ impl FakeDatanode {
             };
             match next {
                 None => return Ok(traffic),
-                Some(DigestAsk::Full) => {
+                Some(DigestRequest::Full) => {
                     for part in self.parts() {
                         call(encode(&part, FormatVersion::RELEASED))?;
                     }
@@ -222,27 +222,27 @@ impl FakeDatanode {
         }
     }
 
-    fn round(&self, ask: Option<&DigestAsk>) -> Request {
+    fn round(&self, ask: Option<&DigestRequest>) -> Request {
         let round = match ask {
             None => DigestRound::Root {
                 replicas: self.tree.replicas(),
                 digest: self.tree.root(),
             },
-            Some(DigestAsk::Nodes) => DigestRound::Nodes {
+            Some(DigestRequest::Nodes) => DigestRound::Nodes {
                 digests: self.tree.nodes().to_vec(),
             },
-            Some(DigestAsk::Leaves { of }) => DigestRound::Leaves {
+            Some(DigestRequest::Leaves { of }) => DigestRound::Leaves {
                 of: of.clone(),
                 digests: of
                     .iter()
                     .flat_map(|node| self.tree.leaves(usize::from(*node)))
                     .collect(),
             },
-            Some(DigestAsk::Replicas { leaves }) => DigestRound::Replicas {
+            Some(DigestRequest::Replicas { leaves }) => DigestRound::Replicas {
                 leaves: leaves.clone(),
                 finalized: self.in_leaves(leaves),
             },
-            Some(DigestAsk::Full) => unreachable!("answered by a full report"),
+            Some(DigestRequest::Full) => unreachable!("answered by a full report"),
         };
         Request::DigestReport {
             report: DigestReport {

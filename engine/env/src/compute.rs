@@ -25,7 +25,7 @@ pub trait Compute {
     }
 
     /// Returns whether this machine currently has more runnable threads than CPUs.
-    fn are_processors_short(&self) -> bool {
+    fn is_cpu_contended(&self) -> bool {
         false
     }
 
@@ -33,7 +33,7 @@ pub trait Compute {
     /// lower priority and pauses while other threads need the CPUs. `step` does part of the work
     /// and returns the result once all of it is done. Pauses happen only between steps, so each
     /// step should take well under a millisecond.
-    fn compute_gently<T: Send + 'static>(
+    fn compute_low_priority<T: Send + 'static>(
         &self,
         mut step: impl FnMut() -> Option<T> + Send + 'static,
     ) -> impl Future<Output = T> + 'static {

@@ -80,14 +80,14 @@ impl Compute for Cores {
         async move { task.await.expect("a panic in the work ends the process") }
     }
 
-    fn are_processors_short(&self) -> bool {
+    fn is_cpu_contended(&self) -> bool {
         let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
         runnable(&load).is_some_and(|threads| threads > *ONLINE)
     }
 
     /// Uses a dedicated thread, because a thread's priority cannot be raised again once it has been
     /// lowered.
-    fn compute_gently<T: Send + 'static>(
+    fn compute_low_priority<T: Send + 'static>(
         &self,
         mut step: impl FnMut() -> Option<T> + Send + 'static,
     ) -> impl Future<Output = T> + 'static {

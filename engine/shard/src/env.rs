@@ -65,15 +65,15 @@ impl<N: Net> Compute for ShardEnv<N> {
         Cores.compute(work)
     }
 
-    fn are_processors_short(&self) -> bool {
-        Cores.are_processors_short()
+    fn is_cpu_contended(&self) -> bool {
+        Cores.is_cpu_contended()
     }
 
-    fn compute_gently<T: Send + 'static>(
+    fn compute_low_priority<T: Send + 'static>(
         &self,
         step: impl FnMut() -> Option<T> + Send + 'static,
     ) -> impl Future<Output = T> + 'static {
-        Cores.compute_gently(step)
+        Cores.compute_low_priority(step)
     }
 }
 

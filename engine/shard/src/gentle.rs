@@ -173,7 +173,7 @@ mod tests {
         let priority = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
         let there = runtime
             .unwrap()
-            .block_on(Cores.compute_gently(move || Some(priority())));
+            .block_on(Cores.compute_low_priority(move || Some(priority())));
         assert!(there >= priority() + NICENESS || there == 19, "{there}");
     }
 }

@@ -52,7 +52,7 @@ impl Cluster {
     /// Returns the nameservice directories in `dir` that match no configured nameservice. These are
     /// left behind when a nameservice is removed or accidentally renamed.
     #[must_use]
-    pub fn strangers_in(&self, dir: &Path) -> Vec<PathBuf> {
+    pub fn unknown_nameservice_dirs(&self, dir: &Path) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(dir.join(SUBDIR));
         let dirs = entries.into_iter().flatten().flatten();
         let is_known = |dir: &Path| {
@@ -219,11 +219,11 @@ mod tests {
     #[test]
     fn data_of_renamed_nameservice_is_detected() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(cluster().strangers_in(dir.path()).is_empty());
+        assert!(cluster().unknown_nameservice_dirs(dir.path()).is_empty());
         for name in ["pond", "puddle"] {
             std::fs::create_dir_all(dir.path().join(SUBDIR).join(name)).unwrap();
         }
-        let unknown = cluster().strangers_in(dir.path());
+        let unknown = cluster().unknown_nameservice_dirs(dir.path());
         assert_eq!(unknown, [dir.path().join("nameservices/puddle")]);
     }
 

@@ -39,7 +39,7 @@ pub(crate) fn load_for_namenode(args: &NodeArgs) -> Result<Config> {
 
 /// Warns about data in a node's directory that belongs to no configured nameservice.
 pub(crate) fn warn_about_unknown_nameservices(cluster: &Cluster, dir: &Path) {
-    for stranger in cluster.strangers_in(dir) {
+    for stranger in cluster.unknown_nameservice_dirs(dir) {
         tracing::warn!(
             "{} belongs to a nameservice that cluster.nameservices does not name: if that was renamed, stop this node and rename the directory, too",
             stranger.display()

@@ -162,7 +162,7 @@ impl Nemesis {
                 self.inject(fault);
             }
         }
-        make_whole(&self.handle, &self.nodes);
+        repair_all(&self.handle, &self.nodes);
     }
 
     fn restart_some(&mut self) {
@@ -311,7 +311,7 @@ impl Nemesis {
 
 /// Repairs the links, disks and processes of these nodes. From this point on, the system is
 /// required to make progress. Flipped bits are not restored, and clocks keep drifting.
-pub fn make_whole(handle: &Handle, nodes: &[NodeId]) {
+pub fn repair_all(handle: &Handle, nodes: &[NodeId]) {
     handle.heal();
     for node in nodes {
         let disk = handle.disk_of(*node);

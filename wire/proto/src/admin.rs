@@ -211,7 +211,7 @@ wire_struct! {
         /// Every location of the blocks in this page.
         pub holders: Vec<ReplicaTarget>,
         /// The blocks, each with its locations.
-        pub blocks: Vec<HeldBy>,
+        pub blocks: Vec<BlockHolders>,
         /// Where the next page starts, or `None` if this is the last page.
         pub next: Option<u64>,
     }
@@ -219,7 +219,7 @@ wire_struct! {
 
 wire_struct! {
     /// A block and the DataNodes that store it.
-    pub struct HeldBy {
+    pub struct BlockHolders {
         /// The block's ID, generation stamp and length.
         pub block: Block,
         /// Indices into the page's `holders`.

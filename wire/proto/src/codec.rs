@@ -265,39 +265,39 @@ pub fn decode<T: Wire>(bytes: Bytes, version: FormatVersion) -> Result<T, Decode
 /// # Panics
 /// See [`encode`].
 #[must_use]
-pub fn encode_kept<T: Wire>(value: &T, version: FormatVersion) -> Bytes {
+pub fn encode_versioned<T: Wire>(value: &T, version: FormatVersion) -> Bytes {
     let mut bytes = Vec::with_capacity(64.max(2 + T::MIN_LEN));
-    put_kept(&mut bytes, value, version);
+    put_versioned(&mut bytes, value, version);
     Bytes::from(bytes)
 }
 
-/// Like [`encode_kept`], but appends to `bytes`.
+/// Like [`encode_versioned`], but appends to `bytes`.
 ///
 /// # Panics
 /// See [`encode`].
-pub fn put_kept<T: Wire>(bytes: &mut Vec<u8>, value: &T, version: FormatVersion) {
+pub fn put_versioned<T: Wire>(bytes: &mut Vec<u8>, value: &T, version: FormatVersion) {
     bytes.extend_from_slice(&version.0.to_le_bytes());
     put(bytes, value, version);
 }
 
-/// Decodes a value written by [`encode_kept`].
+/// Decodes a value written by [`encode_versioned`].
 ///
 /// # Errors
 /// Returns [`DecodeError::Version`] if the version is outside `readable`. Otherwise fails in the
 /// same cases as [`decode`].
-pub fn decode_kept<T: Wire>(bytes: Bytes, readable: FormatRange) -> Result<T, DecodeError> {
-    let found = kept_version(&bytes)?;
+pub fn decode_versioned<T: Wire>(bytes: Bytes, readable: FormatRange) -> Result<T, DecodeError> {
+    let found = peek_version(&bytes)?;
     if !readable.contains(found) {
         return Err(DecodeError::Version { found, readable });
     }
     decode(bytes.slice(2..), found)
 }
 
-/// Reads the version of a value written by [`encode_kept`].
+/// Reads the version of a value written by [`encode_versioned`].
 ///
 /// # Errors
 /// Returns [`DecodeError::Truncated`] if the input is too short.
-pub fn kept_version(bytes: &[u8]) -> Result<FormatVersion, DecodeError> {
+pub fn peek_version(bytes: &[u8]) -> Result<FormatVersion, DecodeError> {
     let version = bytes.first_chunk::<2>();
     let version = version.ok_or(DecodeError::Truncated {
         what: "format version",

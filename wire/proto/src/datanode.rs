@@ -159,7 +159,7 @@ wire_enum! {
             claim: Claim,
             /// What to send in the next round, which uses the same report slot. `None` if the
             /// report is complete.
-            ask: Option<DigestAsk>,
+            ask: Option<DigestRequest>,
         },
         /// Response to `BeginAppend`.
         6 => NewStamp {
@@ -401,7 +401,7 @@ wire_enum! {
 
 wire_enum! {
     /// What a NameNode requests next when its own digest for a storage does not match.
-    pub enum DigestAsk {
+    pub enum DigestRequest {
         /// The children of the root.
         0 => Nodes,
         /// The leaves under these children of the root, which are listed in ascending order.

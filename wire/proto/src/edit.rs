@@ -1,6 +1,6 @@
 //! Namespace edits. Every mutation is a single [`Edit`], and applying edits is the only way to
 //! change the tree. A journal record holds the format version followed by the `Edit`
-//! (`encode_kept`). `CONTRIBUTING.md` explains how to change an edit without breaking upgrades.
+//! (`encode_versioned`). `CONTRIBUTING.md` explains how to change an edit without breaking upgrades.
 //!
 //! Edits record outcomes (resolved inode IDs, absolute times, allocated IDs) rather than requests,
 //! so replay needs no clock, randomness or permission checks.

@@ -30,7 +30,9 @@ pub mod qjournal;
 pub mod transfer;
 pub mod upgrade;
 
-pub use codec::{DecodeError, Input, Output, Wire, decode, decode_kept, encode, encode_kept};
+pub use codec::{
+    DecodeError, Input, Output, Wire, decode, decode_versioned, encode, encode_versioned,
+};
 pub use fault::{Fault, FaultClass, JavaException};
 pub use path::{check_new_path, inode_path};
 pub use protocol::{Protocol, ProtocolId};

@@ -446,7 +446,7 @@ pub struct Record {
     pub epoch: Epoch,
     /// The record's transaction ID.
     pub txid: TxId,
-    /// The edit, encoded with its version (`codec::encode_kept`).
+    /// The edit, encoded with its version (`codec::encode_versioned`).
     pub op: Bytes,
 }
 

@@ -122,7 +122,7 @@ every_variant! {
     variants_of_datanode_requests: datanode::Request,
     variants_of_datanode_responses: datanode::Response,
     variants_of_digest_rounds: datanode::DigestRound,
-    variants_of_digest_requests: datanode::DigestAsk,
+    variants_of_digest_requests: datanode::DigestRequest,
     variants_of_datanode_actions: datanode::Action,
     variants_of_journal_calls: qjournal::Call,
     variants_of_journal_responses: qjournal::Response,

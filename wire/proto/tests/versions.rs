@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use hadal_proto::client::{ClientCall, Request};
 use hadal_proto::edit::{Edit, EditOp};
-use hadal_proto::{Fault, FaultClass, Wire, decode, decode_kept, encode, encode_kept};
+use hadal_proto::{Fault, FaultClass, Wire, decode, decode_versioned, encode, encode_versioned};
 use hadal_types::{
     BlockPoolId, CallId, ClientId, ClusterId, FormatRange, FormatVersion, InodeId, NamespaceInfo,
     TxId,
@@ -20,9 +20,9 @@ fn bytes_of(hex: &str) -> Bytes {
 
 /// Checks the on-disk encoding, which starts with the format version.
 fn assert_stored_as<T: Wire + PartialEq + Debug>(value: &T, hex: &str) {
-    assert_eq!(encode_kept(value, FIRST), bytes_of(hex));
+    assert_eq!(encode_versioned(value, FIRST), bytes_of(hex));
     assert_eq!(
-        decode_kept(bytes_of(hex), FormatRange::KNOWN).as_ref(),
+        decode_versioned(bytes_of(hex), FormatRange::KNOWN).as_ref(),
         Ok(value)
     );
 }
@@ -133,8 +133,10 @@ fn older_versions_omit_new_fields_and_variants() {
 #[test]
 fn newer_version_is_rejected_with_clear_error() {
     let readable = FormatRange::default();
-    let newer = encode_kept(&5u64, FormatVersion(readable.newest.0 + 1));
-    let error = decode_kept::<u64>(newer, readable).unwrap_err().to_string();
+    let newer = encode_versioned(&5u64, FormatVersion(readable.newest.0 + 1));
+    let error = decode_versioned::<u64>(newer, readable)
+        .unwrap_err()
+        .to_string();
     assert!(
         error.contains("version 2") && error.contains("start the newer software"),
         "{error}"

@@ -242,7 +242,7 @@ impl PendingWake {
     /// Whether dropping this has no effect, either because the sender is already running or because
     /// an earlier response will wake it.
     #[must_use]
-    pub fn wakes_nobody(&self) -> bool {
+    pub fn is_noop(&self) -> bool {
         self.0.iter().all(Option::is_none)
     }
 }

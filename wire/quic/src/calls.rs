@@ -40,7 +40,7 @@ pub enum CallError {
     Fault(Fault),
     /// The response is not a valid message for this protocol.
     #[error("the answer cannot be decoded: {0}")]
-    BadAnswer(DecodeError),
+    BadResponse(DecodeError),
 }
 
 impl CallError {
@@ -49,7 +49,7 @@ impl CallError {
     pub fn fault(&self) -> Option<&Fault> {
         match self {
             Self::Fault(fault) => Some(fault),
-            Self::Net(_) | Self::BadAnswer(_) => None,
+            Self::Net(_) | Self::BadResponse(_) => None,
         }
     }
 
@@ -63,7 +63,7 @@ impl CallError {
                 NetErrorKind::Untrusted | NetErrorKind::Incompatible
             ),
             Self::Fault(fault) => fault.is_retriable(),
-            Self::BadAnswer(_) => false,
+            Self::BadResponse(_) => false,
         }
     }
 
@@ -198,7 +198,7 @@ impl<P: Protocol> CallClient<P> {
         match hadal_proto::decode::<Answer<P::Response>>(body, shared.version) {
             Ok(Answer(Ok(response))) => Ok(response),
             Ok(Answer(Err(fault))) => Err(CallError::Fault(fault)),
-            Err(error) => Err(CallError::BadAnswer(error)),
+            Err(error) => Err(CallError::BadResponse(error)),
         }
     }
 

@@ -34,14 +34,14 @@ pub async fn open_read<C: Conn, H: Wire, R: Wire>(
             )));
         }
         Err(StreamError::Net(error)) => return Err(CallError::ended(error)),
-        Err(StreamError::Malformed(error)) => return Err(CallError::BadAnswer(error)),
+        Err(StreamError::Malformed(error)) => return Err(CallError::BadResponse(error)),
         Err(error) => return Err(CallError::Net(malformed("reply", &error))),
     };
     let version = conn.version();
     match hadal_proto::decode::<Answer<R>>(bytes, version) {
         Ok(Answer(Ok(reply))) => Ok((reply, FrameReceiver::new(reader, version))),
         Ok(Answer(Err(fault))) => Err(CallError::Fault(fault)),
-        Err(error) => Err(CallError::BadAnswer(error)),
+        Err(error) => Err(CallError::BadResponse(error)),
     }
 }
 

@@ -68,7 +68,7 @@ impl<D: Disk> SegmentCopy<D> {
         let batch = Batch::verify(framed, self.next, self.digest)?;
         let (low, high) = batch.epochs();
         if low < self.epoch {
-            return Err(crate::BatchError::EpochWentDown {
+            return Err(crate::BatchError::EpochDecreased {
                 before: self.epoch,
                 found: low,
             }

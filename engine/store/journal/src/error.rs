@@ -36,7 +36,7 @@ pub enum BatchError {
     },
     /// A record's epoch is lower than its predecessor's. Epochs must never decrease within a log.
     #[error("epoch {found} behind epoch {before}")]
-    EpochWentDown {
+    EpochDecreased {
         /// The previous record's epoch.
         before: Epoch,
         /// This record's epoch.

@@ -229,7 +229,7 @@ impl Batch {
                 });
             }
             if record.epoch < batch.epoch_high {
-                return Err(BatchError::EpochWentDown {
+                return Err(BatchError::EpochDecreased {
                     before: batch.epoch_high,
                     found: record.epoch,
                 });
@@ -444,7 +444,7 @@ mod tests {
         frame(&mut two, Epoch(2), TxId(7), b"c");
         assert_eq!(
             verify(&two, 5),
-            BatchError::EpochWentDown {
+            BatchError::EpochDecreased {
                 before: Epoch(3),
                 found: Epoch(2)
             }

@@ -100,7 +100,7 @@ impl<D: Disk> Open<D> {
             });
         }
         if batch.epochs().0 < self.epoch {
-            return Err(BatchError::EpochWentDown {
+            return Err(BatchError::EpochDecreased {
                 before: self.epoch,
                 found: batch.epochs().0,
             }

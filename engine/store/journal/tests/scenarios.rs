@@ -141,7 +141,7 @@ fn out_of_sequence_batches_are_rejected() {
         let older = journal.append(batch(1, 4, 4, before)).await;
         assert!(matches!(
             older,
-            Err(JournalError::Batch(BatchError::EpochWentDown { .. }))
+            Err(JournalError::Batch(BatchError::EpochDecreased { .. }))
         ));
         assert_eq!(disk.content(in_progress(1)), whole, "nothing was written");
         append(&journal, 2, 4, 4).await.unwrap();

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use hadal_proto::edit::{Edit, EditOp, PipelineMember};
-use hadal_proto::{DecodeError, decode_kept};
+use hadal_proto::{DecodeError, decode_versioned};
 use hadal_types::{
     Block, BlockId, ClientId, Epoch, FormatRange, FormatVersion, GenerationStamp, InodeId, TxId,
 };
@@ -106,7 +106,7 @@ fn write(out: &mut dyn Write, view: SegmentView, processor: Processor) -> Result
 }
 
 fn edit_of(payload: Bytes) -> Result<Edit, DecodeError> {
-    decode_kept(payload, FormatRange::KNOWN)
+    decode_versioned(payload, FormatRange::KNOWN)
 }
 
 fn xml(out: &mut dyn Write, opcode: &str, fields: &Fields) -> std::io::Result<()> {

@@ -15,7 +15,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use hadal_proto::client::BadReplica;
-use hadal_proto::datanode::{ChangeKind, DigestAsk, ReplicaChange};
+use hadal_proto::datanode::{ChangeKind, DigestRequest, ReplicaChange};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, DatanodeUuid, Planted, Random, StorageUuid, Tick};
 
@@ -56,7 +56,7 @@ pub struct Actor {
     /// The storage that the NameNode has granted a report slot for, until that report starts.
     granted: Option<StorageUuid>,
     /// What the NameNode requested for the next round of the current digest report.
-    next_round: Option<(StorageUuid, DigestAsk)>,
+    next_round: Option<(StorageUuid, DigestRequest)>,
     /// Storages whose next report must be a full report because an operator requested one.
     full: BTreeSet<StorageUuid>,
     report_in_flight: bool,
@@ -266,7 +266,7 @@ impl Actor {
 
     /// Handles the response to a round of a digest report. The report is complete if the NameNode
     /// requests nothing more.
-    pub fn handle_digest(&mut self, now: Tick, storage: StorageUuid, ask: Option<DigestAsk>) {
+    pub fn handle_digest(&mut self, now: Tick, storage: StorageUuid, ask: Option<DigestRequest>) {
         match ask {
             None => self.handle_report_done(now, storage),
             Some(ask) if self.report_in_flight => {
@@ -497,11 +497,11 @@ impl Actor {
         self.report_in_flight = true;
         // All rounds of a digest report share one report ID. A full report that follows them gets a
         // new ID.
-        if ask.is_none() || ask == Some(DigestAsk::Full) {
+        if ask.is_none() || ask == Some(DigestRequest::Full) {
             self.report_id += 1;
         }
         let report_id = self.report_id;
-        let is_full = ask == Some(DigestAsk::Full)
+        let is_full = ask == Some(DigestRequest::Full)
             || (ask.is_none() && (self.full.contains(&storage) || !self.config.digest_reports));
         Some(if is_full {
             ActorOutput::SendReport {

@@ -11,7 +11,7 @@ use crate::steps::{Budget, partition_at};
 use crate::view::View;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use hadal_proto::admin::{BlocksPage, HeldBy};
+use hadal_proto::admin::{BlockHolders, BlocksPage};
 use hadal_proto::datanode::Action;
 use hadal_types::DatanodeUuid;
 
@@ -89,7 +89,7 @@ impl BlockManager {
                     })
                 });
                 let holders = holders.collect();
-                page.blocks.push(HeldBy {
+                page.blocks.push(BlockHolders {
                     block: entry.block(),
                     holders,
                 });

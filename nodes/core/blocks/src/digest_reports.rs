@@ -13,7 +13,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_proto::datanode::{
-    DigestAsk, DigestReport, DigestRound, REPORT_PART_MAX, ReportEntries, Response,
+    DigestReport, DigestRequest, DigestRound, REPORT_PART_MAX, ReportEntries, Response,
 };
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{
@@ -45,7 +45,7 @@ impl BlockManager {
         check(&report.round)?;
         let ask = if !self.config.digest_reports {
             self.admit_report(storage)?;
-            Some(DigestAsk::Full)
+            Some(DigestRequest::Full)
         } else if self.nodes.storage(storage).last_report == Some(report.report_id) {
             None
         } else {
@@ -64,7 +64,7 @@ impl BlockManager {
         node: u32,
         storage: u32,
         report: &DigestReport,
-    ) -> Result<Option<DigestAsk>, Fault> {
+    ) -> Result<Option<DigestRequest>, Fault> {
         let applied = self.nodes.node(node).incremental;
         let is_list = matches!(report.round, DigestRound::Replicas { .. });
         let fits = if is_list {
@@ -99,7 +99,7 @@ impl BlockManager {
                 } = session;
                 self.conclude_report(storage, report_id, acknowledged, tally);
             }
-            Some(DigestAsk::Full) => {}
+            Some(DigestRequest::Full) => {}
             Some(_) => self.nodes.storage_mut(storage).digest = Some(session),
         }
         Ok(ask)
@@ -140,7 +140,7 @@ impl BlockManager {
         storage: u32,
         session: &mut DigestSession,
         report: &DigestReport,
-    ) -> Result<Option<DigestAsk>, Fault> {
+    ) -> Result<Option<DigestRequest>, Fault> {
         Ok(match &report.round {
             DigestRound::Root { digest, .. } => {
                 let leaves = self.expected_leaves(storage);
@@ -149,11 +149,11 @@ impl BlockManager {
                     session.tally.added += self.confirm_leaves(storage, 0, DIGEST_LEAVES - 1);
                     None
                 } else if leaves.iter().all(|leaf| *leaf == Digest::default()) {
-                    Some(DigestAsk::Full)
+                    Some(DigestRequest::Full)
                 } else if Planted::TrustAnyDigest.is_on() {
                     None
                 } else {
-                    Some(DigestAsk::Nodes)
+                    Some(DigestRequest::Nodes)
                 }
             }
             DigestRound::Nodes { digests } => {
@@ -170,7 +170,7 @@ impl BlockManager {
                         of.push(node);
                     }
                 }
-                (!of.is_empty()).then_some(DigestAsk::Leaves { of })
+                (!of.is_empty()).then_some(DigestRequest::Leaves { of })
             }
             DigestRound::Leaves { of, digests } => {
                 let leaves = self.expected_leaves(storage);
@@ -235,11 +235,11 @@ impl BlockManager {
         }
     }
 
-    fn next_leaves(&self, session: &DigestSession) -> Option<DigestAsk> {
+    fn next_leaves(&self, session: &DigestSession) -> Option<DigestRequest> {
         match session.awaited.len() {
             0 => None,
-            n if n > LEAVES_MAX => Some(DigestAsk::Full),
-            _ => Some(DigestAsk::Replicas {
+            n if n > LEAVES_MAX => Some(DigestRequest::Full),
+            _ => Some(DigestRequest::Replicas {
                 leaves: session.awaited.iter().copied().collect(),
             }),
         }

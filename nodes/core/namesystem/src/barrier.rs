@@ -8,7 +8,7 @@ use crate::output::{Answer, Output};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use hadal_proto::codec::put_kept;
+use hadal_proto::codec::put_versioned;
 use hadal_proto::edit::Edit;
 use hadal_types::{FormatVersion, TxId};
 
@@ -60,7 +60,7 @@ impl Barrier {
             self.first = txid;
         }
         debug_assert_eq!(self.first.0 + self.ends.len() as u64, txid.0);
-        put_kept(&mut self.buffer, edit, version);
+        put_versioned(&mut self.buffer, edit, version);
         self.ends.push(self.buffer.len());
     }
 

@@ -52,7 +52,7 @@ impl Default for CheckpointConfig {
 
 /// The next action for the driver to take.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum CheckpointOrder {
+pub enum CheckpointCommand {
     /// Save an image that includes all applied edits. Report the result with
     /// [`Checkpointer::handle_saved`] or [`Checkpointer::handle_save_failed`].
     Save,
@@ -183,13 +183,13 @@ impl Checkpointer {
     }
 
     /// Returns the next command for the driver, if any. `applied` is the last edit applied locally.
-    pub fn poll_order(&mut self, now: Tick, applied: TxId) -> Option<CheckpointOrder> {
+    pub fn poll_command(&mut self, now: Tick, applied: TxId) -> Option<CheckpointCommand> {
         if self.work.is_some() || self.next_check == Tick::NEVER || now < self.prevented_until {
             return None;
         }
         if let Some(targets) = self.due_uploads(now) {
             self.work = Some(Work::Uploading(targets.clone()));
-            return Some(CheckpointOrder::Upload {
+            return Some(CheckpointCommand::Upload {
                 txid: self.image,
                 targets,
             });
@@ -205,10 +205,10 @@ impl Checkpointer {
             return None;
         }
         self.work = Some(Work::Saving);
-        Some(CheckpointOrder::Save)
+        Some(CheckpointCommand::Save)
     }
 
-    /// Returns when [`Self::poll_order`] should be called next if no other event occurs.
+    /// Returns when [`Self::poll_command`] should be called next if no other event occurs.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         if self.work.is_some() || self.next_check == Tick::NEVER {

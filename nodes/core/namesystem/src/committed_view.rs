@@ -14,7 +14,7 @@ use crate::tree::Tree;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use hadal_proto::decode_kept;
+use hadal_proto::decode_versioned;
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_types::{FormatRange, InodeId, TxId};
 
@@ -147,7 +147,7 @@ impl CommittedView {
                     continue;
                 }
                 let edit: Edit =
-                    decode_kept(record.clone(), FormatRange::KNOWN).expect("encoded here");
+                    decode_versioned(record.clone(), FormatRange::KNOWN).expect("encoded here");
                 let applied = state.apply(&edit, &mut effects);
                 assert_eq!(applied.0, at, "there are no gaps between the batches");
                 effects.clear();

@@ -72,7 +72,9 @@ mod walk;
 mod walks;
 
 pub use caller::Caller;
-pub use checkpointer::{CheckpointConfig, CheckpointOrder, Checkpointer, Unwanted, UploadOutcome};
+pub use checkpointer::{
+    CheckpointCommand, CheckpointConfig, Checkpointer, Unwanted, UploadOutcome,
+};
 pub use config::NamesystemConfig;
 pub use image::{
     ChunkDone, ChunkWork, ImageError, ImageLoader, ImagePiece, ImageSource, Loaded, LocationSource,

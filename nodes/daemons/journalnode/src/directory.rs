@@ -7,8 +7,8 @@ use crate::records::edits;
 use bytes::Bytes;
 use hadal_env::Disk;
 use hadal_env::Notify;
-use hadal_proto::codec::kept_version;
-use hadal_proto::encode_kept;
+use hadal_proto::codec::peek_version;
+use hadal_proto::encode_versioned;
 use hadal_proto::qjournal::{CommitMark, Edits, Records};
 use hadal_qjournal::acceptor::{AcceptorRecord, FetchId, StoreOp};
 use hadal_types::{FormatRange, FormatVersion, TxId};
@@ -39,7 +39,7 @@ impl Version {
     /// Advances to the version of the first of these records.
     fn follow(self, records: &Bytes) -> Self {
         let first = Records::new(records.clone()).next().and_then(Result::ok);
-        let found = first.and_then(|record| kept_version(&record.op).ok());
+        let found = first.and_then(|record| peek_version(&record.op).ok());
         let found = found.map_or(self.present, |found| found.min(self.newest));
         Self {
             present: self.present.max(found),
@@ -245,7 +245,7 @@ impl<D: Disk> Directory<D> {
     }
 
     async fn store(&self, content: &AcceptorRecord) -> Result<(), String> {
-        store_record(&self.record, &encode_kept(content, self.version())).await?;
+        store_record(&self.record, &encode_versioned(content, self.version())).await?;
         if let Some(journal) = self.journal() {
             journal.note_committed(content.mark.txid);
         }

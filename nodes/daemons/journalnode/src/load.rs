@@ -4,9 +4,9 @@ use crate::config::{JournalnodeConfig, RunError};
 use crate::directory::{Directory, Version};
 use bytes::Bytes;
 use hadal_env::{Disk, Env, Net};
-use hadal_proto::codec::kept_version;
+use hadal_proto::codec::peek_version;
 use hadal_proto::qjournal::{LogDigest, SegmentState};
-use hadal_proto::{DecodeError, decode_kept};
+use hadal_proto::{DecodeError, decode_versioned};
 use hadal_qjournal::acceptor::{AcceptorRecord, Loaded, LoadedSegment};
 use hadal_types::{Epoch, FormatRange, FormatVersion, TxId};
 use std::path::{Path, PathBuf};
@@ -61,8 +61,8 @@ pub fn promises(
         Contents::Present { payload, .. } => Bytes::from(payload),
         Contents::Unreadable => return Err(damaged("both copies are unreadable".into())),
     };
-    let read = kept_version(&payload).and_then(|version| {
-        let record = decode_kept(payload, readable)?;
+    let read = peek_version(&payload).and_then(|version| {
+        let record = decode_versioned(payload, readable)?;
         Ok(Promises { record, version })
     });
     match read {

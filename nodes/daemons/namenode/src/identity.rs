@@ -4,8 +4,8 @@
 use crate::error::RunError;
 use bytes::Bytes;
 use hadal_env::{Disk, Env, Net};
-use hadal_proto::codec::kept_version;
-use hadal_proto::{DecodeError, decode_kept, encode_kept};
+use hadal_proto::codec::peek_version;
+use hadal_proto::{DecodeError, decode_versioned, encode_versioned};
 use hadal_types::{FormatRange, FormatVersion, NamespaceInfo};
 use std::path::{Path, PathBuf};
 use store_record::{Contents, Record};
@@ -72,8 +72,8 @@ pub(crate) async fn read<D: Disk>(
         Contents::Unreadable => return Err(damaged("both copies are unreadable".into())),
     };
     let payload = Bytes::copy_from_slice(payload.as_ref());
-    let read = kept_version(&payload).and_then(|version| {
-        let info = decode_kept(payload, readable)?;
+    let read = peek_version(&payload).and_then(|version| {
+        let info = decode_versioned(payload, readable)?;
         Ok(Identity { info, version })
     });
     match read {
@@ -110,7 +110,7 @@ pub(crate) async fn write<D: Disk>(
     version: FormatVersion,
 ) -> Result<(), RunError> {
     let mut record = Record::recreate(disk, &path(dir)).await?;
-    record.store(&encode_kept(info, version)).await?;
+    record.store(&encode_versioned(info, version)).await?;
     Ok(())
 }
 
@@ -122,7 +122,7 @@ pub(crate) async fn replace<D: Disk>(
     version: FormatVersion,
 ) -> Result<(), RunError> {
     let (mut record, _) = Record::open(disk, &path(dir)).await?;
-    record.store(&encode_kept(info, version)).await?;
+    record.store(&encode_versioned(info, version)).await?;
     Ok(())
 }
 

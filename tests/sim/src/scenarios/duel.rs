@@ -25,7 +25,7 @@ use super::cluster::nodes::{
 };
 use super::cluster::tempo::QUICK;
 use crate::env::SimEnv;
-use crate::nemesis::make_whole;
+use crate::nemesis::repair_all;
 use crate::node::{Crash, NodeId, NodeSpec};
 use crate::planted::built_in;
 use crate::report::{Counters, Invariant, Violation};
@@ -167,7 +167,7 @@ impl Scene {
     /// Clears all faults and lets the cluster run for a while.
     async fn calm(&self, rng: &mut Rng) {
         let all = [&self.journalnodes[..], &self.namenodes[..]].concat();
-        make_whole(&self.handle, &all);
+        repair_all(&self.handle, &all);
         self.write_all();
         self.wait(rng, 100, 1_200).await;
         self.audit.borrow_mut().check_all();
@@ -177,7 +177,7 @@ impl Scene {
     fn check_end(&self, admin: NodeId, seen: &Cell<u64>) {
         let handle = &self.handle;
         let all = [&self.journalnodes[..], &self.namenodes[..]].concat();
-        make_whole(handle, &all);
+        repair_all(handle, &all);
         self.write_all();
         if self.namenodes.len() == CLAIMANTS {
             // Keep only one NameNode, or the three would keep taking the journal from each other

@@ -10,7 +10,7 @@ mod log;
 mod wire;
 
 use crate::env::SimEnv;
-use crate::nemesis::{Fault, Nemesis, make_whole};
+use crate::nemesis::{Fault, Nemesis, repair_all};
 use crate::node::NodeId;
 use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
@@ -336,7 +336,7 @@ impl Scenario for Ledger {
 /// still has every record it ever acknowledged.
 fn check_progress(world: &Handle, ctx: &Ctx, servers: &[NodeId]) {
     let since = world.now();
-    make_whole(world, servers);
+    repair_all(world, servers);
     let all_acked = || {
         servers.iter().all(|server| {
             ctx.checker
@@ -351,7 +351,7 @@ fn check_progress(world: &Handle, ctx: &Ctx, servers: &[NodeId]) {
             break;
         }
         // An error scheduled before the faults stopped can still crash a server.
-        make_whole(world, servers);
+        repair_all(world, servers);
     }
     if !all_acked() {
         world.violate(

@@ -3,7 +3,7 @@
 //! reported as unreadable.
 
 use crate::env::SimEnv;
-use crate::nemesis::{Fault, Nemesis, make_whole};
+use crate::nemesis::{Fault, Nemesis, repair_all};
 use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
@@ -167,7 +167,7 @@ impl Scenario for Records {
         world.run_for(run.duration + Duration::from_secs(1));
         let reached = model.borrow().durable;
         for _ in 0..60 {
-            make_whole(&world, &[node]);
+            repair_all(&world, &[node]);
             if world.run_until(Duration::from_secs(1), || model.borrow().durable > reached) {
                 break;
             }

@@ -9,8 +9,8 @@ use hadal_env::{Clock, Env, Expect, Net, Runtime};
 use hadal_proto::admin::{self, AdminProtocol, ReplicaStatus};
 use hadal_proto::client::{BlockToken, ReplicaTarget};
 use hadal_proto::datanode::{
-    Action, BlockKey, Claim, Command, DatanodeProtocol, DigestAsk, Registration, Request, Response,
-    RolledBack,
+    Action, BlockKey, Claim, Command, DatanodeProtocol, DigestRequest, Registration, Request,
+    Response, RolledBack,
 };
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{self, ReadBlock, ReadReply, TransferProtocol, WriteBlock, WriteStage};
@@ -201,7 +201,7 @@ impl Namenode {
             Request::DigestReport { report } => Response::Digest {
                 sequence: report.includes,
                 claim,
-                ask: Some(DigestAsk::Full),
+                ask: Some(DigestRequest::Full),
             },
             Request::BlockReport { .. } => Response::Reported {
                 sequence: 0,

@@ -1,7 +1,7 @@
 //! The call table, which lists every ClientProtocol request along with everything that drivers need
 //! to know about it. [`super::table`] explains the columns.
 
-use super::table::Cost::{Listing, LongAnswer, Small, Walk};
+use super::table::Cost::{Listing, LongResponse, Small, Walk};
 use super::table::Kind::{ActiveOnly, Read};
 use super::table::{Audit, Cost, Kind, Paths, Retry, calls};
 use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget};
@@ -33,7 +33,7 @@ calls! {
     }
     where kind = Read, paths = [path],
         audit = Audit::always(if *for_reading { "open" } else { "getfileinfo" }),
-        cost = LongAnswer;
+        cost = LongResponse;
 
     /// Returns one page of a directory listing, sorted by name. If the path is a file, returns that
     /// file. Returns `None` if the path does not exist.
@@ -81,7 +81,7 @@ calls! {
         /// Replicas are sorted by their distance from this host.
         reader_host: Option<IpAddr>,
     }
-    where kind = Read, paths = [path], audit = Audit::always("open"), cost = LongAnswer;
+    where kind = Read, paths = [path], audit = Audit::always("open"), cost = LongResponse;
 
     /// Returns a file's status, which includes its block size. Unlike `GetFileInfo`, this fails if
     /// the path is not a file.
@@ -427,18 +427,18 @@ calls! {
     /// Returns one page of the files under `path` that are open for writing, starting after the
     /// inode `after`.
     28 => ListOpenFiles { after: InodeId, path: String }
-    where kind = Read, paths = [path], audit = Audit::always("listOpenFiles"), cost = LongAnswer;
+    where kind = Read, paths = [path], audit = Audit::always("listOpenFiles"), cost = LongResponse;
 
     /// Like `ListOpenFiles`, but returns only files with a block that is holding up
     /// decommissioning.
     32 => ListFilesBlockingDecommission { after: InodeId, path: String }
     where kind = ActiveOnly, paths = [path], audit = Audit::always("listOpenFiles"),
-        cost = LongAnswer;
+        cost = LongResponse;
 
     /// Returns one page of the files under `path` that have a block with no healthy replica.
     31 => ListCorruptFileBlocks { path: String, cookie: u64 }
     where kind = ActiveOnly, paths = [path], audit = Audit::denials("listCorruptFileBlocks"),
-        cost = LongAnswer;
+        cost = LongResponse;
 
     /// Succeeds if the caller is a superuser. Front ends call this before running an admin request
     /// on behalf of a user.

@@ -55,7 +55,7 @@ pub enum Cost {
     /// The response is a page of directory entries.
     Listing,
     /// The response is a long list of other items, such as blocks.
-    LongAnswer,
+    LongResponse,
     /// The call may visit a whole subtree.
     Walk,
 }

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::client::BadReplica;
-use hadal_proto::datanode::{DigestAsk, ReplicaChange};
+use hadal_proto::datanode::{DigestRequest, ReplicaChange};
 use hadal_types::{Block, DatanodeUuid, StorageUuid};
 
 /// An action that the driver must perform for an actor.
@@ -47,7 +47,7 @@ pub enum ActorOutput {
         includes: u64,
         /// What the NameNode requested in the previous round, or `None` for the first round, which
         /// sends the root digest.
-        ask: Option<DigestAsk>,
+        ask: Option<DigestRequest>,
     },
     /// Report corrupt replicas.
     SendBadBlocks {

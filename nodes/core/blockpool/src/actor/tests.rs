@@ -168,7 +168,7 @@ fn digest_rounds_wait_for_pending_changes_and_follow_requests() {
     // The last batch is still unacknowledged and another replica has changed, so the next round
     // waits for both.
     actor.push_change(Tick(1), received(8));
-    actor.handle_digest(Tick(1), first, Some(DigestAsk::Nodes));
+    actor.handle_digest(Tick(1), first, Some(DigestRequest::Nodes));
     assert_eq!(actor.poll_output(Tick(1)), None);
     actor.handle_incremental(1);
     assert!(matches!(
@@ -177,9 +177,9 @@ fn digest_rounds_wait_for_pending_changes_and_follow_requests() {
     ));
     assert_eq!(
         actor.poll_output(Tick(1)),
-        digest(1, 2, Some(DigestAsk::Nodes))
+        digest(1, 2, Some(DigestRequest::Nodes))
     );
-    actor.handle_digest(Tick(1), first, Some(DigestAsk::Full));
+    actor.handle_digest(Tick(1), first, Some(DigestRequest::Full));
     assert_eq!(
         actor.poll_output(Tick(1)),
         Some(ActorOutput::SendReport {
@@ -193,7 +193,7 @@ fn digest_rounds_wait_for_pending_changes_and_follow_requests() {
     assert_eq!(actor.due_reports.len(), 1);
     // A response that arrives after the connection was lost is ignored.
     actor.handle_disconnected(Tick(2));
-    actor.handle_digest(Tick(2), first, Some(DigestAsk::Nodes));
+    actor.handle_digest(Tick(2), first, Some(DigestRequest::Nodes));
     assert!(!actor.has_report());
 }
 

@@ -5,7 +5,7 @@ use crate::world::{EPOCH, World, block, class, config, info};
 use hadal_blocks::{BlockConfig, BlockEvent};
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{
-    Action, ChangeKind, DigestAsk, DigestReport, DigestRound, OpenReplica, Request, Response,
+    Action, ChangeKind, DigestReport, DigestRequest, DigestRound, OpenReplica, Request, Response,
 };
 use hadal_proto::{FaultClass, encode};
 use hadal_types::{
@@ -66,24 +66,24 @@ fn round(w: &World, dn: usize, round: DigestRound, open: Vec<OpenReplica>) -> Re
     }
 }
 
-fn answer(disk: &Disk, ask: Option<&DigestAsk>) -> DigestRound {
+fn answer(disk: &Disk, ask: Option<&DigestRequest>) -> DigestRound {
     let tree = tree(disk);
     match ask {
         None => DigestRound::Root {
             replicas: tree.replicas(),
             digest: tree.root(),
         },
-        Some(DigestAsk::Nodes) => DigestRound::Nodes {
+        Some(DigestRequest::Nodes) => DigestRound::Nodes {
             digests: tree.nodes().to_vec(),
         },
-        Some(DigestAsk::Leaves { of }) => DigestRound::Leaves {
+        Some(DigestRequest::Leaves { of }) => DigestRound::Leaves {
             of: of.clone(),
             digests: of
                 .iter()
                 .flat_map(|node| tree.leaves(usize::from(*node)))
                 .collect(),
         },
-        Some(DigestAsk::Replicas { leaves }) => {
+        Some(DigestRequest::Replicas { leaves }) => {
             let mut listed = finalized(disk);
             listed.retain(|it| leaves.contains(&(digest_leaf(mix(it.id)) as u16)));
             DigestRound::Replicas {
@@ -91,7 +91,7 @@ fn answer(disk: &Disk, ask: Option<&DigestAsk>) -> DigestRound {
                 finalized: World::packed(&listed),
             }
         }
-        Some(DigestAsk::Full) => panic!("no round"),
+        Some(DigestRequest::Full) => panic!("no round"),
     }
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn digest(w: &mut World, dn: usize, disk: &Disk) -> Cost {
         };
         match next {
             None => return cost,
-            Some(DigestAsk::Full) => {
+            Some(DigestRequest::Full) => {
                 cost.rounds.push("Full");
                 w.report_with(dn, &finalized(disk), self::open(disk));
                 return cost;
@@ -576,7 +576,7 @@ fn round_with_mismatched_sequence_is_rejected() {
     let mut ask = None;
     let lists = loop {
         let request = round(&w, 0, answer(&disk, ask.as_ref()), Vec::new());
-        if matches!(ask, Some(DigestAsk::Replicas { .. })) {
+        if matches!(ask, Some(DigestRequest::Replicas { .. })) {
             break request;
         }
         let Ok(Response::Digest { ask: next, .. }) = w.call(0, request) else {

@@ -29,7 +29,7 @@ pub(super) enum Pending {
     },
     /// The role is being handed over to the peer. `id` is `None` if no operator requested the
     /// handover.
-    HandOver {
+    Handover {
         id: Option<CommandId>,
         peer: usize,
         /// The call that asked the peer to stand for election, once it has been sent.
@@ -259,7 +259,7 @@ impl Controller {
         if Planted::ServeWhileReleasing.is_on() {
             self.release(now, Some(&to));
         }
-        self.outputs.push_back(Output::HandOver { to, reason });
+        self.outputs.push_back(Output::Handover { to, reason });
     }
 
     /// Arranges to reserve the lease for `peer` and ask it to stand for election, once the driver
@@ -272,7 +272,7 @@ impl Controller {
         epoch: Epoch,
     ) {
         let until = now.after_ms(self.config.command_timeout_ms);
-        self.pending = Some(Pending::HandOver {
+        self.pending = Some(Pending::Handover {
             id,
             peer,
             stand_call: None,
@@ -295,7 +295,7 @@ impl Controller {
                 self.pending = None;
                 self.done(Some(id), Ok(()));
             }
-            Some(Pending::HandOver {
+            Some(Pending::Handover {
                 id,
                 peer,
                 manually_activated,
@@ -307,7 +307,7 @@ impl Controller {
                 }
                 let from = self.config.name.clone();
                 let stand_call = self.peer_call(peer, Request::Stand { from });
-                self.pending = Some(Pending::HandOver {
+                self.pending = Some(Pending::Handover {
                     id,
                     peer,
                     stand_call: Some(stand_call),
@@ -323,7 +323,7 @@ impl Controller {
             Some(Pending::Activate { .. }) => {
                 self.activation_failed("the active lease lapsed, or a newer writer claimed");
             }
-            Some(Pending::HandOver { .. }) | None => {}
+            Some(Pending::Handover { .. }) | None => {}
         }
     }
 
@@ -386,7 +386,7 @@ impl Controller {
 
     /// Handles a peer's refusal to stand for election.
     pub(super) fn stand_refused(&mut self, now: Tick, call: CallTag, reason: &str) {
-        if let Some(Pending::HandOver {
+        if let Some(Pending::Handover {
             stand_call: Some(stand_call),
             ..
         }) = self.pending
@@ -399,7 +399,7 @@ impl Controller {
     /// Abandons the handover and stands for election again. This applies even if this NameNode
     /// stepped down because it was unhealthy, since the cluster needs an active.
     fn handover_failed(&mut self, now: Tick, reason: &str) {
-        let Some(Pending::HandOver {
+        let Some(Pending::Handover {
             id,
             peer,
             manually_activated,
@@ -454,7 +454,7 @@ impl Controller {
                     self.abandon_activation(now);
                 }
             }
-            Some(Pending::HandOver {
+            Some(Pending::Handover {
                 id,
                 peer,
                 stand_call,
@@ -519,13 +519,13 @@ impl Controller {
     pub(super) fn command_timeout(&self) -> Tick {
         match self.pending {
             Some(Pending::Activate { until, .. } | Pending::Check { until, .. }) => until,
-            Some(Pending::HandOver {
+            Some(Pending::Handover {
                 stand_call: Some(_),
                 until,
                 ..
             }) => until,
             Some(
-                Pending::HandOver {
+                Pending::Handover {
                     stand_call: None, ..
                 }
                 | Pending::Demote { .. },

@@ -141,7 +141,7 @@ impl Controller {
         }
         match &self.pending {
             Some(Pending::Activate { .. }) => return true,
-            Some(Pending::HandOver { .. } | Pending::Demote { .. }) => return false,
+            Some(Pending::Handover { .. } | Pending::Demote { .. }) => return false,
             Some(Pending::Check { .. }) | None => {}
         }
         if self.observer {

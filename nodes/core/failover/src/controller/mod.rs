@@ -8,7 +8,7 @@
 //!    journal, calling [`Controller::handle_claiming`] and then [`Controller::handle_claimed`].
 //! 2. The driver calls [`Controller::handle_serving`] once all edits are applied. From then on,
 //!    [`Controller::may_serve`] returns true for as long as the lease is valid.
-//! 3. On [`Output::StepDown`] or [`Output::HandOver`], the driver stops and calls
+//! 3. On [`Output::StepDown`] or [`Output::Handover`], the driver stops and calls
 //!    [`Controller::handle_resigned`]. It does the same if it loses the role for another reason,
 //!    such as being fenced by a newer writer.
 //!
@@ -335,7 +335,7 @@ impl Controller {
     }
 
     /// Records that the driver has stopped serving and writing, either on its own or in response to
-    /// [`Output::StepDown`] or [`Output::HandOver`]. The lease is not released until this is
+    /// [`Output::StepDown`] or [`Output::Handover`]. The lease is not released until this is
     /// called.
     pub fn handle_resigned(&mut self, now: Tick) {
         self.note_lapse(now);

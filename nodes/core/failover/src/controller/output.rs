@@ -55,7 +55,7 @@ pub enum Output {
     /// Stop accepting calls, wait for all accepted edits to commit, finalize the segment, and leave
     /// the active role. Then call [`super::Controller::handle_resigned`]. The lease is renewed in
     /// the meantime, but [`super::Controller::may_serve`] returns false.
-    HandOver {
+    Handover {
         /// The successor's node ID.
         to: String,
         /// The reason for the handover, for logging.

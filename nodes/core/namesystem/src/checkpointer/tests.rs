@@ -14,8 +14,8 @@ fn policy(targets: usize) -> Checkpointer {
     policy
 }
 
-fn upload(txid: u64, targets: &[usize]) -> Option<CheckpointOrder> {
-    Some(CheckpointOrder::Upload {
+fn upload(txid: u64, targets: &[usize]) -> Option<CheckpointCommand> {
+    Some(CheckpointCommand::Upload {
         txid: TxId(txid),
         targets: targets.to_vec(),
     })
@@ -33,13 +33,13 @@ fn simulate(
     let (mut saved, mut tried) = (Vec::new(), Vec::new());
     let mut now = from;
     loop {
-        while let Some(order) = policy.poll_order(at(now), TxId(now / 1_000)) {
+        while let Some(order) = policy.poll_command(at(now), TxId(now / 1_000)) {
             match order {
-                CheckpointOrder::Save => {
+                CheckpointCommand::Save => {
                     saved.push(now);
                     policy.handle_saved(at(now), TxId(now / 1_000));
                 }
-                CheckpointOrder::Upload { txid, targets } => {
+                CheckpointCommand::Upload { txid, targets } => {
                     for target in targets {
                         tried.push((now, target));
                         policy.handle_uploaded(at(now), target, txid, answer(target));
@@ -61,24 +61,24 @@ fn simulate(
 #[test]
 fn edit_count_and_period_trigger_checkpoints() {
     let mut policy = policy(1);
-    assert_eq!(policy.poll_order(at(0), TxId(5_000_000)), None);
+    assert_eq!(policy.poll_command(at(0), TxId(5_000_000)), None);
     assert_eq!(policy.poll_timeout(), Some(at(MINUTE)));
-    assert_eq!(policy.poll_order(at(MINUTE), TxId(999_999)), None);
+    assert_eq!(policy.poll_command(at(MINUTE), TxId(999_999)), None);
     assert_eq!(
-        policy.poll_order(at(2 * MINUTE), TxId(1_000_000)),
-        Some(CheckpointOrder::Save)
+        policy.poll_command(at(2 * MINUTE), TxId(1_000_000)),
+        Some(CheckpointCommand::Save)
     );
     assert_eq!(policy.poll_timeout(), None, "one at a time");
     policy.handle_saved(at(3 * MINUTE), TxId(1_000_000));
     assert_eq!(
-        policy.poll_order(at(3 * MINUTE), TxId(1_000_000)),
+        policy.poll_command(at(3 * MINUTE), TxId(1_000_000)),
         upload(1_000_000, &[0])
     );
     policy.handle_uploaded(at(3 * MINUTE), 0, TxId(1_000_000), UploadOutcome::Published);
-    assert_eq!(policy.poll_order(at(62 * MINUTE), TxId(1_000_001)), None);
+    assert_eq!(policy.poll_command(at(62 * MINUTE), TxId(1_000_001)), None);
     assert_eq!(
-        policy.poll_order(at(63 * MINUTE), TxId(1_000_001)),
-        Some(CheckpointOrder::Save)
+        policy.poll_command(at(63 * MINUTE), TxId(1_000_001)),
+        Some(CheckpointCommand::Save)
     );
 }
 
@@ -95,14 +95,14 @@ fn nothing_is_saved_without_new_edits() {
     for second in 0..100 {
         let applied = TxId(if second < 50 { 0 } else { 2 });
         let now = at(second * 1_000);
-        while let Some(order) = policy.poll_order(now, applied) {
+        while let Some(order) = policy.poll_command(now, applied) {
             match order {
-                CheckpointOrder::Save => {
+                CheckpointCommand::Save => {
                     assert!(second >= 50);
                     saved += 1;
                     policy.handle_saved(now, applied);
                 }
-                CheckpointOrder::Upload { txid, .. } => {
+                CheckpointCommand::Upload { txid, .. } => {
                     policy.handle_uploaded(now, 0, txid, UploadOutcome::Published);
                 }
             }
@@ -116,12 +116,12 @@ fn nothing_is_saved_without_new_edits() {
 fn slow_checkpoint_is_not_immediately_followed_by_another() {
     let mut policy = policy(1);
     assert_eq!(
-        policy.poll_order(at(HOUR), TxId(10)),
-        Some(CheckpointOrder::Save)
+        policy.poll_command(at(HOUR), TxId(10)),
+        Some(CheckpointCommand::Save)
     );
     let done = 3 * HOUR;
     policy.handle_saved(at(done), TxId(10));
-    assert_eq!(policy.poll_order(at(done), TxId(20)), upload(10, &[0]));
+    assert_eq!(policy.poll_command(at(done), TxId(20)), upload(10, &[0]));
     policy.handle_uploaded(at(done + HOUR / 2), 0, TxId(10), UploadOutcome::Published);
     let (saved, _) = simulate(&mut policy, done + HOUR / 2, done + 3 * HOUR, |_| {
         UploadOutcome::Published
@@ -228,15 +228,15 @@ fn unwanted_images_are_rejected() {
 fn rejected_upload_is_retried_later() {
     let mut policy = policy(1);
     policy.handle_saved(at(HOUR), TxId(10));
-    assert_eq!(policy.poll_order(at(HOUR), TxId(10)), upload(10, &[0]));
+    assert_eq!(policy.poll_command(at(HOUR), TxId(10)), upload(10, &[0]));
     policy.handle_uploaded(at(HOUR), 0, TxId(10), UploadOutcome::Later(5 * MINUTE));
-    assert_eq!(policy.poll_order(at(HOUR + 4 * MINUTE), TxId(10)), None);
+    assert_eq!(policy.poll_command(at(HOUR + 4 * MINUTE), TxId(10)), None);
     assert_eq!(
-        policy.poll_order(at(HOUR + 5 * MINUTE), TxId(10)),
+        policy.poll_command(at(HOUR + 5 * MINUTE), TxId(10)),
         upload(10, &[0])
     );
     policy.handle_uploaded(at(HOUR), 0, TxId(10), UploadOutcome::HasOne(TxId(11)));
-    assert_eq!(policy.poll_order(at(90 * MINUTE), TxId(10)), None);
+    assert_eq!(policy.poll_command(at(90 * MINUTE), TxId(10)), None);
 }
 
 /// A failover cancels work in progress without delaying the next checkpoint. No checkpoint starts
@@ -246,27 +246,33 @@ fn canceled_checkpoint_does_not_delay_the_next() {
     let mut policy = policy(1);
     let now = at(HOUR);
     assert_eq!(
-        policy.poll_order(now, TxId(10)),
-        Some(CheckpointOrder::Save)
+        policy.poll_command(now, TxId(10)),
+        Some(CheckpointCommand::Save)
     );
     policy.handle_role_ended();
     policy.handle_cancelled();
     assert_eq!(policy.cancelled(), 1);
     assert_eq!(policy.poll_timeout(), None);
-    assert_eq!(policy.poll_order(at(9 * HOUR), TxId(10)), None, "active");
+    assert_eq!(policy.poll_command(at(9 * HOUR), TxId(10)), None, "active");
     policy.handle_standby(at(10 * HOUR), TxId(0));
     policy.prevent(at(12 * HOUR));
-    assert_eq!(policy.poll_order(at(11 * HOUR), TxId(10)), None);
+    assert_eq!(policy.poll_command(at(11 * HOUR), TxId(10)), None);
     assert_eq!(policy.poll_timeout(), Some(at(12 * HOUR)));
     assert_eq!(
-        policy.poll_order(at(12 * HOUR), TxId(10)),
-        Some(CheckpointOrder::Save)
+        policy.poll_command(at(12 * HOUR), TxId(10)),
+        Some(CheckpointCommand::Save)
     );
     policy.handle_saved(at(12 * HOUR), TxId(10));
-    assert_eq!(policy.poll_order(at(12 * HOUR), TxId(10)), upload(10, &[0]));
+    assert_eq!(
+        policy.poll_command(at(12 * HOUR), TxId(10)),
+        upload(10, &[0])
+    );
     policy.handle_uploaded(at(12 * HOUR), 0, TxId(10), UploadOutcome::Cancelled);
     policy.handle_cancelled();
-    assert_eq!(policy.poll_order(at(12 * HOUR), TxId(10)), upload(10, &[0]));
+    assert_eq!(
+        policy.poll_command(at(12 * HOUR), TxId(10)),
+        upload(10, &[0])
+    );
 }
 
 /// The NameNode leaves standby during an upload, and no new command follows when the upload
@@ -277,15 +283,15 @@ fn upload_finishing_after_leaving_standby_starts_no_work() {
         let mut policy = policy(1);
         let now = at(HOUR);
         assert_eq!(
-            policy.poll_order(now, TxId(10)),
-            Some(CheckpointOrder::Save)
+            policy.poll_command(now, TxId(10)),
+            Some(CheckpointCommand::Save)
         );
         policy.handle_saved(now, TxId(10));
-        assert_eq!(policy.poll_order(now, TxId(10)), upload(10, &[0]));
+        assert_eq!(policy.poll_command(now, TxId(10)), upload(10, &[0]));
         policy.handle_role_ended();
         policy.handle_uploaded(now, 0, TxId(10), outcome);
         assert_eq!(policy.poll_timeout(), None);
-        assert_eq!(policy.poll_order(at(9 * HOUR), TxId(10)), None);
+        assert_eq!(policy.poll_command(at(9 * HOUR), TxId(10)), None);
     }
 }
 
@@ -296,7 +302,7 @@ fn a_failed_save_backs_off() {
     let mut times = vec![];
     let mut now = HOUR;
     while now < 20 * HOUR {
-        if policy.poll_order(at(now), TxId(5)).is_some() {
+        if policy.poll_command(at(now), TxId(5)).is_some() {
             times.push(now);
             policy.handle_save_failed(at(now));
         }

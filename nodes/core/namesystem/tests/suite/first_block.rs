@@ -48,7 +48,7 @@ fn create_returns_the_first_block_on_request() {
     assert_eq!(first, before.next());
     let edits: Vec<hadal_proto::edit::Edit> = records
         .into_iter()
-        .map(|record| hadal_proto::decode_kept(record, FormatRange::KNOWN).expect("an edit"))
+        .map(|record| hadal_proto::decode_versioned(record, FormatRange::KNOWN).expect("an edit"))
         .collect();
     assert!(
         matches!(

@@ -126,7 +126,7 @@ impl World {
                             let expected =
                                 self.journal.last().map_or(txid, |(last, _)| last.next());
                             assert_eq!(txid, expected, "edits leave without gaps");
-                            let edit = hadal_proto::decode_kept(record, FormatRange::KNOWN)
+                            let edit = hadal_proto::decode_versioned(record, FormatRange::KNOWN)
                                 .expect("an edit");
                             self.journal.push((txid, edit));
                         }

@@ -169,7 +169,7 @@ mod tests {
             }],
             purged_below: TxId(10),
         };
-        let bytes = hadal_proto::encode_kept(&record, FormatVersion::OLDEST);
+        let bytes = hadal_proto::encode_versioned(&record, FormatVersion::OLDEST);
         let hex: String = bytes
             .iter()
             .map(|byte| alloc::format!("{byte:02x}"))

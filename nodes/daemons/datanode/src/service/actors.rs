@@ -11,7 +11,9 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, select_biased};
 use hadal_blockpool::ActorOutput;
 use hadal_env::{Env, Expect, NetErrorKind, pause};
-use hadal_proto::datanode::{DatanodeProtocol, DigestAsk, IncrementalReport, Request, Response};
+use hadal_proto::datanode::{
+    DatanodeProtocol, DigestRequest, IncrementalReport, Request, Response,
+};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{CallClient, CallError};
 use hadal_types::{Role, Tick};
@@ -194,7 +196,7 @@ async fn perform<E: Env>(
             let answer = match digest.expect("asked for with the order to send it").await {
                 Ok(Round::Send(report)) => client.call(&Request::DigestReport { report }).await,
                 Ok(Round::Full) => {
-                    return Outcome::Digest(storage, Ok(Some(DigestAsk::Full)), None);
+                    return Outcome::Digest(storage, Ok(Some(DigestRequest::Full)), None);
                 }
                 Err(fault) => Err(CallError::Fault(fault)),
             };

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use hadal_env::Env;
 use hadal_proto::datanode::{
-    BlockReport, DatanodeProtocol, DigestAsk, DigestReport, DigestRound, OpenReplica,
+    BlockReport, DatanodeProtocol, DigestReport, DigestRequest, DigestRound, OpenReplica,
     REPORT_PART_MAX, ReportEntries, Request,
 };
 use hadal_proto::{Fault, FaultClass};
@@ -58,7 +58,7 @@ pub(crate) fn round<E: Env>(
     storage: StorageUuid,
     report_id: u64,
     includes: u64,
-    ask: Option<DigestAsk>,
+    ask: Option<DigestRequest>,
 ) -> LocalBoxFuture<'static, Result<Round, Fault>> {
     let (uuid, acknowledged) = (service.uuid, service.offer_service.borrow().acknowledged());
     let report = move |(round, open)| {
@@ -73,8 +73,8 @@ pub(crate) fn round<E: Env>(
         })
     };
     match ask {
-        Some(DigestAsk::Full) => async { Ok(Round::Full) }.boxed_local(),
-        Some(DigestAsk::Replicas { leaves }) => {
+        Some(DigestRequest::Full) => async { Ok(Round::Full) }.boxed_local(),
+        Some(DigestRequest::Replicas { leaves }) => {
             let asked = leaves.clone();
             let parts = service.ask_each(move |shard| list_leaves(shard, storage, &asked));
             async move {
@@ -101,12 +101,12 @@ pub(crate) fn round<E: Env>(
     }
 }
 
-fn hashes(tree: &DigestTree, ask: Option<DigestAsk>) -> DigestRound {
+fn hashes(tree: &DigestTree, ask: Option<DigestRequest>) -> DigestRound {
     match ask {
-        Some(DigestAsk::Nodes) => DigestRound::Nodes {
+        Some(DigestRequest::Nodes) => DigestRound::Nodes {
             digests: tree.nodes().to_vec(),
         },
-        Some(DigestAsk::Leaves { of }) => DigestRound::Leaves {
+        Some(DigestRequest::Leaves { of }) => DigestRound::Leaves {
             digests: of
                 .iter()
                 .flat_map(|asked| tree.leaves(usize::from(*asked)))

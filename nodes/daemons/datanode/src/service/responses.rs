@@ -4,7 +4,7 @@ use super::{ActorSlot, BlockPoolService, commands, trash};
 use crate::error::{EXIT_EPOCH_RECORD, EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
 use hadal_blockpool::{Actor, ClaimOutcome, Failure};
 use hadal_env::Env;
-use hadal_proto::datanode::{BlockKey, Claim, DigestAsk, Response, RolledBack};
+use hadal_proto::datanode::{BlockKey, Claim, DigestRequest, Response, RolledBack};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallError;
 use hadal_types::{Epoch, FormatVersion, NamespaceInfo, Planted, StorageUuid, Tick};
@@ -20,7 +20,7 @@ pub(crate) enum Outcome {
     Report(StorageUuid, Result<(), CallError>),
     Digest(
         StorageUuid,
-        Result<Option<DigestAsk>, CallError>,
+        Result<Option<DigestRequest>, CallError>,
         Option<Claim>,
     ),
     BadBlocks(Result<Response, CallError>),
@@ -308,7 +308,7 @@ fn handle_reported(
 fn failure_of(error: &CallError) -> Failure<'_> {
     match error {
         CallError::Fault(fault) => Failure::Fault(fault),
-        CallError::Net(_) | CallError::BadAnswer(_) => Failure::Lost,
+        CallError::Net(_) | CallError::BadResponse(_) => Failure::Lost,
     }
 }
 

@@ -129,7 +129,7 @@ impl FairShare {
     pub(crate) fn note_listing(&self, env: &(impl Clock + Compute), user: &str, took: Duration) {
         let now = env.now();
         if now < self.shared_until.get()
-            && self.are_processors_short(env, now)
+            && self.is_cpu_contended(env, now)
             && let Some(usage) = self.users.borrow_mut().get_mut(user)
         {
             let pause = (took * PAUSE).min(PAUSE_MAX);
@@ -139,11 +139,11 @@ impl FairShare {
         }
     }
 
-    fn are_processors_short(&self, compute: &impl Compute, now: Tick) -> bool {
+    fn is_cpu_contended(&self, compute: &impl Compute, now: Tick) -> bool {
         let mut processors = self.processors.get();
         if now.since(processors.checked_at) >= CPU_CHECK_INTERVAL {
             processors.checked_at = now;
-            if compute.are_processors_short() {
+            if compute.is_cpu_contended() {
                 processors.short_until = now + SHORTAGE;
             }
             self.processors.set(processors);
@@ -280,7 +280,7 @@ mod tests {
 
     /// Reports that the machine is always short on CPU.
     impl Compute for SlowCalls {
-        fn are_processors_short(&self) -> bool {
+        fn is_cpu_contended(&self) -> bool {
             true
         }
     }
@@ -325,9 +325,9 @@ mod tests {
         struct Quiet;
         impl Compute for Quiet {}
         let (share, now) = (FairShare::default(), Tick::from_ms(1_000));
-        assert!(share.are_processors_short(&SlowCalls(Cell::new(0)), now));
-        assert!(share.are_processors_short(&Quiet, now + CPU_CHECK_INTERVAL));
-        assert!(!share.are_processors_short(&Quiet, now + SHORTAGE));
+        assert!(share.is_cpu_contended(&SlowCalls(Cell::new(0)), now));
+        assert!(share.is_cpu_contended(&Quiet, now + CPU_CHECK_INTERVAL));
+        assert!(!share.is_cpu_contended(&Quiet, now + SHORTAGE));
     }
 
     #[test]

@@ -132,7 +132,7 @@ impl Calls {
         }
         debug_assert_eq!(after, TxId(0), "the namesystem holds these answers back");
         let wake = self.sender.send(env, answered);
-        if !wake.wakes_nobody() {
+        if !wake.is_noop() {
             self.wakes.borrow_mut().push(wake);
         }
     }

@@ -6,7 +6,7 @@ use crate::images::upload::upload;
 use crate::node::Node;
 use futures_util::future::select;
 use hadal_env::Env;
-use hadal_namesystem::{CheckpointOrder, Namesystem};
+use hadal_namesystem::{CheckpointCommand, Namesystem};
 use hadal_types::{HaState, TxId};
 use std::pin::pin;
 use std::rc::Rc;
@@ -32,13 +32,13 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
                 policy.handle_role_ended();
             }
         }
-        let order = images.policy.borrow_mut().poll_order(now, applied);
+        let order = images.policy.borrow_mut().poll_command(now, applied);
         match order {
-            Some(CheckpointOrder::Save) => {
+            Some(CheckpointCommand::Save) => {
                 save(&node).await;
                 continue;
             }
-            Some(CheckpointOrder::Upload { txid, targets }) => {
+            Some(CheckpointCommand::Upload { txid, targets }) => {
                 for number in targets {
                     let node = Rc::clone(&node);
                     let env = node.env.clone();

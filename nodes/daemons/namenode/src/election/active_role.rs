@@ -133,7 +133,7 @@ pub(crate) enum Order {
     /// Leave the active role immediately.
     StepDown(StepDownReason),
     /// Finish the accepted edits, then hand the role over to the named NameNode.
-    HandOver { to: String, reason: String },
+    Handover { to: String, reason: String },
     /// Become a standby or an observer.
     Follow(HaState),
 }

@@ -40,7 +40,7 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
                 }
             },
             Output::StepDown { reason } => push(node, Order::StepDown(reason)),
-            Output::HandOver { to, reason } => push(node, Order::HandOver { to, reason }),
+            Output::Handover { to, reason } => push(node, Order::Handover { to, reason }),
             Output::Follow { state } => push(node, Order::Follow(state)),
             Output::CommandDone { command, outcome } => finish(node, command, outcome),
             call @ (Output::Call { .. } | Output::CallPeer { .. }) => {

@@ -81,7 +81,7 @@ impl<E: Env> Node<E> {
                 .as_mut()
                 .and_then(Namesystem::poll_walk);
             let Some(mut walk) = walk else { return };
-            let walked = self.env.compute_gently(move || walk.step());
+            let walked = self.env.compute_low_priority(move || walk.step());
             let node = Rc::clone(self);
             self.env.spawn("namenode walk", async move {
                 let walked = walked.await;

@@ -10,7 +10,7 @@ use hadal_journalnode::log_digest;
 use hadal_namesystem::View;
 use hadal_proto::edit::Edit;
 use hadal_proto::qjournal::{CommitMark, Edits, LogDigest, Records, Request, Response};
-use hadal_proto::{Fault, FaultClass, decode_kept};
+use hadal_proto::{Fault, FaultClass, decode_versioned};
 use hadal_qjournal::reader::{Output, ReadError, Reader, Until};
 use hadal_types::TxId;
 use std::rc::Rc;
@@ -161,7 +161,7 @@ fn apply_record<E: Env>(
     op: Bytes,
 ) -> Result<Option<View>, RunError> {
     let edit: Edit =
-        decode_kept(op, node.env.net().formats()).map_err(|source| RunError::Edit {
+        decode_versioned(op, node.env.net().formats()).map_err(|source| RunError::Edit {
             txid: txid.0,
             source,
         })?;

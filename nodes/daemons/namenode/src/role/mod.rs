@@ -147,7 +147,7 @@ async fn follow_until_claim<E: Env>(
             }
             // This NameNode was not serving, so there is nothing to finish, but the controller
             // still expects a confirmation.
-            Order::StepDown(_) | Order::HandOver { .. } => {
+            Order::StepDown(_) | Order::Handover { .. } => {
                 let mut controller = node.role.controller.update();
                 controller.handle_resigned(node.env.now());
             }
@@ -267,7 +267,7 @@ enum LeaveReason {
     /// The journal or the lease was lost.
     Lost(String),
     /// The role is being handed over to another NameNode.
-    HandOver { to: String, reason: String },
+    Handover { to: String, reason: String },
     /// DataNodes have seen a higher epoch and ignore this one, so the journal must be claimed again
     /// with an epoch above theirs.
     EpochTooLow,
@@ -279,7 +279,7 @@ async fn serve_until_left<E: Env>(node: &Rc<Node<E>>) -> Tree {
     node.kick();
     let end = serve_until_ordered(node).await;
     let is_graceful = match &end {
-        LeaveReason::HandOver { to, reason } => {
+        LeaveReason::Handover { to, reason } => {
             tracing::info!("handing the active role over to {to}: {reason}");
             let until = node.env.now().after_ms(HINT_MS);
             node.role.set_successor(to, until);
@@ -325,7 +325,7 @@ async fn serve_until_ordered<E: Env>(node: &Rc<Node<E>>) -> LeaveReason {
         };
         match next {
             Order::StepDown(reason) => return LeaveReason::Lost(reason.to_string()),
-            Order::HandOver { to, reason } => return LeaveReason::HandOver { to, reason },
+            Order::Handover { to, reason } => return LeaveReason::Handover { to, reason },
             // This NameNode is already active, and only the commands above can make it a standby.
             Order::Claim | Order::Follow(_) => {}
         }
@@ -486,7 +486,7 @@ async fn stop_order<E: Env>(node: &Rc<Node<E>>) -> String {
     loop {
         match next_order(node).await {
             Order::StepDown(reason) => return reason.to_string(),
-            Order::HandOver { to, .. } => return format!("the role goes to {to}"),
+            Order::Handover { to, .. } => return format!("the role goes to {to}"),
             Order::Claim | Order::Follow(_) => {}
         }
     }

@@ -181,7 +181,7 @@ fn promises(bytes: &[u8]) -> Option<AcceptorRecord> {
         whole.then(|| (u64_at(slot, 16), payload.to_vec()))
     };
     let (_, payload) = slot(0).into_iter().chain(slot(1)).max()?;
-    hadal_proto::decode_kept(payload.into(), FormatRange::KNOWN).ok()
+    hadal_proto::decode_versioned(payload.into(), FormatRange::KNOWN).ok()
 }
 
 /// Returns whether `path` is a JournalNode segment file.

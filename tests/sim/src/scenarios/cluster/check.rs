@@ -8,7 +8,7 @@ use super::workload::{RACE_EVERY, SHARED, VAULT, check_bytes};
 use super::{Ctx, START_LIMIT};
 use crate::Crash;
 use crate::env::SimEnv;
-use crate::nemesis::make_whole;
+use crate::nemesis::repair_all;
 use crate::report::Invariant;
 use crate::rng::Stream;
 use crate::world::Handle;
@@ -62,7 +62,7 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
     let daemons = cluster.daemons();
     ctx.stop.set(true);
     if power_cycle {
-        make_whole(world, &daemons);
+        repair_all(world, &daemons);
         for node in &daemons {
             world.crash(*node, Crash::Power);
         }
@@ -126,7 +126,7 @@ pub(super) fn wait_until_healthy(
     });
     let progress = Rc::new(RefCell::new("nothing".to_owned()));
     let healthy = Rc::new(Cell::new(None));
-    make_whole(world, &daemons);
+    repair_all(world, &daemons);
     let task = poll_until_healthy(
         ctx.clone(),
         dfs.clone(),
@@ -143,7 +143,7 @@ pub(super) fn wait_until_healthy(
             break;
         }
         // A crash scheduled before the faults stopped can still fire.
-        make_whole(world, &daemons);
+        repair_all(world, &daemons);
     }
     if world.violation().is_some() {
         return None;

@@ -18,7 +18,7 @@ use super::tempo::QUICK;
 use super::world_of;
 use crate::disk::DiskImage;
 use crate::env::SimEnv;
-use crate::nemesis::make_whole;
+use crate::nemesis::repair_all;
 use crate::node::{Crash, NodeId};
 use crate::planted::built_in;
 use crate::report::{Counters, Invariant, Violation};
@@ -175,7 +175,7 @@ impl Script {
         wait_ms(&self.env, 2_000).await;
         let before = self.replicas().await;
         self.put_back(&backup);
-        make_whole(&self.handle, &self.cluster.daemons());
+        repair_all(&self.handle, &self.cluster.daemons());
         let count = match victims.len() {
             1 => "metadata of one node set back",
             _ => "metadata of all nodes set back",
@@ -194,7 +194,7 @@ impl Script {
         }
         self.stop(&metadata(&self.cluster));
         self.put_back(&newest);
-        make_whole(&self.handle, &self.cluster.daemons());
+        repair_all(&self.handle, &self.cluster.daemons());
         self.handle.count("newer metadata brought back", 1);
         self.read_back("the newer metadata are back").await;
         if !gives_up {
@@ -280,7 +280,7 @@ impl Script {
             // Check on every iteration, before re-replication can hide a loss.
             self.check_replica_counts(acknowledged, before).await;
         }
-        make_whole(&self.handle, &self.cluster.daemons());
+        repair_all(&self.handle, &self.cluster.daemons());
     }
 
     /// Returns all FINALIZED replicas on the DataNodes.

@@ -135,7 +135,7 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
                 let named = match &error {
                     CallError::Fault(_) => executed == Some(1),
                     CallError::Net(error) => !error.detail.is_empty() && executed < Some(2),
-                    CallError::BadAnswer(_) => false,
+                    CallError::BadResponse(_) => false,
                 };
                 if !named {
                     let detail = format!("call {id:#x} fails with {error}, ran {executed:?} times");

@@ -492,7 +492,7 @@ impl World {
                     let after = self.rng.below(200) * MS;
                     self.at(after, Event::Resigned { nn, process });
                 }
-                Output::HandOver { .. } => {
+                Output::Handover { .. } => {
                     self.handovers += 1;
                     it.driver.resigning = true;
                     if self.handovers_hang[nn] {

@@ -3,7 +3,7 @@
 use hadal_env::Disk;
 use hadal_journalnode::{journal_fault, promises, promises_path};
 use hadal_proto::qjournal::CommitMark;
-use hadal_proto::{Fault, FaultClass, decode_kept};
+use hadal_proto::{Fault, FaultClass, decode_versioned};
 use hadal_qjournal::acceptor::AcceptorRecord;
 use hadal_types::FormatRange;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ pub(super) async fn mark<D: Disk>(disk: &D, dir: &Path) -> Result<CommitMark, Fa
     let contents = peek(disk, &mark_path(dir)).await;
     Ok(match contents.map_err(|error| disk_fault(&error))? {
         Contents::Present { payload, .. } => {
-            decode_kept(bytes::Bytes::from(payload), FormatRange::KNOWN)
+            decode_versioned(bytes::Bytes::from(payload), FormatRange::KNOWN)
                 .map_err(|error| Fault::new(FaultClass::Corrupt, error.to_string()))?
         }
         // A mark that is too low only delays readers.

@@ -7,7 +7,7 @@ use hadal_env::{Disk, Env, Net};
 use hadal_journalnode::{Directory, loaded, log_digest, open_directory, store_record};
 use hadal_proto::frame::Ack;
 use hadal_proto::qjournal::{BatchHead, CommitMark, Request, Response};
-use hadal_proto::{Fault, FaultClass, encode_kept};
+use hadal_proto::{Fault, FaultClass, encode_versioned};
 use hadal_qjournal::acceptor::{
     Acceptor, AcceptorConfig, Loaded, Output, StoreOp, StreamKey, Ticket,
 };
@@ -258,7 +258,7 @@ impl<E: Env> Writing<E> {
         }
         let stored = store_record(
             &self.committed,
-            &encode_kept(&mark, self.directory.version()),
+            &encode_versioned(&mark, self.directory.version()),
         )
         .await;
         stored.map_err(|reason| Fault::new(FaultClass::DiskFailed, reason))?;
