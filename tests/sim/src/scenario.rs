@@ -168,7 +168,7 @@ impl Handle {
 pub fn registry() -> &'static [&'static dyn Scenario] {
     &[
         &crate::scenarios::cluster::WholeCluster,
-        &crate::scenarios::cluster::SetBack,
+        &crate::scenarios::cluster::StaleMetadata,
         &crate::scenarios::cluster::Year,
         &crate::scenarios::duel::Duel,
         &crate::scenarios::contention::SharedNames,

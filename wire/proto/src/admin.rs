@@ -27,7 +27,7 @@ impl Protocol for AdminProtocol {
 
 /// Appears in the safe mode message when the metadata has been restored from an old backup. `fsck`
 /// searches for this text.
-pub const SET_BACK: &str = "The metadata were set back";
+pub const STALE_METADATA: &str = "The metadata were set back";
 
 wire_enum! {
     /// An operator's request. Each variant names the kind of node that handles it. Other nodes

@@ -124,7 +124,7 @@ wire_enum! {
         /// has. Until [`EditOp::KeepOlder`], the namespace is read-only and no replicas are
         /// deleted. If only the epoch is newer, the sole effect is that the next epoch will be
         /// higher than it. The fields match [`crate::datanode::Newest`].
-        45 => SetBack {
+        45 => StaleMetadata {
             epoch: Epoch,
             txid: TxId,
             txid_epoch: Epoch,

@@ -1,6 +1,6 @@
 //! Replaces a segment with a copy fetched from a peer.
 
-use crate::header::{HEADER_LEN, SegmentHeader, copy_name, finalised_name, in_progress_name};
+use crate::header::{HEADER_LEN, SegmentHeader, copy_name, finalized_name, in_progress_name};
 use crate::journal::Journal;
 use crate::segment::Segment;
 use crate::{Batch, Digest, InstallAs, JournalError, SegmentInfo};
@@ -210,7 +210,7 @@ impl<D: Disk> Journal<D> {
     ///
     /// # Errors
     /// Returns [`JournalError::NoSegment`] if the copy's file no longer exists,
-    /// [`JournalError::AlreadyFinalised`] if the local segment was finalized at a different txid,
+    /// [`JournalError::AlreadyFinalized`] if the local segment was finalized at a different txid,
     /// or a disk error.
     pub async fn install(
         &self,
@@ -230,11 +230,11 @@ impl<D: Disk> Journal<D> {
             // The file was removed by a purge or by a newer copy of the same segment.
             return Err(JournalError::NoSegment { first });
         }
-        let finalised = existing.as_ref().filter(|info| info.finalised);
-        if let Some(info) = finalised
+        let finalized = existing.as_ref().filter(|info| info.finalized);
+        if let Some(info) = finalized
             && (install_as == InstallAs::InProgress || info.last != Some(last))
         {
-            return Err(JournalError::AlreadyFinalised {
+            return Err(JournalError::AlreadyFinalized {
                 first,
                 last: info.last.unwrap_or(first),
             });
@@ -242,20 +242,20 @@ impl<D: Disk> Journal<D> {
         guard.arm("install of a copied segment");
         self.close(first, &mut guard);
         let name = match install_as {
-            InstallAs::Finalised => finalised_name(first, last),
+            InstallAs::Finalized => finalized_name(first, last),
             InstallAs::InProgress => in_progress_name(first),
         };
         self.disk
             .rename(&copy.path, &self.directory.join(name))
             .await?;
         self.disk.sync_dir(&self.directory).await?;
-        if install_as == InstallAs::Finalised && existing.is_some_and(|info| !info.finalised) {
+        if install_as == InstallAs::Finalized && existing.is_some_and(|info| !info.finalized) {
             self.disk
                 .remove_file(&self.directory.join(in_progress_name(first)))
                 .await?;
             self.disk.sync_dir(&self.directory).await?;
         }
-        let name_last = (install_as == InstallAs::Finalised).then_some(last);
+        let name_last = (install_as == InstallAs::Finalized).then_some(last);
         self.inner
             .borrow_mut()
             .segments

@@ -96,16 +96,16 @@ pub enum JournalError {
         first: TxId,
     },
     /// A segment with records already starts at this txid.
-    #[error("a segment with records already starts at txid {first} (finalised: {finalised})")]
+    #[error("a segment with records already starts at txid {first} (finalised: {finalized})")]
     SegmentExists {
         /// First txid of the segment.
         first: TxId,
         /// Whether the existing segment is finalized.
-        finalised: bool,
+        finalized: bool,
     },
     /// The segment has already been finalized at a different txid.
     #[error("segment {first} is already finalised at {last}")]
-    AlreadyFinalised {
+    AlreadyFinalized {
         /// First txid of the segment.
         first: TxId,
         /// Last txid of the segment.

@@ -4,7 +4,7 @@
 //! every read reopens its file and verifies each record. Reopening is also what makes network file
 //! systems show writes from another host.
 
-use crate::header::{HEADER_LEN, Name, finalised_name, in_progress_name};
+use crate::header::{HEADER_LEN, Name, finalized_name, in_progress_name};
 use crate::read::next_record;
 use crate::records::chain_framed;
 use crate::scan::{Entry, Stream, read_header};
@@ -38,7 +38,7 @@ pub async fn list<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<Listed>, Di
     let mut segments: Vec<Listed> = Vec::new();
     for entry in disk.read_dir(directory).await? {
         let listed = match Name::parse(&entry.name) {
-            Name::Finalised(first, last) => Listed {
+            Name::Finalized(first, last) => Listed {
                 first,
                 last: Some(last),
             },
@@ -134,7 +134,7 @@ impl<D: Disk> Follower<D> {
     /// Opens a segment's file, or returns `None` if it no longer exists.
     async fn open(&self, listed: Listed) -> Result<Option<D::File>, JournalError> {
         let name = match listed.last {
-            Some(last) => finalised_name(listed.first, last),
+            Some(last) => finalized_name(listed.first, last),
             None => in_progress_name(listed.first),
         };
         let path = self.directory.join(name);

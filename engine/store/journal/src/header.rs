@@ -76,7 +76,7 @@ impl SegmentHeader {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Name {
     InProgress(TxId),
-    Finalised(TxId, TxId),
+    Finalized(TxId, TxId),
     Copy(TxId),
     Retired,
     Temporary,
@@ -116,7 +116,7 @@ impl Name {
             .split_once('-')
             .map(|(first, last)| (txid(first), txid(last)))
         {
-            Some((Some(first), Some(last))) if first <= last => Self::Finalised(first, last),
+            Some((Some(first), Some(last))) if first <= last => Self::Finalized(first, last),
             _ => Self::Other,
         }
     }
@@ -126,7 +126,7 @@ pub(crate) fn in_progress_name(first: TxId) -> String {
     format!("edits_inprogress_{:020}", first.0)
 }
 
-pub(crate) fn finalised_name(first: TxId, last: TxId) -> String {
+pub(crate) fn finalized_name(first: TxId, last: TxId) -> String {
     format!("edits_{:020}-{:020}", first.0, last.0)
 }
 
@@ -178,7 +178,7 @@ mod tests {
     fn file_names_round_trip() {
         let (a, b) = (TxId(3), TxId(u64::MAX));
         assert_eq!(Name::parse(&in_progress_name(b)), Name::InProgress(b));
-        assert_eq!(Name::parse(&finalised_name(a, b)), Name::Finalised(a, b));
+        assert_eq!(Name::parse(&finalized_name(a, b)), Name::Finalized(a, b));
         assert_eq!(Name::parse(&copy_name(a)), Name::Copy(a));
         assert_eq!(
             Name::parse("edits_00000000000000000003.tmp"),

@@ -1,6 +1,6 @@
 //! Opens a journal and locates its records.
 
-use crate::header::{HEADER_LEN, Name, SPARE_NAME, finalised_name, in_progress_name};
+use crate::header::{HEADER_LEN, Name, SPARE_NAME, finalized_name, in_progress_name};
 use crate::purge::Leftovers;
 use crate::scan::{Entry, Index, Scanned, Stream, read_header, scan, zero};
 use crate::segment::Segment;
@@ -133,15 +133,15 @@ impl<D: Disk> Journal<D> {
             let in_progress: Vec<_> = inner
                 .segments
                 .values()
-                .filter(|segment| !segment.info.finalised)
+                .filter(|segment| !segment.info.finalized)
                 .map(|segment| segment.info.first)
                 .collect();
-            let finalised = inner
+            let finalized = inner
                 .segments
                 .values()
-                .rfind(|segment| segment.info.finalised)
+                .rfind(|segment| segment.info.finalized)
                 .map(|segment| segment.info.first);
-            (finalised, in_progress)
+            (finalized, in_progress)
         };
         if let Some(first) = scan {
             journal.rescan(first).await?;
@@ -179,7 +179,7 @@ impl<D: Disk> Journal<D> {
         for entry in self.disk.read_dir(&self.directory).await? {
             match Name::parse(&entry.name) {
                 Name::Temporary | Name::Retired | Name::Copy(_) => stale.push(entry.name),
-                Name::Finalised(first, last) => {
+                Name::Finalized(first, last) => {
                     segments.insert(first, Segment::unscanned(first, Some(last)));
                 }
                 // A finalized copy was installed, but the node crashed before removing the
@@ -252,7 +252,7 @@ impl<D: Disk> Journal<D> {
         let file = self.file(first).await?;
         let name_last = {
             let info = &self.inner.borrow().segment(first)?.info.clone();
-            info.last.filter(|_| info.finalised)
+            info.last.filter(|_| info.finalized)
         };
         let scanned = self.scan_file(&file, first, name_last).await?;
         let mut inner = self.inner.borrow_mut();
@@ -319,7 +319,7 @@ impl<D: Disk> Journal<D> {
 
     pub(crate) fn path(&self, info: &SegmentInfo) -> PathBuf {
         self.directory.join(match info.last {
-            Some(last) if info.finalised => finalised_name(info.first, last),
+            Some(last) if info.finalized => finalized_name(info.first, last),
             _ => in_progress_name(info.first),
         })
     }
@@ -332,7 +332,7 @@ impl<D: Disk> Journal<D> {
             if let Some(file) = &segment.file {
                 return Ok(file.clone());
             }
-            let options = if segment.info.finalised {
+            let options = if segment.info.finalized {
                 OpenOptions::read().direct()
             } else {
                 OpenOptions::write().direct().dsync()

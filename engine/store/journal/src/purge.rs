@@ -71,16 +71,16 @@ impl<D: Disk> Journal<D> {
         let purgeable = self.purgeable(below);
         guard.arm("purge");
         for first in purgeable {
-            let (path, finalised) = {
+            let (path, finalized) = {
                 let inner = self.inner.borrow();
                 let info = &inner.segment(first)?.info;
-                (self.path(info), info.finalised)
+                (self.path(info), info.finalized)
             };
             self.inner.borrow_mut().segments.remove(&first);
             let retired = self.retired_path();
             self.disk.rename(&path, &retired).await?;
             let mut inner = self.inner.borrow_mut();
-            inner.leftovers.retired.push_back((retired, finalised));
+            inner.leftovers.retired.push_back((retired, finalized));
             purged.segments.push(first);
         }
         let mut removed = false;
@@ -191,9 +191,9 @@ impl<D: Disk> Journal<D> {
             leftovers.no_room = false;
             return Some(Leftover::Long(file, length));
         }
-        let (path, finalised) = leftovers.retired.pop_front()?;
+        let (path, finalized) = leftovers.retired.pop_front()?;
         leftovers.no_room = false;
-        Some(Leftover::Retired(path, finalised))
+        Some(Leftover::Retired(path, finalized))
     }
 
     fn retired_path(&self) -> PathBuf {
@@ -208,7 +208,7 @@ impl<D: Disk> Journal<D> {
             .borrow()
             .segments
             .get(&first)
-            .is_none_or(|segment| segment.info.finalised)
+            .is_none_or(|segment| segment.info.finalized)
     }
 
     fn purgeable(&self, below: TxId) -> Vec<TxId> {
@@ -222,7 +222,7 @@ impl<D: Disk> Journal<D> {
                 .range(first.next()..=below.max(first.next()))
                 .next()
                 .is_some_and(|(&next, _)| next <= below);
-            let over = if segment.info.finalised {
+            let over = if segment.info.finalized {
                 segment.last() < below
             } else {
                 superseded

@@ -148,7 +148,7 @@ impl<D: Disk> Journal<D> {
         Ok(Some((
             first,
             limit,
-            segment.info.last.filter(|_| segment.info.finalised),
+            segment.info.last.filter(|_| segment.info.finalized),
         )))
     }
 }

@@ -47,7 +47,7 @@ impl Stop {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Facts {
     /// The segment is finalized, so its file name gives its last txid.
-    pub finalised: bool,
+    pub finalized: bool,
     /// The header block is valid. If it is not, no records were examined and `n` is the first txid.
     pub header_good: bool,
     /// Only zeros follow the header block.
@@ -76,7 +76,7 @@ pub(crate) enum Verdict {
 pub struct Row {
     /// A short name for tests and logs.
     pub label: &'static str,
-    finalised: bool,
+    finalized: bool,
     header_good: Option<bool>,
     empty: Option<bool>,
     stop: &'static [Stop],
@@ -90,9 +90,9 @@ const ANY: &[Stop] = &Stop::ALL;
 const ORDERLY: &[Stop] = &[Stop::Zeros, Stop::Hole, Stop::OutOfSequence];
 const GAP: &[Stop] = &[Stop::Hole, Stop::OutOfSequence];
 
-const FINALISED: Row = Row {
+const FINALIZED: Row = Row {
     label: "",
-    finalised: true,
+    finalized: true,
     header_good: Some(true),
     empty: None,
     stop: ANY,
@@ -102,8 +102,8 @@ const FINALISED: Row = Row {
     verdict: Verdict::Damaged,
 };
 const IN_PROGRESS: Row = Row {
-    finalised: false,
-    ..FINALISED
+    finalized: false,
+    ..FINALIZED
 };
 
 /// The decision table. Every [`Facts`] value matches exactly one row, which a test checks
@@ -138,18 +138,18 @@ pub const RECOVERY: [Row; 15] = [
     Row {
         label: "@A",
         header_good: Some(false),
-        ..FINALISED
+        ..FINALIZED
     },
     Row {
         label: "@B",
         complete: Some(true),
         verdict: Verdict::Clean,
-        ..FINALISED
+        ..FINALIZED
     },
     Row {
         label: "@C",
         complete: Some(false),
-        ..FINALISED
+        ..FINALIZED
     },
     Row {
         label: "@D",
@@ -248,7 +248,7 @@ impl Row {
     #[must_use]
     pub fn matches(&self, facts: &Facts) -> bool {
         let is = |wanted: Option<bool>, found: bool| wanted.is_none_or(|wanted| wanted == found);
-        self.finalised == facts.finalised
+        self.finalized == facts.finalized
             && is(self.header_good, facts.header_good)
             && is(self.empty, facts.empty)
             && self.stop.contains(&facts.stop)
@@ -290,7 +290,7 @@ mod tests {
     fn all_facts() -> impl Iterator<Item = Facts> {
         (0..64u32).flat_map(|bits| {
             Stop::ALL.into_iter().map(move |stop| Facts {
-                finalised: bits & 1 != 0,
+                finalized: bits & 1 != 0,
                 header_good: bits & 2 != 0,
                 empty: bits & 4 != 0,
                 stop,
@@ -343,7 +343,7 @@ mod tests {
             }
             if verdict == Verdict::Doubtful {
                 assert!(
-                    !facts.committed && !facts.finalised,
+                    !facts.committed && !facts.finalized,
                     "committed records are damaged, not doubtful: {facts:?}"
                 );
             }

@@ -313,7 +313,7 @@ pub(crate) async fn scan<D: Disk>(
         };
     }
     let facts = Facts {
-        finalised: name_last.is_some(),
+        finalized: name_last.is_some(),
         header_good: header.is_some(),
         empty: next == first && after.is_none(),
         stop,

@@ -25,7 +25,7 @@ impl<D: Disk> Segment<D> {
         let info = SegmentInfo {
             first,
             last,
-            finalised: last.is_some(),
+            finalized: last.is_some(),
             writer_epoch: None,
             digest_before: None,
             digest: None,
@@ -50,7 +50,7 @@ impl<D: Disk> Segment<D> {
         let info = SegmentInfo {
             first: header.first,
             last: None,
-            finalised: false,
+            finalized: false,
             writer_epoch: Some(header.writer_epoch),
             digest_before: Some(header.digest_before),
             digest: Some(header.digest_before),
@@ -71,7 +71,7 @@ impl<D: Disk> Segment<D> {
     }
 
     pub(crate) fn scanned(&mut self, scanned: Scanned) {
-        if !self.info.finalised {
+        if !self.info.finalized {
             self.info.last = scanned.last;
         }
         self.info.writer_epoch = scanned.header.map(|header| header.writer_epoch);

@@ -1,6 +1,6 @@
 //! Operations on segments: start, resume, finalize and truncate.
 
-use crate::header::{HEADER_LEN, SPARE_NAME, SegmentHeader, finalised_name, in_progress_name};
+use crate::header::{HEADER_LEN, SPARE_NAME, SegmentHeader, finalized_name, in_progress_name};
 use crate::journal::Journal;
 use crate::lock::Guard;
 use crate::scan::{Entry, zero};
@@ -35,9 +35,9 @@ impl<D: Disk> Journal<D> {
         if let Ok(existing) = self.inner.borrow().segment(first) {
             let exists = JournalError::SegmentExists {
                 first,
-                finalised: existing.info.finalised,
+                finalized: existing.info.finalized,
             };
-            if existing.info.finalised {
+            if existing.info.finalized {
                 return Err(exists);
             }
             if start == Start::Fresh {
@@ -128,7 +128,7 @@ impl<D: Disk> Journal<D> {
     /// after truncation.
     ///
     /// # Errors
-    /// Returns [`JournalError::NoSegment`], [`JournalError::AlreadyFinalised`],
+    /// Returns [`JournalError::NoSegment`], [`JournalError::AlreadyFinalized`],
     /// [`JournalError::Unreadable`] or a disk error.
     pub async fn resume(&self, first: TxId) -> Result<Tail, JournalError> {
         let _guard = self.exclusive().await?;
@@ -139,8 +139,8 @@ impl<D: Disk> Journal<D> {
         let (end, writer_epoch, epoch) = {
             let inner = self.inner.borrow();
             let segment = inner.segment(first)?;
-            if segment.info.finalised {
-                return Err(JournalError::AlreadyFinalised {
+            if segment.info.finalized {
+                return Err(JournalError::AlreadyFinalized {
                     first,
                     last: segment.last(),
                 });
@@ -190,10 +190,10 @@ impl<D: Disk> Journal<D> {
     ///
     /// # Errors
     /// Returns [`JournalError::NoSegment`], [`JournalError::NotWritten`],
-    /// [`JournalError::HoldsMore`], [`JournalError::AlreadyFinalised`] if it was finalized at a
+    /// [`JournalError::HoldsMore`], [`JournalError::AlreadyFinalized`] if it was finalized at a
     /// different txid, [`JournalError::DigestDiffers`], [`JournalError::Unreadable`] or a disk
     /// error.
-    pub async fn finalise(
+    pub async fn finalize(
         &self,
         first: TxId,
         last: TxId,
@@ -201,8 +201,8 @@ impl<D: Disk> Journal<D> {
     ) -> Result<SegmentInfo, JournalError> {
         let mut guard = self.exclusive().await?;
         let info = self.inner.borrow().segment(first)?.info.clone();
-        if info.finalised {
-            return self.finalised_before(info, last, digest).await;
+        if info.finalized {
+            return self.finalized_before(info, last, digest).await;
         }
         self.check_end(first, last, digest)?;
         let file = self.file(first).await?;
@@ -212,7 +212,7 @@ impl<D: Disk> Journal<D> {
         self.disk
             .rename(
                 &self.path(&info),
-                &self.directory.join(finalised_name(first, last)),
+                &self.directory.join(finalized_name(first, last)),
             )
             .await?;
         self.disk.sync_dir(&self.directory).await?;
@@ -221,7 +221,7 @@ impl<D: Disk> Journal<D> {
             inner.open = None;
         }
         let segment = inner.segment_mut(first)?;
-        segment.info.finalised = true;
+        segment.info.finalized = true;
         segment.file = None;
         let (info, end) = (segment.info.clone(), segment.offset);
         // Truncating only releases space, so leave it to a sweep. The end of a finalized segment is
@@ -233,7 +233,7 @@ impl<D: Disk> Journal<D> {
         Ok(info)
     }
 
-    async fn finalised_before(
+    async fn finalized_before(
         &self,
         info: SegmentInfo,
         last: TxId,
@@ -241,7 +241,7 @@ impl<D: Disk> Journal<D> {
     ) -> Result<SegmentInfo, JournalError> {
         let first = info.first;
         if info.last != Some(last) {
-            return Err(JournalError::AlreadyFinalised {
+            return Err(JournalError::AlreadyFinalized {
                 first,
                 last: info.last.unwrap_or(first),
             });
@@ -308,7 +308,7 @@ impl<D: Disk> Journal<D> {
     /// After a crash partway through, the doubtful records are either still doubtful or gone.
     ///
     /// # Errors
-    /// Returns [`JournalError::NoSegment`], [`JournalError::AlreadyFinalised`],
+    /// Returns [`JournalError::NoSegment`], [`JournalError::AlreadyFinalized`],
     /// [`JournalError::NotWritten`] if the segment ends before `last`, [`JournalError::Unreadable`]
     /// if its header is unreadable, or a disk error.
     pub async fn cut(&self, first: TxId, last: TxId) -> Result<SegmentInfo, JournalError> {
@@ -316,8 +316,8 @@ impl<D: Disk> Journal<D> {
         {
             let inner = self.inner.borrow();
             let segment = inner.segment(first)?;
-            if segment.info.finalised {
-                return Err(JournalError::AlreadyFinalised {
+            if segment.info.finalized {
+                return Err(JournalError::AlreadyFinalized {
                     first,
                     last: segment.last(),
                 });

@@ -37,7 +37,7 @@ pub struct SegmentInfo {
     /// durable txid. `None` if there are no records.
     pub last: Option<TxId>,
     /// Whether the segment is finalized, as opposed to in progress.
-    pub finalised: bool,
+    pub finalized: bool,
     /// The epoch of the writer that started the segment. `None` if the header is unreadable or has
     /// not been read yet.
     pub writer_epoch: Option<Epoch>,
@@ -126,7 +126,7 @@ pub struct Purged {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InstallAs {
     /// Finalized at the copy's last record.
-    Finalised,
+    Finalized,
     /// In progress. Call [`crate::Journal::resume`] to open it for appending.
     InProgress,
 }

@@ -49,7 +49,7 @@ fn copy_replaces_divergent_records() {
         journal.resume(TxId(1)).await.unwrap();
         append(&journal, 2, 5, 60).await.unwrap();
         journal
-            .finalise(TxId(1), TxId(60), Some(digest(2, 60)))
+            .finalize(TxId(1), TxId(60), Some(digest(2, 60)))
             .await
             .unwrap();
     });
@@ -123,11 +123,11 @@ fn finalized_copy_replaces_in_progress_and_corrupt_segments() {
             .unwrap();
         copy.write(source.bytes().clone()).await.unwrap();
         copy.finish(TxId(50), source.digest()).await.unwrap();
-        let info = journal.install(copy, InstallAs::Finalised).await.unwrap();
-        assert!(info.finalised && info.end == Some(End::Clean) && journal.tail().is_none());
+        let info = journal.install(copy, InstallAs::Finalized).await.unwrap();
+        assert!(info.finalized && info.end == Some(End::Clean) && journal.tail().is_none());
     });
     assert_eq!(disk.names(DIRECTORY).len(), 1);
-    flip(&disk, &finalised(1, 50), 5000 * 8);
+    flip(&disk, &finalized(1, 50), 5000 * 8);
     run(&disk, async {
         let journal = open_async(&disk).await;
         let Some(End::Damaged(from)) = journal.segment(TxId(1)).unwrap().end else {
@@ -148,7 +148,7 @@ fn finalized_copy_replaces_in_progress_and_corrupt_segments() {
             .unwrap();
         copy.write(source.bytes().clone()).await.unwrap();
         copy.finish(TxId(50), source.digest()).await.unwrap();
-        journal.install(copy, InstallAs::Finalised).await.unwrap();
+        journal.install(copy, InstallAs::Finalized).await.unwrap();
         assert_eq!(read_all(&journal, 1, 99).await.unwrap().len(), 50);
     });
 }
@@ -188,7 +188,7 @@ fn a_purge_spares_a_copy_that_is_being_fetched() {
             if !finished {
                 copy.finish(TxId(3), source.digest()).await.unwrap();
             }
-            journal.install(copy, InstallAs::Finalised).await.unwrap();
+            journal.install(copy, InstallAs::Finalized).await.unwrap();
             assert_eq!(read_all(&journal, 1, 9).await.unwrap().len(), 6);
             let purged = journal.purge(TxId(4)).await.unwrap();
             assert_eq!(purged.segments, [TxId(1)]);

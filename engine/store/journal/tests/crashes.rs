@@ -17,7 +17,7 @@ struct Progress {
     /// The last txid submitted, whether or not it was acknowledged.
     submitted: u64,
     appended: u64,
-    finalised: u64,
+    finalized: u64,
     started: u64,
 }
 
@@ -91,8 +91,8 @@ async fn write(journal: &MemJournal, told: &Cell<Progress>) -> Result<(), Journa
             break;
         }
         let last = batches[batches.len() - 1].1;
-        journal.finalise(TxId(first), TxId(last), None).await?;
-        note(&|told| told.finalised = last);
+        journal.finalize(TxId(first), TxId(last), None).await?;
+        note(&|told| told.finalized = last);
         if first == 61 {
             journal.purge(TxId(61)).await?;
             journal.sweep().await?;
@@ -128,7 +128,7 @@ fn check(disk: &MemDisk, told: Progress, context: &str) {
             None | Some(End::Clean) => {}
             Some(End::Doubtful(from)) => {
                 assert!(
-                    !info.finalised && from.0 > told.appended && from.0 <= told.submitted,
+                    !info.finalized && from.0 > told.appended && from.0 <= told.submitted,
                     "{context}: acknowledged and unreadable, or doubt about nothing: {told:?}, {info:?}"
                 );
                 let bytes = |last| bytes_of(info.first.0, last);
@@ -140,9 +140,9 @@ fn check(disk: &MemDisk, told: Progress, context: &str) {
             }
             Some(end) => panic!("{context}: a crash is not {end:?}: {info:?}"),
         }
-        if info.last.is_some_and(|last| last.0 <= told.finalised) {
+        if info.last.is_some_and(|last| last.0 <= told.finalized) {
             assert!(
-                info.finalised,
+                info.finalized,
                 "{context}: finalised and forgotten: {info:?}"
             );
         }
@@ -153,7 +153,7 @@ fn check(disk: &MemDisk, told: Progress, context: &str) {
     );
     let oldest = infos.first().map_or(1, |info| info.first.0);
     assert!(
-        oldest == 1 || told.finalised == 70,
+        oldest == 1 || told.finalized == 70,
         "{context}: purged too early"
     );
     run(disk, async {
@@ -175,7 +175,7 @@ fn check(disk: &MemDisk, told: Progress, context: &str) {
         // A writer in epoch 2 decides that the log ends at the last readable record, and continues
         // from there.
         match infos.last() {
-            Some(info) if !info.finalised => {
+            Some(info) if !info.finalized => {
                 journal.cut(info.first, TxId(last)).await.unwrap();
                 journal.resume(info.first).await.unwrap();
             }
@@ -363,7 +363,7 @@ fn a_crash_while_replacing_leaves_one_whole_segment() {
     let source = batch(2, 1, 50, EMPTY_DIGEST);
     for how in [
         Some(InstallAs::InProgress),
-        Some(InstallAs::Finalised),
+        Some(InstallAs::Finalized),
         None,
     ] {
         let (mut old, mut new) = (0, 0);
@@ -407,8 +407,8 @@ fn a_crash_while_replacing_leaves_one_whole_segment() {
                     new += 1;
                     let expected = how.map_or(EMPTY_DIGEST, |_| source.digest());
                     assert_eq!(
-                        (info.digest, info.finalised),
-                        (Some(expected), how == Some(InstallAs::Finalised))
+                        (info.digest, info.finalized),
+                        (Some(expected), how == Some(InstallAs::Finalized))
                     );
                 }
             });

@@ -12,21 +12,21 @@ use store_record::testing::MemDisk;
 const LAST: u64 = 30;
 
 /// Returns a disk with one segment, written as `1..=20` and `21..=30`, and the path of its file.
-fn written(finalise: bool) -> (MemDisk, PathBuf) {
+fn written(finalize: bool) -> (MemDisk, PathBuf) {
     let disk = new_disk();
     run(&disk, async {
         let journal = try_open(&disk, 0).await.unwrap();
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 20).await.unwrap();
         append(&journal, 1, 21, LAST).await.unwrap();
-        if finalise {
-            journal.finalise(TxId(1), TxId(LAST), None).await.unwrap();
+        if finalize {
+            journal.finalize(TxId(1), TxId(LAST), None).await.unwrap();
         }
     });
     (
         disk,
-        if finalise {
-            finalised(1, LAST)
+        if finalize {
+            finalized(1, LAST)
         } else {
             in_progress(1)
         },
@@ -67,8 +67,8 @@ fn unchanged(info: &SegmentInfo) -> bool {
 /// Flips every bit of a segment, one at a time, for both an in-progress and a finalized segment.
 #[test]
 fn every_flipped_bit_is_detected() {
-    for finalise in [false, true] {
-        let (disk, path) = written(finalise);
+    for finalize in [false, true] {
+        let (disk, path) = written(finalize);
         let whole = disk.content(&path);
         let used = 4096 + batch(1, 1, LAST, EMPTY_DIGEST).bytes().len();
         assert!(
@@ -81,7 +81,7 @@ fn every_flipped_bit_is_detected() {
             flip(&rotten, &path, bit);
             let info = inspect(&rotten, 0);
             if unchanged(&info) {
-                let sector = if finalise {
+                let sector = if finalize {
                     used
                 } else {
                     used.next_multiple_of(512)
@@ -94,7 +94,7 @@ fn every_flipped_bit_is_detected() {
             }
             seen += 1;
             let expected = |from: TxId| {
-                if finalise {
+                if finalize {
                     End::Damaged(from)
                 } else {
                     End::Doubtful(from)
@@ -108,7 +108,7 @@ fn every_flipped_bit_is_detected() {
             assert!(from <= TxId(LAST + 1));
             // Whichever bit was flipped, the doubtful region extends past the last record's header.
             let before_last = batch(1, 1, LAST - 1, EMPTY_DIGEST).bytes().len() as u64;
-            if finalise || bit < 4096 * 8 {
+            if finalize || bit < 4096 * 8 {
                 assert_eq!(info.doubtful_bytes, None, "bit {bit}");
             } else {
                 let bound = info.doubtful_bytes.expect("header and length are good");
@@ -134,8 +134,8 @@ fn committed_txid_distinguishes_damaged_from_doubtful() {
 /// Truncates the file at every byte offset.
 #[test]
 fn every_truncation_is_detected() {
-    for finalise in [false, true] {
-        let (disk, path) = written(finalise);
+    for finalize in [false, true] {
+        let (disk, path) = written(finalize);
         let whole = disk.content(&path);
         let used = 4096 + batch(1, 1, LAST, EMPTY_DIGEST).bytes().len();
         for length in 0..whole.len() {
@@ -304,7 +304,7 @@ fn a_lost_header_is_damage_unless_the_segment_is_empty() {
 fn zeros_are_not_parsed_as_records() {
     let disk = new_disk();
     disk.set_content(in_progress(7), vec![0; 3000]);
-    disk.set_content(finalised(1, 6), vec![0; 8192]);
+    disk.set_content(finalized(1, 6), vec![0; 8192]);
     let journal = open(&disk);
     assert_eq!(
         journal.segment(TxId(7)).unwrap().end,

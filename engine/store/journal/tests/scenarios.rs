@@ -156,7 +156,7 @@ fn segment_is_finalized_only_at_its_last_txid() {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 3).await.unwrap();
-        let refused = journal.finalise(TxId(1), TxId(6), None).await.unwrap_err();
+        let refused = journal.finalize(TxId(1), TxId(6), None).await.unwrap_err();
         assert!(
             matches!(
                 refused,
@@ -170,58 +170,58 @@ fn segment_is_finalized_only_at_its_last_txid() {
         );
         assert!(refused.to_string().contains("only written up to 3"));
         let journal = open_async(&disk).await;
-        let refused = journal.finalise(TxId(1), TxId(6), None).await;
+        let refused = journal.finalize(TxId(1), TxId(6), None).await;
         assert!(matches!(
             refused,
             Err(JournalError::NotWritten { have: TxId(3), .. })
         ));
-        let longer = journal.finalise(TxId(1), TxId(2), None).await;
+        let longer = journal.finalize(TxId(1), TxId(2), None).await;
         assert!(matches!(
             longer,
             Err(JournalError::HoldsMore { have: TxId(3), .. })
         ));
-        let other = journal.finalise(TxId(1), TxId(3), Some(digest(9, 3))).await;
+        let other = journal.finalize(TxId(1), TxId(3), Some(digest(9, 3))).await;
         assert!(matches!(
             other,
             Err(JournalError::DigestDiffers { at: TxId(3) })
         ));
         let info = journal
-            .finalise(TxId(1), TxId(3), Some(digest(1, 3)))
+            .finalize(TxId(1), TxId(3), Some(digest(1, 3)))
             .await
             .unwrap();
-        assert!(info.finalised && journal.tail().is_none());
+        assert!(info.finalized && journal.tail().is_none());
         journal
-            .finalise(TxId(1), TxId(3), Some(digest(1, 3)))
+            .finalize(TxId(1), TxId(3), Some(digest(1, 3)))
             .await
             .expect("repeating it is allowed");
-        let elsewhere = journal.finalise(TxId(1), TxId(4), None).await;
+        let elsewhere = journal.finalize(TxId(1), TxId(4), None).await;
         assert!(matches!(
             elsewhere,
-            Err(JournalError::AlreadyFinalised { last: TxId(3), .. })
+            Err(JournalError::AlreadyFinalized { last: TxId(3), .. })
         ));
     });
     assert_eq!(
         disk.names(DIRECTORY),
-        [finalised(1, 3).file_name().unwrap().to_str().unwrap()]
+        [finalized(1, 3).file_name().unwrap().to_str().unwrap()]
     );
     run(&disk, async {
         let journal = open_async(&disk).await;
         journal
-            .finalise(TxId(1), TxId(3), Some(digest(1, 3)))
+            .finalize(TxId(1), TxId(3), Some(digest(1, 3)))
             .await
             .expect("also after a restart");
         assert!(matches!(
-            journal.finalise(TxId(1), TxId(3), Some(digest(2, 3))).await,
+            journal.finalize(TxId(1), TxId(3), Some(digest(2, 3))).await,
             Err(JournalError::DigestDiffers { .. })
         ));
     });
 }
 
 #[test]
-fn a_missing_segment_cannot_be_finalised() {
+fn a_missing_segment_cannot_be_finalized() {
     let disk = new_disk();
     let journal = open(&disk);
-    let refused = run(&disk, journal.finalise(TxId(1000), TxId(1001), None));
+    let refused = run(&disk, journal.finalize(TxId(1000), TxId(1001), None));
     assert!(matches!(
         refused,
         Err(JournalError::NoSegment { first: TxId(1000) })
@@ -247,7 +247,7 @@ fn segment_may_start_after_a_gap() {
     let journal = open(&disk);
     run(&disk, async {
         let infos = journal.segments();
-        assert!(infos.iter().all(|info| !info.finalised));
+        assert!(infos.iter().all(|info| !info.finalized));
         assert_eq!(
             infos.iter().map(|info| info.last).collect::<Vec<_>>(),
             [Some(TxId(3)), Some(TxId(8))]
@@ -264,11 +264,11 @@ fn segment_may_start_after_a_gap() {
             Err(JournalError::NotHere { txid: TxId(4), .. })
         ));
         journal
-            .finalise(TxId(1), TxId(3), Some(digest(1, 3)))
+            .finalize(TxId(1), TxId(3), Some(digest(1, 3)))
             .await
             .unwrap();
         journal
-            .finalise(TxId(6), TxId(8), Some(digest(1, 8)))
+            .finalize(TxId(6), TxId(8), Some(digest(1, 8)))
             .await
             .unwrap();
     });
@@ -289,7 +289,7 @@ fn segment_with_one_record_may_be_started_again() {
         assert!(matches!(
             start(&journal, 1, 1).await,
             Err(JournalError::SegmentExists {
-                finalised: false,
+                finalized: false,
                 ..
             })
         ));
@@ -298,7 +298,7 @@ fn segment_with_one_record_may_be_started_again() {
             TxId(3),
             "the refusal left the segment open"
         );
-        journal.finalise(TxId(1), TxId(2), None).await.unwrap();
+        journal.finalize(TxId(1), TxId(2), None).await.unwrap();
         for start in [Start::Fresh, Start::Restart] {
             let again = journal
                 .start_segment(TxId(1), Epoch(1), EMPTY_DIGEST, start)
@@ -306,7 +306,7 @@ fn segment_with_one_record_may_be_started_again() {
             assert!(matches!(
                 again,
                 Err(JournalError::SegmentExists {
-                    finalised: true,
+                    finalized: true,
                     ..
                 })
             ));
@@ -441,7 +441,7 @@ fn purge_removes_only_segments_below_the_limit() {
             "the open segment stays"
         );
         append(&journal, 1, 6, 6).await.unwrap();
-        journal.finalise(TxId(5), TxId(6), None).await.unwrap();
+        journal.finalize(TxId(5), TxId(6), None).await.unwrap();
         start(&journal, 1, 7).await.unwrap();
         assert!(
             !disk.names(DIRECTORY).contains(&"spare".to_owned()),
@@ -590,7 +590,7 @@ fn operations_wait_for_queued_batches() {
         let (a, b, c) = futures_util::join!(
             journal.append(one),
             journal.append(two),
-            journal.finalise(TxId(1), TxId(3), None)
+            journal.finalize(TxId(1), TxId(3), None)
         );
         a.unwrap();
         b.unwrap();

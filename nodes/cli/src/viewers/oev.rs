@@ -234,7 +234,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         Outcome "OP_OUTCOME" {}
         Detach "OP_DETACH" { inode "INODEID" }
         Reclaim "OP_RECLAIM" { most "COUNT" }
-        SetBack "OP_SET_BACK" {
+        StaleMetadata "OP_SET_BACK" {
             epoch "NEWEST_EPOCH", txid "NEWEST_TXID", txid_epoch "NEWEST_TXID_EPOCH", block "BLOCK_ID",
             generation_stamp "GENSTAMP"
         }

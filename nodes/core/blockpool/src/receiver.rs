@@ -90,7 +90,7 @@ pub enum Work {
     Write(Durability),
     /// The frame has no data. Bring all data so far to the given durability.
     Flush(Durability),
-    /// This was the last frame. Finalize the replica once [`BlockReceiver::may_finalise`] returns
+    /// This was the last frame. Finalize the replica once [`BlockReceiver::may_finalize`] returns
     /// true.
     End,
     /// Abort the pipeline with this error.
@@ -105,7 +105,7 @@ enum Phase {
     /// The last frame has arrived, with this sequence number. The replica is not finalized yet.
     Ending(u64),
     /// The replica is finalized. Downstream nodes may still be finalizing theirs.
-    Finalised,
+    Finalized,
 }
 
 /// Whether all nodes are set up, and whether the writer has been notified.
@@ -298,7 +298,7 @@ impl BlockReceiver {
     /// and every downstream node has the data. A single finalized replica therefore proves that
     /// every node in the pipeline has the data.
     #[must_use]
-    pub fn may_finalise(&self) -> bool {
+    pub fn may_finalize(&self) -> bool {
         matches!(self.phase, Phase::Ending(_)) && self.acks.downstream_has_caught_up()
     }
 
@@ -309,9 +309,9 @@ impl BlockReceiver {
     }
 
     /// Records that the replica has been finalized.
-    pub fn handle_finalised(&mut self) {
+    pub fn handle_finalized(&mut self) {
         if let Phase::Ending(sequence) = self.phase {
-            self.phase = Phase::Finalised;
+            self.phase = Phase::Finalized;
             self.acks.handle_local(sequence);
         }
     }
@@ -319,7 +319,7 @@ impl BlockReceiver {
     /// Returns whether every frame has been acknowledged to the writer.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.phase == Phase::Finalised && self.acks.open_frames() == 0
+        self.phase == Phase::Finalized && self.acks.open_frames() == 0
     }
 }
 

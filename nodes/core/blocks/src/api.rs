@@ -165,7 +165,7 @@ pub enum BlockEvent {
         total: u64,
     },
     /// DataNodes have seen newer metadata than this NameNode has.
-    SetBack {
+    StaleMetadata {
         /// A description of the problem and the possible remedies.
         message: String,
     },

@@ -11,7 +11,7 @@ use crate::registry::Registry;
 use crate::rounds::ReplicationCursor;
 use crate::safe_mode::{Progress, SafeMode};
 use crate::session::Admission;
-use crate::set_back::Newer;
+use crate::stale_metadata::Newer;
 use crate::upgrade::Upgrades;
 use crate::view::{Effect, View};
 use crate::{BlockConfig, BlockEvent};
@@ -256,7 +256,7 @@ impl BlockManager {
     /// committed.
     #[must_use]
     pub fn claim(&self, committed: TxId) -> Claim {
-        if self.newer.is_set_back {
+        if self.newer.has_stale_metadata {
             // This NameNode issues no commands while its metadata is stale. If DataNodes
             // acknowledged its epoch, they would later reject the newer metadata when an operator
             // restores it, because that metadata may have a lower epoch.

@@ -56,21 +56,21 @@ impl BlockManager {
     /// Returns whether startup or manual safe mode is on.
     #[must_use]
     pub fn in_safe_mode(&self) -> bool {
-        self.safe_mode.is_on() || self.newer.is_set_back
+        self.safe_mode.is_on() || self.newer.has_stale_metadata
     }
 
     /// Returns whether safe mode is on and will end automatically once enough blocks are reported.
     #[must_use]
     pub fn safe_mode_ends_by_itself(&self) -> bool {
-        self.safe_mode.ends_by_itself() && !self.newer.is_set_back
+        self.safe_mode.ends_by_itself() && !self.newer.has_stale_metadata
     }
 
     /// Explains why safe mode is on, using the HDFS wording plus examples of what is missing.
     /// Returns an empty string if safe mode is off.
     #[must_use]
     pub fn safe_mode_message(&self) -> String {
-        if self.newer.is_set_back {
-            return self.set_back_message();
+        if self.newer.has_stale_metadata {
+            return self.stale_metadata_message();
         }
         if !self.safe_mode.is_on() {
             return String::new();
@@ -106,8 +106,8 @@ impl BlockManager {
     /// Like [`Self::safe_mode_message`], but omits the examples to avoid searching the map.
     #[must_use]
     pub fn safe_mode_summary(&self) -> String {
-        if self.newer.is_set_back {
-            return self.set_back_message();
+        if self.newer.has_stale_metadata {
+            return self.stale_metadata_message();
         }
         self.safe_mode
             .message(self.now, self.progress(), &self.config, "")

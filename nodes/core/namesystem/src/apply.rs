@@ -32,7 +32,7 @@ impl State {
         match op {
             EditOp::EndSegment | EditOp::Outcome => {}
             EditOp::StartSegment { .. }
-            | EditOp::SetBack { .. }
+            | EditOp::StaleMetadata { .. }
             | EditOp::KeepOlder { .. }
             | EditOp::RollBack { .. } => self.apply_to_history(op, time_ms),
             EditOp::StartUpgrade => {
@@ -80,7 +80,7 @@ impl State {
             EditOp::StartSegment { epoch } => {
                 self.history.epoch = self.history.epoch.max(*epoch);
             }
-            EditOp::SetBack {
+            EditOp::StaleMetadata {
                 epoch,
                 txid,
                 txid_epoch,

@@ -29,7 +29,7 @@ pub(crate) struct History {
     pub(crate) epoch: Epoch,
     /// The newest IDs that DataNodes had seen when the metadata was found to be stale. Remains set
     /// until an operator intervenes.
-    pub(crate) set_back: Option<Newest>,
+    pub(crate) stale_metadata: Option<Newest>,
     /// Newer histories that operators have discarded, oldest first.
     pub(crate) given_up: Vec<GivenUpMetadata>,
 }
@@ -49,7 +49,7 @@ impl History {
         if is_nothing_lost {
             self.epoch = self.epoch.max(newest.epoch);
         } else {
-            self.set_back = Some(newest);
+            self.stale_metadata = Some(newest);
         }
     }
 
@@ -79,7 +79,7 @@ impl History {
             upgrade,
         });
         self.epoch = self.epoch.max(epoch);
-        self.set_back = None;
+        self.stale_metadata = None;
         counters.block = block;
         counters.generation_stamp = generation_stamp;
     }
@@ -104,8 +104,8 @@ impl Namesystem {
     /// Returns whether the metadata is known to be older than what DataNodes have seen and no
     /// operator has intervened yet.
     #[must_use]
-    pub fn is_set_back(&self) -> bool {
-        self.state.history.set_back.is_some()
+    pub fn has_stale_metadata(&self) -> bool {
+        self.state.history.stale_metadata.is_some()
     }
 
     /// Returns whether DataNodes have seen an epoch at least as high as this NameNode's, from
@@ -120,8 +120,11 @@ impl Namesystem {
 
     pub(crate) fn update_block_history(&mut self) {
         let history = &self.state.history;
-        self.blocks
-            .set_history(history.epoch, history.set_back.as_ref(), &history.given_up);
+        self.blocks.set_history(
+            history.epoch,
+            history.stale_metadata.as_ref(),
+            &history.given_up,
+        );
     }
 
     /// On the active NameNode, journals the fact that DataNodes have seen a newer state than this
@@ -147,7 +150,7 @@ impl Namesystem {
             self.discard_newer_history(wall_ms, Epoch(self.epoch.0.saturating_sub(1)));
             return;
         }
-        let op = EditOp::SetBack {
+        let op = EditOp::StaleMetadata {
             epoch: newest.epoch,
             txid: newest.txid,
             txid_epoch: newest.txid_epoch,
@@ -160,7 +163,7 @@ impl Namesystem {
     /// Implements `dfsadmin -safemode forceExit`, which leaves safe mode regardless of what is
     /// missing. An active NameNode with stale metadata continues with that metadata.
     pub(crate) fn force_exit(&mut self, now: Tick, wall_ms: u64) {
-        if self.ha == HaState::Active && self.is_set_back() {
+        if self.ha == HaState::Active && self.has_stale_metadata() {
             let newest = self.blocks.newest();
             let epoch = newest.epoch.max(newest.txid_epoch).max(self.epoch);
             self.discard_newer_history(wall_ms, epoch.max(self.state.history.epoch));

@@ -227,7 +227,7 @@ impl Namesystem {
         if matches!(
             op,
             EditOp::StartSegment { .. }
-                | EditOp::SetBack { .. }
+                | EditOp::StaleMetadata { .. }
                 | EditOp::KeepOlder { .. }
                 | EditOp::RollBack { .. }
         ) {

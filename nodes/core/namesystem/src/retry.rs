@@ -171,7 +171,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::ReassignLease { .. }
         | EditOp::BeginAppend { .. }
         | EditOp::Reclaim { .. }
-        | EditOp::SetBack { .. }
+        | EditOp::StaleMetadata { .. }
         | EditOp::KeepOlder { .. }
         | EditOp::StartUpgrade
         | EditOp::FinishUpgrade { .. }

@@ -187,15 +187,15 @@ impl<D: Disk> Directory<D> {
             }
             StoreOp::Finalize { first, last } => {
                 let journal = self.formatted()?;
-                let finalised = journal.finalise(first, last, None).await;
-                finalised.map_err(text).map(|_| ())
+                let finalized = journal.finalize(first, last, None).await;
+                finalized.map_err(text).map(|_| ())
             }
             StoreOp::Install { fetch, segment } => {
                 let copy = self.copies.borrow_mut().remove(&fetch);
                 let copy =
                     copy.ok_or_else(|| format!("the copy of segment {} is gone", segment.first))?;
                 let place = if segment.finalized {
-                    InstallAs::Finalised
+                    InstallAs::Finalized
                 } else {
                     InstallAs::InProgress
                 };

@@ -91,7 +91,7 @@ async fn copy<E: Env>(
     let journal = node.directory.journal().ok_or(FetchError::Replaced)?;
     // A fetch may repair a finalized segment, but must not change where it ends.
     if let Some(own) = journal.segment(segment.first)
-        && own.finalised
+        && own.finalized
         && own.last != Some(segment.last)
     {
         let message = format!(

@@ -193,7 +193,7 @@ pub fn loaded(info: &SegmentInfo) -> LoadedSegment {
             first: info.first,
             last,
             epoch: info.writer_epoch.unwrap_or(Epoch(0)),
-            finalized: info.finalised,
+            finalized: info.finalized,
             digest_before: LogDigest(info.digest_before.unwrap_or_default()),
             digest_end: LogDigest(info.digest.unwrap_or_default()),
             doubtful_from,

@@ -20,7 +20,7 @@ mod journals;
 mod model;
 pub(super) mod nodes;
 mod planted;
-mod set_back;
+mod stale_metadata;
 pub(super) mod tempo;
 // Release builds have no next version to upgrade to.
 #[cfg(debug_assertions)]
@@ -38,7 +38,7 @@ use crate::world::{Handle, World};
 use audit::Audit;
 use images::Images;
 use nodes::{Cluster, Settings};
-pub(crate) use set_back::SetBack;
+pub(crate) use stale_metadata::StaleMetadata;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -312,8 +312,8 @@ impl Cluster {
                 disk.create_dir_all(to).await.unwrap();
                 let mut moved = 0;
                 for entry in disk.read_dir(from).await.unwrap() {
-                    let finalised = entry.name.strip_prefix("edits_0");
-                    if finalised.is_some_and(|rest| rest.contains('-')) {
+                    let finalized = entry.name.strip_prefix("edits_0");
+                    if finalized.is_some_and(|rest| rest.contains('-')) {
                         disk.rename(&from.join(&entry.name), &to.join(&entry.name))
                             .await
                             .unwrap();

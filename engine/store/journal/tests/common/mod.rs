@@ -27,7 +27,7 @@ pub fn in_progress(first: u64) -> PathBuf {
     path(&format!("edits_inprogress_{first:020}"))
 }
 
-pub fn finalised(first: u64, last: u64) -> PathBuf {
+pub fn finalized(first: u64, last: u64) -> PathBuf {
     path(&format!("edits_{first:020}-{last:020}"))
 }
 
@@ -118,7 +118,7 @@ pub async fn segment(journal: &MemJournal, epoch: u64, first: u64, last: u64) {
     start(journal, epoch, first).await.unwrap();
     append(journal, epoch, first, last).await.unwrap();
     journal
-        .finalise(TxId(first), TxId(last), Some(tail_digest(journal, last)))
+        .finalize(TxId(first), TxId(last), Some(tail_digest(journal, last)))
         .await
         .unwrap();
 }

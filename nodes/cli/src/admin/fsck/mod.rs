@@ -20,7 +20,7 @@ use check::{FileCheck, Leaving, Tally};
 use futures_util::{StreamExt, stream};
 use hadal_client::{FaultClass, FileStatus, inode_path};
 use hadal_proto::admin::{
-    self as operators, DatanodeState, DatanodeStatus, SET_BACK, SafeModeAction,
+    self as operators, DatanodeState, DatanodeStatus, STALE_METADATA, SafeModeAction,
 };
 use hadal_proto::client::{Request, Response};
 use indicatif::ProgressBar;
@@ -85,7 +85,7 @@ async fn check_safe_mode(operator: &Operator, code: i32) -> i32 {
         return code;
     };
     let words = format!("fsck: the NameNode is in safe mode. {message}");
-    if !message.contains(SET_BACK) {
+    if !message.contains(STALE_METADATA) {
         operator.console.remark(words);
         return code;
     }

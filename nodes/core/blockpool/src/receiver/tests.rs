@@ -30,7 +30,7 @@ enum Event {
     FrameIsDone,
     NextIsSetUp,
     NextAcknowledges,
-    ReplicaIsFinalised,
+    ReplicaIsFinalized,
 }
 
 /// A node that is receiving a block, plus the next node, if any.
@@ -91,7 +91,7 @@ impl Pipeline {
             Event::FrameIsDone => self.arrived > self.done && !self.receiver.has_all_frames(),
             Event::NextIsSetUp => self.has_next && !self.next_is_set_up,
             Event::NextAcknowledges => self.next_is_set_up && self.next_acked < self.arrived,
-            Event::ReplicaIsFinalised => self.receiver.may_finalise(),
+            Event::ReplicaIsFinalized => self.receiver.may_finalize(),
         }
     }
 
@@ -119,11 +119,11 @@ impl Pipeline {
                 self.receiver.handle_ack(NOW, &ack).expect("no fault");
                 self.next_acked += 1;
             }
-            Event::ReplicaIsFinalised => {
+            Event::ReplicaIsFinalized => {
                 let before_the_last = self.frames.len() - 1;
                 assert_eq!(self.done, before_the_last);
                 assert!(!self.has_next || self.next_acked >= before_the_last);
-                self.receiver.handle_finalised();
+                self.receiver.handle_finalized();
                 self.done += 1;
             }
         }
@@ -156,7 +156,7 @@ impl Pipeline {
             Event::FrameIsDone,
             Event::NextIsSetUp,
             Event::NextAcknowledges,
-            Event::ReplicaIsFinalised,
+            Event::ReplicaIsFinalized,
         ];
         let mut orders = 0;
         for event in all.into_iter().filter(|event| self.can_happen(*event)) {

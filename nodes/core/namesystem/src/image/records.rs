@@ -119,8 +119,8 @@ pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
 /// Appends the record of newer histories.
 pub(crate) fn put_history(out: &mut Vec<u8>, history: &History) {
     put(out, history.epoch.0);
-    put(out, u64::from(history.set_back.is_some()));
-    if let Some(newest) = &history.set_back {
+    put(out, u64::from(history.stale_metadata.is_some()));
+    if let Some(newest) = &history.stale_metadata {
         let (txid, txid_epoch) = (newest.txid.0, newest.txid_epoch.0);
         let (block, stamp) = (newest.block.0, newest.generation_stamp.0);
         for value in [newest.epoch.0, txid, txid_epoch, block, stamp] {
@@ -327,7 +327,7 @@ impl<'a> Reader<'a> {
     /// Reads the record of newer histories.
     pub(crate) fn history(&mut self) -> Result<History, ImageError> {
         let epoch = Epoch(self.number()?);
-        let set_back = match self.number()? {
+        let stale_metadata = match self.number()? {
             0 => None,
             1 => Some(Newest {
                 epoch: Epoch(self.number()?),
@@ -352,7 +352,7 @@ impl<'a> Reader<'a> {
         }
         Ok(History {
             epoch,
-            set_back,
+            stale_metadata,
             given_up,
         })
     }

@@ -226,7 +226,11 @@ impl Namesystem {
     /// of the message.
     pub(crate) fn safe_mode_fault(&self, what: &str) -> Fault {
         // Shells print only the first line, and a restored backup needs the operator's attention.
-        let separator = if self.blocks.is_set_back() { ' ' } else { '\n' };
+        let separator = if self.blocks.has_stale_metadata() {
+            ' '
+        } else {
+            '\n'
+        };
         let message = format!(
             "{what}. Name node is in safe mode.{separator}{}",
             self.blocks.safe_mode_summary()

@@ -22,7 +22,7 @@ mod recovery;
 mod replay;
 mod rollback;
 mod rules;
-mod set_back;
+mod stale_metadata;
 mod standby_reads;
 mod support;
 mod truncate;

@@ -229,7 +229,7 @@ fn promise_skips_an_empty_last_segment() {
 /// A segment can be finalized only at its last txid, and a nonexistent segment cannot be finalized
 /// at all.
 #[test]
-fn a_segment_is_finalised_only_where_it_ends() {
+fn a_segment_is_finalized_only_where_it_ends() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
@@ -404,7 +404,7 @@ fn other_namespaces_are_rejected() {
 /// A JournalNode checks only the length, checksum and order of records. It stores operations from a
 /// newer version without interpreting them.
 #[test]
-fn unknown_operations_are_stored_and_finalised() {
+fn unknown_operations_are_stored_and_finalized() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();

@@ -128,7 +128,7 @@ fn rot_is_repaired_from_a_peer() {
 
 /// A readable finalized segment is never replaced, regardless of what a peer reports.
 #[test]
-fn readable_finalised_segments_are_never_replaced() {
+fn readable_finalized_segments_are_never_replaced() {
     let (mut world, _) = written();
     let before = world.nodes[0].disk.segments[&TxId(4)].clone();
     world.crash(1);

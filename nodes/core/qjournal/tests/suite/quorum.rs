@@ -49,7 +49,7 @@ fn finalized(world: &World, jn: usize) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn segments_are_finalised_on_every_node() {
+fn segments_are_finalized_on_every_node() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 3) && world.roll(w) && world.write(w, 1) && world.roll(w));

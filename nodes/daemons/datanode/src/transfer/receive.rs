@@ -165,8 +165,8 @@ async fn receive_block<E: Env>(
     // All downstream nodes have the data, and they finalize their replicas in parallel with this
     // one.
     let durably = progress.receiver.borrow().syncs_at_end();
-    finalise(shard, header, writer, durably).await?;
-    progress.receiver.borrow_mut().handle_finalised();
+    finalize(shard, header, writer, durably).await?;
+    progress.receiver.borrow_mut().handle_finalized();
     loop {
         let mark = progress.changed.mark();
         send_acks::<E::Disk>(acks, &progress, None).await?;
@@ -260,7 +260,7 @@ async fn set_up<E: Env>(
 
 /// Finalizes and reports the replica once all bytes have arrived. A replica transferred for a
 /// pipeline becomes an open replica instead.
-async fn finalise<E: Env>(
+async fn finalize<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
     writer: ReplicaWriter<E::Disk>,
@@ -326,7 +326,7 @@ async fn frame_loop<E: Env>(
     loop {
         let mark = progress.changed.mark();
         send_acks(acks, progress, Some(writer)).await?;
-        if progress.receiver.borrow().may_finalise() {
+        if progress.receiver.borrow().may_finalize() {
             return Ok(());
         }
         if progress.receiver.borrow().has_all_frames() {

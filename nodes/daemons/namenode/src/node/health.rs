@@ -68,7 +68,7 @@ impl<E: Env> Node<E> {
             // mode until the operator makes a decision, and only an active NameNode can execute
             // that decision.
             .filter(|namesystem| {
-                barred && namesystem.in_safe_mode() && !namesystem.is_set_back()
+                barred && namesystem.in_safe_mode() && !namesystem.has_stale_metadata()
             })?;
         let why = in_safe_mode(namesystem);
         Some(format!("{why} (ha.not_become_active_in_safe_mode is set)"))

@@ -134,7 +134,9 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
         NamesystemEvent::Block(BlockEvent::Corrupt { name, block }) => {
             tracing::warn!("the replica of {block} on DataNode {name} is corrupt");
         }
-        NamesystemEvent::Block(BlockEvent::SetBack { message }) => tracing::error!("{message}"),
+        NamesystemEvent::Block(BlockEvent::StaleMetadata { message }) => {
+            tracing::error!("{message}")
+        }
         NamesystemEvent::Block(BlockEvent::Refused { name, reason }) => {
             tracing::warn!("DataNode {name} is refused: {reason}");
         }

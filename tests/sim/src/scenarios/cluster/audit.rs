@@ -134,7 +134,7 @@ pub(in crate::scenarios) struct Audit {
     /// The hash of every record seen so far, keyed by epoch and txid.
     known: BTreeMap<(u64, u64), u64>,
     acknowledged: BTreeMap<u64, Edit>,
-    finalised: BTreeMap<u64, (usize, Edit)>,
+    finalized: BTreeMap<u64, (usize, Edit)>,
     /// Maps the first txid of each finalized segment to the JournalNode where it was first seen,
     /// and to its last txid.
     ends: BTreeMap<u64, (usize, u64)>,
@@ -195,13 +195,13 @@ fn is_segment(path: &Path) -> bool {
 }
 
 /// Returns whether the segment file at `path` is finalized.
-fn is_finalised(path: &Path) -> bool {
+fn is_finalized(path: &Path) -> bool {
     !path.to_string_lossy().contains("inprogress")
 }
 
 /// Returns whether `path` is a finalized JournalNode segment.
-pub(super) fn is_finalised_segment(path: &Path) -> bool {
-    is_segment(path) && is_finalised(path)
+pub(super) fn is_finalized_segment(path: &Path) -> bool {
+    is_segment(path) && is_finalized(path)
 }
 
 impl Audit {
@@ -217,7 +217,7 @@ impl Audit {
             journals: nodes.iter().map(|_| Journal::default()).collect(),
             known: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
-            finalised: BTreeMap::new(),
+            finalized: BTreeMap::new(),
             ends: BTreeMap::new(),
             writers: BTreeSet::new(),
             purgers: (Vec::new(), 0),
@@ -383,16 +383,16 @@ impl Audit {
             journal.segments.retain(|path, (_, segment)| {
                 let stays = present.contains(path);
                 let purgeable = segment.last().is_some_and(|last| last < purgeable);
-                if !stays && purgeable && is_finalised(path) {
+                if !stays && purgeable && is_finalized(path) {
                     handle.count("segments purged", 1);
                 }
                 stays
             });
-            let finalised =
-                |path: &PathBuf| is_finalised(path) && journal.segments.contains_key(path);
+            let finalized =
+                |path: &PathBuf| is_finalized(path) && journal.segments.contains_key(path);
             journal.open = present
                 .into_iter()
-                .filter(|path| !finalised(path))
+                .filter(|path| !finalized(path))
                 .collect();
         }
         let mut changed = Vec::new();
@@ -416,11 +416,11 @@ impl Audit {
             let new = entry.1.read(&bytes);
             for (txid, edit) in new {
                 self.note_record(index, txid, edit, fresh);
-                if is_finalised(&path) {
-                    self.note_finalised(index, txid, edit);
+                if is_finalized(&path) {
+                    self.note_finalized(index, txid, edit);
                 }
             }
-            if is_finalised(&path) {
+            if is_finalized(&path) {
                 self.note_segment_end(index, &path);
             }
         }
@@ -451,8 +451,8 @@ impl Audit {
         }
     }
 
-    fn note_finalised(&mut self, index: usize, txid: u64, edit: Edit) {
-        let (other, first) = *self.finalised.entry(txid).or_insert((index, edit));
+    fn note_finalized(&mut self, index: usize, txid: u64, edit: Edit) {
+        let (other, first) = *self.finalized.entry(txid).or_insert((index, edit));
         self.handle.count("finalised edits compared", 1);
         if first != edit {
             let detail = format!(
@@ -590,9 +590,9 @@ impl Audit {
     }
 
     /// Returns the number of finalized segments that a JournalNode had at the last step.
-    pub(in crate::scenarios) fn finalised(&self, index: usize) -> usize {
+    pub(in crate::scenarios) fn finalized(&self, index: usize) -> usize {
         let paths = self.journals[index].segments.keys();
-        paths.filter(|path| is_finalised(path)).count()
+        paths.filter(|path| is_finalized(path)).count()
     }
 
     /// Returns the number of epochs in which a segment was started.

@@ -1,7 +1,7 @@
 //! Faults that target the single-writer rule: overlapping claims on the journal, JournalNodes that
 //! miss a claim or restart during one, and one JournalNode that loses data.
 
-use super::audit::{Audit, is_finalised_segment};
+use super::audit::{Audit, is_finalized_segment};
 use super::nodes::{Cluster, journalnode_address, journalnode_name};
 use crate::env::SimEnv;
 use crate::node::{Crash, NodeId};
@@ -276,7 +276,7 @@ async fn forget(
         _ => {
             handle.count("JournalNode rots", 1);
             for (path, length) in disk.files() {
-                if is_finalised_segment(&path) && rng.chance(1, 2) {
+                if is_finalized_segment(&path) && rng.chance(1, 2) {
                     disk.flip_bit(&path, rng.below(length * 8));
                 }
             }

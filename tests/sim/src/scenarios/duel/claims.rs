@@ -194,17 +194,17 @@ impl Claims {
             })
             .await;
         self.silence(a);
-        let finalised = |scene: &Scene, index| scene.audit.borrow().finalised(index);
-        let before = [x, z].map(|index| finalised(&self.scene, index));
+        let finalized = |scene: &Scene, index| scene.audit.borrow().finalized(index);
+        let before = [x, z].map(|index| finalized(&self.scene, index));
         if self.take_over(b, &[x, z]).await.is_none() {
             return;
         }
         self.scene
             .until(CLAIM_MS, |scene| {
-                finalised(scene, x) > before[0] || finalised(scene, z) > before[1]
+                finalized(scene, x) > before[0] || finalized(scene, z) > before[1]
             })
             .await;
-        let late = if finalised(&self.scene, x) > before[0] {
+        let late = if finalized(&self.scene, x) > before[0] {
             z
         } else {
             x
@@ -212,10 +212,10 @@ impl Claims {
         self.silence(b);
         let after = self.rng.range(1, 20);
         self.scene.restart_journalnode(late, Crash::Process, after);
-        let before = finalised(&self.scene, late);
+        let before = finalized(&self.scene, late);
         if self.take_over(c, &[late, y]).await.is_some() {
             self.scene
-                .until(CLAIM_MS, |scene| finalised(scene, late) > before)
+                .until(CLAIM_MS, |scene| finalized(scene, late) > before)
                 .await;
         }
         self.scene.wait(&mut self.rng, 0, 300).await;
@@ -246,9 +246,9 @@ impl Claims {
             let wait = Duration::from_micros(self.rng.range(0, 4_000));
             handle.sleep(wait).await;
             self.heal(c, x);
-            let before = self.scene.audit.borrow().finalised(x);
+            let before = self.scene.audit.borrow().finalized(x);
             self.scene
-                .until(SLOW_MS, |scene| scene.audit.borrow().finalised(x) > before)
+                .until(SLOW_MS, |scene| scene.audit.borrow().finalized(x) > before)
                 .await;
         }
         handle.clog(source, copier, Duration::ZERO);

@@ -276,7 +276,7 @@ async fn decide_tails<D: Disk>(journal: &Journal<D>, found: &mut Loaded) -> Resu
         let first = segment.state.first;
         let info = journal.scan(first).await.map_err(|error| fault(&error))?;
         let info = match info.end {
-            Some(End::Doubtful(from)) if !info.finalised && info.digest_before.is_some() => {
+            Some(End::Doubtful(from)) if !info.finalized && info.digest_before.is_some() => {
                 tracing::error!(
                     "segment {first} cannot be read from txid {from} on, behind what is known to be committed: it is cut there"
                 );

@@ -65,7 +65,7 @@ fn safe_mode(world: &mut World, action: SafeModeAction) -> (bool, String) {
 
 /// Creates a cluster with an old and a new file, then restores the metadata from before the new
 /// file was written.
-fn set_back(epoch: u64) -> (World, Node, [Block; 2]) {
+fn stale_metadata(epoch: u64) -> (World, Node, [Block; 2]) {
     let mut world = World::new();
     let mut node = Node::register(1, &mut world);
     let old = write(&mut world, &mut node, "/old");
@@ -85,7 +85,7 @@ fn set_back(epoch: u64) -> (World, Node, [Block; 2]) {
 fn nothing_is_changed_or_deleted_until_an_operator_decides() {
     // Test both with and without a failover since the backup.
     for epoch in [1, 2] {
-        let (mut world, node, _) = set_back(epoch);
+        let (mut world, node, _) = stale_metadata(epoch);
         let (class, message) = world.fails(mkdirs("/a"));
         assert_eq!(class, FaultClass::SafeMode);
         for words in [
@@ -130,7 +130,7 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
     node.reports(&mut world, ChangeKind::Received, invented);
     node.newest.set(newest(&world, invented));
     node.beat(&mut world);
-    assert!(!world.ns.is_set_back() && !world.ns.needs_higher_epoch());
+    assert!(!world.ns.has_stale_metadata() && !world.ns.needs_higher_epoch());
     let next = write(&mut world, &mut node, "/next");
     assert!(next.id > invented.id && next.generation_stamp > invented.generation_stamp);
     world.pass(60_000);
@@ -143,14 +143,14 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
     };
     let known = newest(&world, later);
     let node = Node::register_knowing(1, &mut world, known);
-    assert!(!world.ns.is_set_back());
+    assert!(!world.ns.has_stale_metadata());
     // Txids that DataNodes learned from a NameNode are still trusted.
     node.newest.set(Newest {
         txid: TxId(world.ns.applied().0 + 1_000),
         ..newest(&world, next)
     });
     node.beat(&mut world);
-    assert!(world.ns.is_set_back());
+    assert!(world.ns.has_stale_metadata());
 }
 
 /// DataNodes forget txids when they restart, so their replicas are the only evidence that the
@@ -187,7 +187,7 @@ fn restore_without_block_tokens_deletes_nothing_after_datanodes_restart() {
 
 #[test]
 fn force_exit_accepts_stale_metadata_and_keeps_newer_replicas_for_a_while() {
-    let (mut world, node, [_, new]) = set_back(2);
+    let (mut world, node, [_, new]) = stale_metadata(2);
     let (on, _) = safe_mode(&mut world, SafeModeAction::ForceExit);
     assert!(!on);
     assert!(world.ns.needs_higher_epoch());
@@ -255,7 +255,7 @@ fn restoring_the_newest_metadata_only_needs_a_higher_epoch() {
         ..newest(&world, block)
     });
     node.beat(&mut world);
-    assert!(!world.ns.is_set_back());
+    assert!(!world.ns.has_stale_metadata());
     assert!(world.ns.needs_higher_epoch());
     assert_eq!(world.ns.known_epoch(), Epoch(7));
     let txid = world.ns.applied();

@@ -18,7 +18,7 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use hadal_proto::admin::SET_BACK;
+use hadal_proto::admin::STALE_METADATA;
 use hadal_proto::datanode::Newest;
 use hadal_proto::upgrade::RolledBack;
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, Planted, TxId, U48, mix};
@@ -68,7 +68,7 @@ pub(crate) struct Newer {
     /// The key and storage of each replica that is newer than the namespace.
     replicas: BTreeSet<(u64, u32)>,
     /// Whether the namespace is known to be stale and is waiting for an operator's decision.
-    pub(crate) is_set_back: bool,
+    pub(crate) has_stale_metadata: bool,
     /// The highest epoch recorded in the namespace.
     epoch: Epoch,
     /// The most recently discarded metadata.
@@ -128,13 +128,13 @@ impl BlockManager {
     /// Passes in what the namespace has recorded about newer metadata. Call this after loading an
     /// image and whenever an edit changes that information.
     ///
-    /// `epoch` is the highest epoch in the namespace. `set_back` holds the newest known values
+    /// `epoch` is the highest epoch in the namespace. `stale_metadata` holds the newest known values
     /// while an operator's decision is pending, and `given_up` lists the metadata that has been
     /// discarded.
     pub fn set_history(
         &mut self,
         epoch: Epoch,
-        set_back: Option<&Newest>,
+        stale_metadata: Option<&Newest>,
         given_up: &[GivenUpMetadata],
     ) {
         let newer = &mut self.newer;
@@ -148,26 +148,26 @@ impl BlockManager {
         if newer.newest.txid_epoch <= newer.last_given_up.epoch {
             (newer.newest.txid, newer.newest.txid_epoch) = Default::default();
         }
-        if let Some(newest) = set_back {
+        if let Some(newest) = stale_metadata {
             newer.note(newest);
         }
-        let was_set_back = core::mem::replace(&mut newer.is_set_back, set_back.is_some());
-        if was_set_back && !self.newer.is_set_back {
+        let was_stale = core::mem::replace(&mut newer.has_stale_metadata, stale_metadata.is_some());
+        if was_stale && !self.newer.has_stale_metadata {
             self.newer.replicas.clear();
             self.populate();
         }
-        if !was_set_back && self.newer.is_set_back {
+        if !was_stale && self.newer.has_stale_metadata {
             self.scan = None;
-            let message = self.set_back_message();
-            self.event(BlockEvent::SetBack { message });
+            let message = self.stale_metadata_message();
+            self.event(BlockEvent::StaleMetadata { message });
         }
     }
 
     /// Returns whether the metadata is known to be stale. If so, nothing is modified or deleted
     /// until an operator decides what to do.
     #[must_use]
-    pub fn is_set_back(&self) -> bool {
-        self.newer.is_set_back
+    pub fn has_stale_metadata(&self) -> bool {
+        self.newer.has_stale_metadata
     }
 
     /// The newest values that any DataNode has reported.
@@ -182,7 +182,7 @@ impl BlockManager {
     pub fn datanodes_know_newer(&self) -> bool {
         let newest = &self.newer.newest;
         self.is_active()
-            && !self.newer.is_set_back
+            && !self.newer.has_stale_metadata
             && !Planted::IgnoreNewer.is_on()
             // After metadata is discarded, DataNodes keep acknowledging its epoch until the next
             // epoch begins.
@@ -222,14 +222,14 @@ impl BlockManager {
     }
 
     /// Returns a message that explains the problem and the possible remedies to the operator.
-    pub(crate) fn set_back_message(&self) -> String {
+    pub(crate) fn stale_metadata_message(&self) -> String {
         let newest = &self.newer.newest;
         let more = match self.newer.replicas.len() {
             COUNTED_MAX => "More than ",
             _ => "",
         };
         format!(
-            "{SET_BACK}, as by a restore from a backup: DataNodes know newer ones. {more}{} replicas are \
+            "{STALE_METADATA}, as by a restore from a backup: DataNodes know newer ones. {more}{} replicas are \
              newer than this namespace; the newest epoch is {}, mine is {}; the newest committed txid is {}, mine is {}. \
              Nothing is changed and no replica is deleted. Bring the newer metadata back, or give them up for good with \
              \"hadal dfsadmin -safemode forceExit\".",

@@ -35,7 +35,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The `set-back` scenario, which tests recovery from stale metadata.
-pub(crate) struct SetBack;
+pub(crate) struct StaleMetadata;
 
 /// The planted fault, which makes a NameNode delete blocks that are newer than its metadata.
 const PLANTED: [&str; 1] = ["ignore-newer"];
@@ -81,7 +81,7 @@ fn metadata(cluster: &Cluster) -> Vec<NodeId> {
     [&cluster.journalnodes[..], &cluster.namenodes[..]].concat()
 }
 
-impl Scenario for SetBack {
+impl Scenario for StaleMetadata {
     fn name(&self) -> &'static str {
         "set-back"
     }
