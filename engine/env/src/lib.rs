@@ -83,7 +83,8 @@ pub trait Runtime: Clock + Random + Clone + 'static {
     /// Presents `ticket` at the Unix socket `socket` (a name in the abstract namespace) and
     /// receives the files of the corresponding replica.
     fn open_local(&self, socket: &str, ticket: u128) -> Opening {
-        let error = format!("{socket}: ticket {ticket:x}: there are no local files here");
+        let error =
+            format!("{socket}: ticket {ticket:x}: this runtime does not support local files");
         Box::pin(ready(Err(error)))
     }
 }

@@ -46,7 +46,7 @@ impl NetError {
         };
         Self::new(
             NetErrorKind::Incompatible,
-            format!("this side speaks {ours}, the peer {theirs}: upgrade {older}"),
+            format!("this side supports {ours}, but the peer supports {theirs}: upgrade {older}"),
         )
     }
 
@@ -64,7 +64,7 @@ impl fmt::Display for NetError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.kind {
             NetErrorKind::Unreachable => "unreachable",
-            NetErrorKind::Untrusted => "certificate refused",
+            NetErrorKind::Untrusted => "certificate rejected",
             NetErrorKind::Incompatible => "no common version",
             NetErrorKind::Closed => "connection closed",
             NetErrorKind::Lost => "connection lost",

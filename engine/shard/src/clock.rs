@@ -25,7 +25,7 @@ impl ShardClock {
 impl Clock for ShardClock {
     fn now(&self) -> Tick {
         let time = clock_gettime(ClockId::CLOCK_BOOTTIME)
-            .expect("CLOCK_BOOTTIME exists since Linux 2.6.39");
+            .expect("CLOCK_BOOTTIME is available since Linux 2.6.39");
         Tick(u64::try_from(Duration::from(time).as_nanos()).unwrap_or(u64::MAX))
     }
 

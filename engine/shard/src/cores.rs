@@ -77,7 +77,10 @@ impl Compute for Cores {
             Self.unpin_thread();
             work()
         });
-        async move { task.await.expect("a panic in the work ends the process") }
+        async move {
+            task.await
+                .expect("a panic in the work terminates the process")
+        }
     }
 
     fn is_cpu_contended(&self) -> bool {
@@ -102,7 +105,11 @@ impl Compute for Cores {
             // The caller may have dropped its future.
             drop(done.send(result));
         });
-        async move { outcome.await.expect("a panic in the work ends the process") }
+        async move {
+            outcome
+                .await
+                .expect("a panic in the work terminates the process")
+        }
     }
 }
 

@@ -188,7 +188,7 @@ fn explain(source: io::Error, options: OpenOptions) -> io::Error {
     if options.direct && source.raw_os_error() == Some(libc::EINVAL) {
         return io::Error::new(
             io::ErrorKind::Unsupported,
-            "the file system refuses direct I/O (O_DIRECT); use ext4 or xfs on a block device",
+            "the file system does not support direct I/O (O_DIRECT); use ext4 or xfs on a block device",
         );
     }
     source

@@ -52,21 +52,21 @@ impl ShardFile {
         let capacity = buf.as_ref().len();
         if range.start > range.end || range.end > capacity {
             return reject(format!(
-                "range {range:?} does not lie within the buffer of {capacity} bytes"
+                "range {range:?} is out of bounds for a buffer of {capacity} bytes"
             ));
         }
         let end = u64::try_from(range.len())
             .ok()
             .and_then(|length| offset.checked_add(length));
         if end.is_none_or(|end| i64::try_from(end).is_err()) {
-            return reject(format!("offset {offset} is past the largest file"));
+            return reject(format!("offset {offset} exceeds the maximum file size"));
         }
         let aligned = range.start.is_multiple_of(ALIGN)
             && range.end.is_multiple_of(ALIGN)
             && offset.is_multiple_of(ALIGN as u64);
         if self.direct && !aligned {
             return reject(format!(
-                "range {range:?} at offset {offset} is not aligned to {ALIGN} bytes, as direct I/O must be"
+                "range {range:?} at offset {offset} is not aligned to {ALIGN} bytes, as direct I/O requires"
             ));
         }
         Ok(())

@@ -117,7 +117,7 @@ fn lower_priority() {
         )
     };
     if outcome != 0 {
-        tracing::debug!("the priority of a thread stays as it is");
+        tracing::debug!("cannot lower the thread's priority");
     }
 }
 

@@ -59,7 +59,7 @@ impl Drop for ShardMark {
 fn on_panic(info: &PanicHookInfo<'_>) {
     let place = info
         .location()
-        .map_or_else(|| "an unknown place".to_owned(), ToString::to_string);
+        .map_or_else(|| "an unknown location".to_owned(), ToString::to_string);
     exit_after_panic(&format!("panicked at {place}: {}", message(info.payload())));
 }
 
@@ -97,9 +97,9 @@ fn exit_after_panic(what: &str) -> ! {
 pub(crate) fn stop_process(exit_code: i32, reason: &str) -> ! {
     drop(writeln!(
         std::io::stderr(),
-        "hadal stops with exit code {exit_code}: {reason}"
+        "hadal is exiting with exit code {exit_code}: {reason}"
     ));
-    tracing::error!(exit_code, reason, "process stops");
+    tracing::error!(exit_code, reason, "exiting");
     std::process::exit(exit_code)
 }
 

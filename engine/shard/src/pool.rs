@@ -187,7 +187,7 @@ impl Pool {
             .filter(|bytes| *bytes <= bound_bytes);
         let Some(bytes) = bytes else {
             panic!(
-                "a buffer of {capacity} bytes was asked of a pool bounded at {bound_bytes}: raise the shard's buffer pool"
+                "requested a {capacity}-byte buffer from a pool limited to {bound_bytes} bytes: raise the shard's buffer pool size"
             );
         };
         let class = CLASSES.iter().position(|size| *size >= bytes);
@@ -453,7 +453,7 @@ mod tests {
         drop(held.0);
         let large = (&mut large)
             .now_or_never()
-            .expect("room for the first in line");
+            .expect("the first request in line should be served");
         assert!((&mut small).now_or_never().is_none());
         drop(large);
         assert!((&mut small).now_or_never().is_some());
@@ -470,7 +470,10 @@ mod tests {
         let mut large = Box::pin(pool.buf(1 << 20));
         assert!((&mut large).now_or_never().is_none());
         let pages: Vec<_> = (0..RESERVED_PAGES).map(|_| now(&pool, 100)).collect();
-        assert!(pool.buf(100).now_or_never().is_none(), "only so many");
+        assert!(
+            pool.buf(100).now_or_never().is_none(),
+            "the reserve should be exhausted"
+        );
         assert_eq!(pool.used_bytes(), (4 << 20) + RESERVED_PAGES * ALIGN);
         drop(pages);
         assert_eq!(pool.used_bytes(), 4 << 20);
@@ -485,8 +488,12 @@ mod tests {
         let (least, gib) = (256 << 20, 1 << 30);
         assert_eq!(pool_bytes_for(64, 16 * gib, least), least);
         assert_eq!(pool_bytes_for(1024, 16 * gib, least), gib);
-        assert_eq!(pool_bytes_for(4096, 8 * gib, least), 2 * gib, "a quarter");
-        assert_eq!(pool_bytes_for(4096, 0, least), least, "not known");
+        assert_eq!(
+            pool_bytes_for(4096, 8 * gib, least),
+            2 * gib,
+            "capped at a quarter of memory"
+        );
+        assert_eq!(pool_bytes_for(4096, 0, least), least, "memory size unknown");
     }
 
     #[test]

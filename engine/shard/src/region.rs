@@ -30,7 +30,7 @@ impl Region {
         let padded = bytes
             .checked_add(HUGE_BYTES)
             .and_then(NonZeroUsize::new)
-            .expect("size of a buffer is within reason");
+            .expect("buffer size should not overflow");
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: A new anonymous mapping at an address chosen by the kernel cannot overlap memory
         // that is in use.

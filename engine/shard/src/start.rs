@@ -7,7 +7,7 @@ use std::io;
 pub enum StartError {
     /// The kernel lacks the io_uring operations that Hadal needs.
     #[error(
-        "this kernel is Linux {found}; Hadal needs 5.11 or later for io_uring. Run a newer kernel"
+        "this kernel is Linux {found}, but Hadal needs 5.11 or later for io_uring. Upgrade the kernel"
     )]
     KernelTooOld {
         /// The kernel release, as shown by `uname -r`.
@@ -15,14 +15,16 @@ pub enum StartError {
     },
     /// `ENOSYS`: the kernel has no io_uring, or a seccomp filter hides it.
     #[error(
-        "io_uring is missing (ENOSYS): the kernel is built without CONFIG_IO_URING, or the container's seccomp profile hides it. \
-         Allow io_uring_setup, io_uring_enter and io_uring_register in the profile (docker: --security-opt seccomp=PROFILE)"
+        "io_uring is unavailable (ENOSYS): the kernel was built without CONFIG_IO_URING, or the \
+         container's seccomp profile hides it. Allow io_uring_setup, io_uring_enter and \
+         io_uring_register in the profile (docker: --security-opt seccomp=PROFILE)"
     )]
     RingMissing,
     /// `EPERM`: io_uring is disabled by sysctl, seccomp or a security module.
     #[error(
-        "io_uring is forbidden (EPERM; kernel.io_uring_disabled = {disabled}). Run `sysctl kernel.io_uring_disabled=0`; if that is 0 already, \
-         allow io_uring_setup, io_uring_enter and io_uring_register in the container's seccomp profile or security module"
+        "io_uring is not permitted (EPERM; kernel.io_uring_disabled = {disabled}). Run `sysctl \
+         kernel.io_uring_disabled=0`; if it is already 0, allow io_uring_setup, io_uring_enter \
+         and io_uring_register in the container's seccomp profile or security module"
     )]
     RingForbidden {
         /// The value of `kernel.io_uring_disabled`, or the reason it is unknown.
@@ -30,8 +32,9 @@ pub enum StartError {
     },
     /// `ENOMEM`: the ring's memory counts against the locked-memory limit on older kernels.
     #[error(
-        "no memory for the io_uring (ENOMEM; locked-memory limit {limit_bytes} bytes). Raise it to 64 MiB or more: \
-         `ulimit -l 65536`, `LimitMEMLOCK=64M` in the unit, `--ulimit memlock=67108864` for a container"
+        "not enough memory for io_uring (ENOMEM; the locked-memory limit is {limit_bytes} \
+         bytes). Raise the limit to at least 64 MiB with `ulimit -l 65536`, `LimitMEMLOCK=64M` \
+         in the systemd unit, or `--ulimit memlock=67108864` for a container"
     )]
     LockedMemory {
         /// This process's `RLIMIT_MEMLOCK`, in bytes.
@@ -40,12 +43,12 @@ pub enum StartError {
     /// The runtime or its ring could not be created for another reason, such as running out of file
     /// descriptors.
     #[error(
-        "cannot make the shard's runtime: {0}. If it ran out of file descriptors, raise `ulimit -n`"
+        "cannot create the shard's runtime: {0}. If the process ran out of file descriptors, raise `ulimit -n`"
     )]
     Runtime(#[source] io::Error),
     /// The thread could not be pinned to its CPU.
     #[error(
-        "cannot pin shard {name} to processor {processor}: {source}. Name a processor this process may use (taskset -p), or start unpinned"
+        "cannot pin shard {name} to CPU {processor}: {source}. Choose a CPU that this process may use (see taskset -p), or disable pinning"
     )]
     Pin {
         /// Name of the shard.
@@ -58,7 +61,7 @@ pub enum StartError {
     },
     /// The thread could not be started.
     #[error(
-        "cannot start the thread of shard {name}: {source}. Check `ulimit -u` and the container's pids limit"
+        "cannot start the thread for shard {name}: {source}. Check `ulimit -u` and the container's pids limit"
     )]
     Thread {
         /// Name of the shard.

@@ -18,6 +18,6 @@ pub(crate) fn notify_alive() {
 
 fn send_state(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::warn!("systemd cannot be told about this process: {error}");
+        tracing::warn!("cannot notify systemd: {error}");
     }
 }

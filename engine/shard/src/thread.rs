@@ -135,7 +135,9 @@ impl<T: Send + 'static> Shard<T> {
             name: name.clone(),
             source,
         })?;
-        outcome.recv().expect("a starting shard says how it went")?;
+        outcome
+            .recv()
+            .expect("the shard thread should report its startup result")?;
         Ok(Self { name, thread })
     }
 
@@ -156,8 +158,8 @@ impl<T: Send + 'static> Shard<T> {
         let ended = self
             .thread
             .join()
-            .expect("a panic on a shard ends the process");
-        ended.expect("a shard that did not start is not handed out")
+            .expect("a panic on a shard terminates the process");
+        ended.expect("spawn only returns shards that started successfully")
     }
 }
 

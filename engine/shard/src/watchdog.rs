@@ -60,7 +60,7 @@ impl Watched {
                 silent.as_millis()
             ),
             Some(Report::Resumed(silent)) => {
-                tracing::warn!("shard {name} runs again after {} ms", silent.as_millis());
+                tracing::warn!("shard {name} resumed after {} ms", silent.as_millis());
             }
             None => {}
         }
@@ -96,7 +96,7 @@ pub(crate) async fn beat(name: String) {
     WATCH.call_once(|| {
         let watch = std::thread::Builder::new().name("shard watch".into());
         if let Err(error) = watch.spawn(watch_all) {
-            tracing::warn!("cannot start the thread that looks for stuck shards: {error}");
+            tracing::warn!("cannot start the shard watchdog thread: {error}");
         }
     });
     let last = Mutex::new(Beat {
@@ -188,7 +188,10 @@ mod tests {
         let lines = Arc::new(AtomicUsize::new(0));
         let log = SlowLog(Arc::clone(&lines));
         tracing::subscriber::with_default(log, || check_all(start + 2 * STUCK));
-        assert!(lines.load(Ordering::Relaxed) > 0, "it is named");
+        assert!(
+            lines.load(Ordering::Relaxed) > 0,
+            "the stuck shard should be logged"
+        );
     }
 
     #[test]
@@ -201,7 +204,7 @@ mod tests {
         };
         assert_eq!(last.check(at(2)), None);
         assert_eq!(last.check(at(4)), Some(Report::Stuck(at(4) - start)));
-        assert_eq!(last.check(at(5)), None, "reported already");
+        assert_eq!(last.check(at(5)), None, "already reported");
         assert_eq!(last.beat(at(6)), Some(Report::Resumed(at(6) - start)));
         assert_eq!(last.beat(at(7)), None);
         assert_eq!(last.check(at(8)), None);

@@ -140,14 +140,14 @@ fn misaligned_and_out_of_bounds_io_is_rejected_with_a_reason() {
             result
                 .unwrap_err()
                 .to_string()
-                .contains("does not lie within the buffer")
+                .contains("is out of bounds for a buffer")
         );
         let (result, _) = buffered.write_at(buf, 0..ALIGN, u64::MAX - 1).await;
         assert!(
             result
                 .unwrap_err()
                 .to_string()
-                .contains("past the largest file")
+                .contains("exceeds the maximum file size")
         );
         assert_eq!(buffered.length().await.unwrap(), 0);
     });
@@ -198,7 +198,10 @@ fn sync_failure_is_sticky() {
 fn descriptor_of(path: &Path) -> RawFd {
     let mut open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
     let is_path = |entry: &DirEntry| read_link(entry.path()).is_ok_and(|link| link == path);
-    let name = open.find(is_path).expect("it is open").file_name();
+    let name = open
+        .find(is_path)
+        .expect("the path should be open")
+        .file_name();
     name.to_str().unwrap().parse().unwrap()
 }
 
@@ -379,7 +382,7 @@ fn full_pool_blocks_until_another_thread_drops_a_buffer() {
 
         let consumer = std::thread::spawn(move || assert_eq!(bytes.as_ref(), [5; 100]));
         let buf = waiting.await;
-        assert_eq!(pool.used_bytes(), 64 << 10, "of that class");
+        assert_eq!(pool.used_bytes(), 64 << 10, "charged the size of its class");
         drop(buf);
         consumer.join().unwrap();
         assert_eq!(pool.used_bytes(), 0);
@@ -402,7 +405,7 @@ fn canceled_operation_releases_buffer_after_completion() {
             .now_or_never();
         assert!(
             dropped.is_none(),
-            "a direct write of 1 MiB is not done at once"
+            "a 1 MiB direct write should not complete immediately"
         );
         // The dropped write may or may not take effect. Its buffer must not be reused until the
         // kernel is done with it.

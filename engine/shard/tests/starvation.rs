@@ -61,7 +61,10 @@ fn writes_complete_while_another_task_is_always_ready() {
             result.unwrap();
             buf = returned;
         }
-        assert!(turns.get() > before + 1000, "the busy task ran meanwhile");
+        assert!(
+            turns.get() > before + 1000,
+            "the busy task should have run during the writes"
+        );
         busy.abort();
         assert_eq!(file.length().await.unwrap(), 4_096_000);
     });

@@ -31,12 +31,12 @@ fn quinns_tasks_and_the_main_future_run_when_a_task_yields() {
             let driver = async move { sent.store(true, Ordering::Relaxed) };
             udp::runtime().spawn(Box::pin(driver));
             let main: Option<std::task::Waker> = wake_main.take();
-            main.expect("the main future waits").wake();
+            main.expect("the main future should be waiting").wake();
             for _ in 0..TIMES {
                 yielder.yield_now().await;
             }
             let sent = done.send((task_ran.load(Ordering::Relaxed), main_ran.get()));
-            assert!(sent.is_ok(), "the main future waits");
+            assert!(sent.is_ok(), "the main future should be waiting");
         });
         let mut first = true;
         let outcome = poll_fn(|cx| {

@@ -37,7 +37,7 @@ impl Exporter {
         }
         let is_https = |name| env::var(name).is_ok_and(|url| url.starts_with("https:"));
         if ENDPOINT_VARIABLES.into_iter().any(is_https) {
-            let reason = "https is not supported: use a collector on this host, over http";
+            let reason = "https is not supported: use a collector on this host over plain http";
             return Err(reason.into());
         }
         let exporter = SpanExporter::builder().with_http();

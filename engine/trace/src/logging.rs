@@ -28,7 +28,7 @@ pub fn init_logging(level: &str, service: &'static str) -> Option<Exporter> {
     drop(installed);
     exporter.unwrap_or_else(|error| {
         tracing::error!(
-            "traces are not exported: {error}; check the OTEL_EXPORTER_OTLP_* variables"
+            "trace export is disabled: {error}; check the OTEL_EXPORTER_OTLP_* variables"
         );
         None
     })

@@ -1,5 +1,5 @@
 //! Test helpers: a directory on a real disk, a network with no peers, and child processes.
-#![allow(dead_code, reason = "each test file uses its part")]
+#![allow(dead_code, reason = "each test file uses only some of the helpers")]
 
 use bytes::Bytes;
 use hadal_env::{Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};

@@ -184,7 +184,7 @@ pub async fn retain<D: Disk>(
     directory: &Path,
     keep: usize,
 ) -> Result<Option<TxId>, ImageError> {
-    assert!(keep > 0, "a NameNode cannot do without an image");
+    assert!(keep > 0, "at least one image must be kept");
     let images = list(disk, directory).await?;
     let Some(newest) = images.first() else {
         return Ok(None);

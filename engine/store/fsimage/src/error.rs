@@ -13,7 +13,7 @@ pub enum ImageError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The image is corrupt.
-    #[error("image {txid} is unreadable: {what} does not verify at byte {offset}")]
+    #[error("image {txid} is unreadable: invalid {what} at byte {offset}")]
     Damaged {
         /// The image's txid.
         txid: TxId,
@@ -23,7 +23,7 @@ pub enum ImageError {
         offset: u64,
     },
     /// Images exist, but none of them can be read.
-    #[error("none of {} images can be read, the newest because: {}", .0.len(), .0[0].error)]
+    #[error("none of the {} images can be read; the newest failed with: {}", .0.len(), .0[0].error)]
     NoneReadable(Vec<Skipped>),
     /// The image belongs to another namespace.
     #[error("image {txid} belongs to namespace {found}, expected {expected}")]
@@ -36,7 +36,7 @@ pub enum ImageError {
         expected: u64,
     },
     /// The image was written by software that is too new or too old.
-    #[error("image {txid} is stored in format version {found}, and this software reads {readable}")]
+    #[error("image {txid} uses format version {found}, but this software reads {readable}")]
     UnknownVersion {
         /// The image's txid.
         txid: TxId,
@@ -54,7 +54,9 @@ pub enum ImageError {
         section: SectionId,
     },
     /// A received image is valid but is not the one that the sender announced.
-    #[error("image {txid} was received whole, but its digest is not the one announced")]
+    #[error(
+        "image {txid} was received intact, but its digest differs from the one the sender announced"
+    )]
     OtherImage {
         /// The image's txid.
         txid: TxId,

@@ -131,7 +131,7 @@ impl Header {
         );
         assert!(
             cluster.len() <= IDENTITY_BYTES_MAX && pool.len() <= IDENTITY_BYTES_MAX,
-            "cluster and block pool ids are short"
+            "cluster ID or block pool ID is too long"
         );
         let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("capped").into();
         let fields = HeaderLayout {
@@ -271,7 +271,7 @@ pub(crate) fn chunk_head(section: SectionId, ordinal: u32, content: &[u8]) -> [u
         section: section.0.into(),
         ordinal: ordinal.into(),
         length: u32::try_from(content.len())
-            .expect("a chunk is short")
+            .expect("chunk length fits in a u32")
             .into(),
         crc: U32::ZERO,
     };

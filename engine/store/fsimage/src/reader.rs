@@ -87,7 +87,7 @@ impl<D: Disk> Image<D> {
             });
         }
         if header.txid != txid {
-            return Err(damaged("txid of the header", 16));
+            return Err(damaged("header txid", 16));
         }
         if header.namespace.namespace_id != namespace_id {
             return Err(ImageError::OtherNamespace {
@@ -109,7 +109,7 @@ impl<D: Disk> Image<D> {
         let table_end = footer.table_offset.checked_add(table_len as u64);
         if footer.table_offset < BLOCK_LEN as u64 || table_end.is_none_or(|end| end > footer_offset)
         {
-            return Err(damaged("place of the table", footer_offset + 32));
+            return Err(damaged("table offset", footer_offset + 32));
         }
         let table = read_range(disk, &file, footer.table_offset, table_len).await?;
         let sections = footer

@@ -75,7 +75,7 @@ impl<D: Disk> Sink<D> {
     pub(crate) async fn flush_all(&mut self) -> Result<(), DiskError> {
         assert!(
             self.stage.len().is_multiple_of(ALIGN),
-            "images end at a whole block"
+            "an image must end on a block boundary"
         );
         self.flush(self.stage.len()).await
     }
@@ -99,7 +99,10 @@ impl<D: Disk> Sink<D> {
     /// Makes the content durable and then renames the file to its published name. This order
     /// ensures that a crash never leaves an incomplete image published.
     pub(crate) async fn publish(&self, name: &str) -> Result<(), DiskError> {
-        let directory = self.path.parent().expect("images live in a directory");
+        let directory = self
+            .path
+            .parent()
+            .expect("an image path has a parent directory");
         self.file.sync_data().await?;
         self.disk.rename(&self.path, &directory.join(name)).await?;
         self.disk.sync_dir(directory).await
@@ -202,7 +205,7 @@ impl<D: Disk> ImageWriter<D> {
         self.end_section();
         assert!(
             self.sections.iter().all(|section| section.id != id),
-            "section {} was written already",
+            "section {} was already written",
             id.0
         );
         assert!(
@@ -234,7 +237,10 @@ impl<D: Disk> ImageWriter<D> {
     pub async fn write(&mut self, content: Bytes) -> Result<(), ImageError> {
         let mut rest = &content[..];
         while !rest.is_empty() {
-            let current = self.current.as_mut().expect("a section was started");
+            let current = self
+                .current
+                .as_mut()
+                .expect("a section must be started before writing");
             let (taken, remainder) = rest.split_at(rest.len().min(CHUNK_LEN - current.chunk.len()));
             current.chunk.extend_from_slice(taken);
             rest = remainder;
@@ -262,7 +268,7 @@ impl<D: Disk> ImageWriter<D> {
         current.chunks = current
             .chunks
             .checked_add(1)
-            .expect("fewer than 2^32 chunks, 1 PiB");
+            .expect("a section has fewer than 2^32 chunks (1 PiB)");
         current.chunk.clear();
     }
 
@@ -297,7 +303,7 @@ impl<D: Disk> ImageWriter<D> {
     /// been published; see [`crate::list`].
     pub async fn finish(self) -> Result<ImageInfo, ImageError> {
         let finished = self.finish_unless(&|| false).await?;
-        Ok(finished.expect("it is never told to stop"))
+        Ok(finished.expect("the stop condition is never true"))
     }
 
     /// Like [`ImageWriter::finish`], but aborts if `stop` returns true before the image is
@@ -363,5 +369,5 @@ impl<D: Disk> ImageWriter<D> {
 
 const _: () = assert!(
     CHUNK_LEN.is_multiple_of(ALIGN) && CHUNK_HEAD_LEN < ALIGN,
-    "a chunk fits a stage"
+    "a chunk must fit in the staging buffer"
 );

@@ -44,7 +44,7 @@ fn new_disk() -> MemDisk {
 }
 
 fn run<T>(disk: &MemDisk, future: impl Future<Output = T>) -> T {
-    disk.run(future).expect("no crash was asked for")
+    disk.run(future).expect("no crash was injected")
 }
 
 fn bytes(seed: u64, length: usize) -> Vec<u8> {
@@ -168,12 +168,12 @@ fn a_published_image_is_read_back() {
         assert_eq!(disk.names(DIRECTORY), ["fsimage_00000000000000000042"]);
         let loaded = run(&disk, newest(&disk, directory(), NAMESPACE))
             .unwrap()
-            .expect("there is one");
+            .expect("an image should exist");
         assert!(loaded.skipped.is_empty());
         assert_eq!(
             loaded.image.info(),
             &info,
-            "the writer and the reader agree"
+            "the writer and the reader should agree"
         );
         assert_eq!(info.namespace, namespace());
         assert_eq!(info.length, disk.content(published(42)).len() as u64);
@@ -233,7 +233,7 @@ fn content_digest_depends_only_on_content() {
     });
     assert_ne!(
         moved.0, content,
-        "a byte on the other side of a section's border"
+        "moving a byte to another section should change the digest"
     );
 }
 
@@ -262,7 +262,7 @@ fn unreadable_image_is_skipped_and_reported() {
         run(&disk, newest(&disk, directory(), NAMESPACE))
             .unwrap()
             .is_none(),
-        "no image is not an unreadable image"
+        "an empty directory should not be an error"
     );
     run(&disk, write(&disk, 10, 900)).unwrap();
     run(&disk, write(&disk, 20, 900)).unwrap();
@@ -293,7 +293,7 @@ fn unreadable_image_is_skipped_and_reported() {
     disk.set_content(published(10), vec![0; 8192]);
     match run(&disk, newest(&disk, directory(), NAMESPACE)) {
         Err(ImageError::NoneReadable(skipped)) => assert_eq!(skipped.len(), 3),
-        _ => panic!("nothing readable is not the same as nothing"),
+        _ => panic!("unreadable images should not be treated as an empty directory"),
     }
 }
 
@@ -324,7 +324,7 @@ fn the_newest_images_are_kept_and_leftovers_removed() {
     assert_eq!(
         run(&disk, retain(&disk, directory(), 2)).unwrap(),
         Some(TxId(20)),
-        "edits above it are still needed"
+        "edits after the oldest retained image are still needed"
     );
     let names = [
         "VERSION",
@@ -429,7 +429,7 @@ fn a_received_image_is_verified_before_it_is_published() {
         );
         assert!(
             disk.names(DIRECTORY).is_empty(),
-            "nothing is published, nothing is left"
+            "no file should be published or left behind"
         );
     }
     let disk = new_disk();
@@ -474,14 +474,14 @@ fn corruption_anywhere_in_an_image_is_detected() {
                         newest_read(&rotten, directory(), NAMESPACE, single_pass).await,
                         Err(ImageError::NoneReadable(_))
                     ),
-                    "{} went unnoticed in one pass",
+                    "{} went unnoticed in a single-pass read",
                     context()
                 );
             }
             if let Ok(image) = Image::open(&rotten, directory(), TxId(3), NAMESPACE).await {
                 for (id, _, content) in sections(3, 300) {
                     if let Ok(served) = read(&image, id).await {
-                        assert_eq!(served, content, "{}: wrong bytes of {id:?}", context());
+                        assert_eq!(served, content, "{}: wrong content in {id:?}", context());
                     }
                 }
             }
@@ -490,10 +490,12 @@ fn corruption_anywhere_in_an_image_is_detected() {
     for bit in 0..whole.len() * 8 {
         let mut content = whole.clone();
         content[bit / 8] ^= 1 << (bit % 8);
-        refused(content, &|| format!("flip of bit {bit}"));
+        refused(content, &|| format!("flipping bit {bit}"));
     }
     for length in (0..whole.len()).step_by(7).chain([whole.len() - 1]) {
-        refused(whole[..length].to_vec(), &|| format!("cut at {length}"));
+        refused(whole[..length].to_vec(), &|| {
+            format!("truncation at {length}")
+        });
     }
     refused([&whole[..], &[0; 4096]].concat(), &|| "longer".to_owned());
     for at in (0..whole.len()).step_by(512) {
@@ -501,7 +503,7 @@ fn corruption_anywhere_in_an_image_is_detected() {
             let mut content = whole.clone();
             content[at..at + 512].copy_from_slice(&source[at..at + 512]);
             if content != whole {
-                refused(content, &|| format!("sector at {at}"));
+                refused(content, &|| format!("overwriting the sector at {at}"));
             }
         }
     }
@@ -526,10 +528,10 @@ fn crash_while_publishing_leaves_a_complete_image() {
     let check = |disk: &MemDisk, reported: bool, context: &str| {
         let loaded = run(disk, newest(disk, directory(), NAMESPACE))
             .unwrap()
-            .expect("never without an image");
+            .expect("an image should always exist");
         assert!(
             loaded.skipped.is_empty(),
-            "{context}: published and not whole: {:?}",
+            "{context}: an incomplete image was published: {:?}",
             loaded.skipped
         );
         let txid = loaded.image.info().txid.0;
@@ -538,7 +540,7 @@ fn crash_while_publishing_leaves_a_complete_image() {
             "{context}: image {txid}"
         );
         run(disk, check_content(&loaded.image, txid, size));
-        run(disk, checkpoint(disk)).expect("the next checkpoint is not blocked");
+        run(disk, checkpoint(disk)).expect("the next checkpoint should succeed");
         assert_eq!(disk.names(DIRECTORY), ["fsimage_00000000000000000020"]);
     };
     let (mut failures, mut crashes) = (0, 0);
@@ -551,7 +553,7 @@ fn crash_while_publishing_leaves_a_complete_image() {
             failures += 1;
             assert!(
                 result.is_err(),
-                "operation {k} ({op:?}) failed, and that was not reported"
+                "operation {k} ({op:?}) failed, but no error was returned"
             );
             disk.heal();
             check(

@@ -64,7 +64,7 @@ impl<D: Disk> SegmentCopy<D> {
     /// Returns [`JournalError::Batch`] if the records are invalid, in which case nothing is
     /// written. After a disk error, drop the copy and start over.
     pub async fn write(&mut self, framed: Bytes) -> Result<(), JournalError> {
-        assert!(!self.finished, "the copy is finished");
+        assert!(!self.finished, "the copy is already finished");
         let batch = Batch::verify(framed, self.next, self.digest)?;
         let (low, high) = batch.epochs();
         if low < self.epoch {
@@ -127,7 +127,11 @@ impl<D: Disk> SegmentCopy<D> {
         self.file.sync_data().await?;
         self.write_header(end.next_multiple_of(BLOCK)).await?;
         self.disk
-            .sync_dir(self.path.parent().expect("lies in the journal's directory"))
+            .sync_dir(
+                self.path
+                    .parent()
+                    .expect("the copy is in the journal directory"),
+            )
             .await?;
         self.finished = true;
         Ok(())
@@ -169,7 +173,7 @@ impl<D: Disk> Journal<D> {
         writer_epoch: Epoch,
         digest_before: Digest,
     ) -> Result<SegmentCopy<D>, JournalError> {
-        assert!(first.0 > 0, "transactions count from 1");
+        assert!(first.0 > 0, "txids start at 1");
         self.inner.borrow().check_poison()?;
         let path = self.directory.join(copy_name(first));
         match self.disk.remove_file(&path).await {
@@ -239,7 +243,7 @@ impl<D: Disk> Journal<D> {
                 last: info.last.unwrap_or(first),
             });
         }
-        guard.arm("install of a copied segment");
+        guard.arm("installing a copied segment");
         self.close(first, &mut guard);
         let name = match install_as {
             InstallAs::Finalized => finalized_name(first, last),

@@ -7,13 +7,13 @@ use hadal_types::{Epoch, FormatRange, FormatVersion, TxId};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BatchError {
     /// The batch has no records.
-    #[error("a batch must hold at least one record")]
+    #[error("a batch must contain at least one record")]
     Empty,
     /// The batch is larger than [`crate::BATCH_BYTES_MAX`].
-    #[error("batch of {0} bytes exceeds the cap of {cap} bytes", cap = crate::BATCH_BYTES_MAX)]
+    #[error("batch of {0} bytes exceeds the limit of {cap} bytes", cap = crate::BATCH_BYTES_MAX)]
     TooLong(usize),
     /// A record's declared length exceeds [`crate::PAYLOAD_BYTES_MAX`].
-    #[error("record behind {after} announces {length} bytes, cap is {cap}", cap = crate::PAYLOAD_BYTES_MAX)]
+    #[error("record after txid {after} declares {length} bytes, but the limit is {cap}", cap = crate::PAYLOAD_BYTES_MAX)]
     RecordTooLong {
         /// The last valid record before the oversized one.
         after: TxId,
@@ -21,13 +21,13 @@ pub enum BatchError {
         length: usize,
     },
     /// The batch ends in the middle of a record.
-    #[error("batch ends inside the record behind {0}")]
+    #[error("batch ends in the middle of the record after txid {0}")]
     Cut(TxId),
     /// A checksum does not match, so the batch was corrupted in transit.
-    #[error("record behind {0} does not match its checksum")]
+    #[error("checksum mismatch in the record after txid {0}")]
     Checksum(TxId),
     /// The txids are not consecutive.
-    #[error("expected txid {expected}, batch has {found}")]
+    #[error("expected txid {expected}, but the batch has {found}")]
     Gap {
         /// The txid that should have come next.
         expected: TxId,
@@ -35,7 +35,7 @@ pub enum BatchError {
         found: TxId,
     },
     /// A record's epoch is lower than its predecessor's. Epochs must never decrease within a log.
-    #[error("epoch {found} behind epoch {before}")]
+    #[error("epoch {found} follows the higher epoch {before}")]
     EpochDecreased {
         /// The previous record's epoch.
         before: Epoch,
@@ -52,7 +52,7 @@ pub enum JournalError {
     Disk(#[from] DiskError),
     /// An earlier write or sync failed or was canceled partway through, so the journal accepts no
     /// more writes until it is reopened. This is fatal, and the process must exit.
-    #[error("journal takes no more writes: {0}; restart the node after the disk has been seen to")]
+    #[error("journal accepts no more writes: {0}; check the disk, then restart the node")]
     Poisoned(String),
     /// The batch is invalid.
     #[error(transparent)]
@@ -61,13 +61,13 @@ pub enum JournalError {
     #[error("no segment is open for appending; start one first")]
     NoOpenSegment,
     /// The write queue would exceed [`crate::QUEUE_BYTES_MAX`].
-    #[error("{queued} bytes wait to be written already, cap is {cap}", cap = crate::QUEUE_BYTES_MAX)]
+    #[error("write queue is full: {queued} bytes are already queued, and the limit is {cap}", cap = crate::QUEUE_BYTES_MAX)]
     QueueFull {
         /// The number of bytes already queued.
         queued: usize,
     },
     /// The batch does not continue the log, because this node missed some edits.
-    #[error("out of sync: next txid here is {expected}, batch starts at {found}")]
+    #[error("out of sync: the next txid here is {expected}, but the batch starts at {found}")]
     OutOfSync {
         /// Next txid of the open segment.
         expected: TxId,
@@ -82,7 +82,7 @@ pub enum JournalError {
     },
     /// The segment contains a bad record. The record may have been acknowledged, so nothing in the
     /// segment is appended, truncated or zeroed until recovery or repair has resolved it.
-    #[error("segment {first} is unreadable from txid {from} on; it waits for recovery or repair")]
+    #[error("segment {first} is unreadable from txid {from} onward and needs recovery or repair")]
     Unreadable {
         /// First txid of the segment.
         first: TxId,
@@ -96,7 +96,7 @@ pub enum JournalError {
         first: TxId,
     },
     /// A segment with records already starts at this txid.
-    #[error("a segment with records already starts at txid {first} (finalised: {finalized})")]
+    #[error("a segment with records already starts at txid {first} (finalized: {finalized})")]
     SegmentExists {
         /// First txid of the segment.
         first: TxId,
@@ -104,7 +104,7 @@ pub enum JournalError {
         finalized: bool,
     },
     /// The segment has already been finalized at a different txid.
-    #[error("segment {first} is already finalised at {last}")]
+    #[error("segment {first} is already finalized at {last}")]
     AlreadyFinalized {
         /// First txid of the segment.
         first: TxId,
@@ -112,7 +112,7 @@ pub enum JournalError {
         last: TxId,
     },
     /// The segment ends before the requested txid.
-    #[error("segment {first} is only written up to {have}, cannot finalise at {asked}")]
+    #[error("cannot finalize segment {first} at {asked}: it is only written up to {have}")]
     NotWritten {
         /// First txid of the segment.
         first: TxId,
@@ -124,7 +124,7 @@ pub enum JournalError {
     /// The segment has records after the requested txid, so it disagrees with the recovery
     /// decision.
     #[error(
-        "segment {first} holds records up to {have}, cannot finalise at {asked}; cut or copy first"
+        "cannot finalize segment {first} at {asked}: it holds records up to {have}; truncate or replace it first"
     )]
     HoldsMore {
         /// First txid of the segment.
@@ -135,7 +135,7 @@ pub enum JournalError {
         asked: TxId,
     },
     /// No segment contains the requested txid.
-    #[error("txid {txid} is not on this disk; segments here start at {oldest:?}")]
+    #[error("txid {txid} is not on this disk; the oldest segment starts at {oldest:?}")]
     NotHere {
         /// The requested txid.
         txid: TxId,
@@ -143,7 +143,7 @@ pub enum JournalError {
         oldest: Option<TxId>,
     },
     /// The directory belongs to another namespace.
-    #[error("segment {first} belongs to namespace {found}, this journal to {expected}")]
+    #[error("segment {first} belongs to namespace {found}, but this journal belongs to {expected}")]
     OtherNamespace {
         /// First txid of the segment.
         first: TxId,
@@ -153,9 +153,7 @@ pub enum JournalError {
         expected: u64,
     },
     /// The segment was written by software that is too new or too old.
-    #[error(
-        "segment {first} is stored in format version {found}, and this software reads {readable}"
-    )]
+    #[error("segment {first} uses format version {found}, but this software reads {readable}")]
     UnknownVersion {
         /// First txid of the segment.
         first: TxId,

@@ -103,7 +103,7 @@ impl<D: Disk> Journal<D> {
         assert!(
             options.initial_bytes >= HEADER_LEN as u64
                 && options.initial_bytes.is_multiple_of(HEADER_LEN as u64),
-            "room in whole blocks"
+            "initial_bytes must be a positive multiple of the block size"
         );
         disk.create_dir_all(directory).await?;
         let journal = Self {
@@ -227,7 +227,11 @@ impl<D: Disk> Journal<D> {
             zero(&self.disk, &file, scanned.offset, scanned.data_end).await?;
             file.sync_data().await?;
             scanned = self.scan_file(&file, first, None).await?;
-            assert_eq!(scanned.end, End::Clean, "what lay behind the gap is zeroed");
+            assert_eq!(
+                scanned.end,
+                End::Clean,
+                "the data after the gap should have been zeroed"
+            );
         }
         let mut inner = self.inner.borrow_mut();
         let segment = inner.segment_mut(first)?;

@@ -30,7 +30,7 @@ impl<D: Disk> Drop for Guard<'_, D> {
         if let Some(what) = self.armed {
             let directory = self.journal.directory.display();
             inner.poisoned.get_or_insert_with(|| {
-                format!("{what} in {directory} failed or was abandoned half way")
+                format!("{what} in {directory} failed or was canceled partway through")
             });
         }
         let waiting = std::mem::take(&mut inner.waiting);

@@ -72,12 +72,12 @@ pub fn digest_after(before: &Digest, epoch: Epoch, txid: TxId, payload: &[u8]) -
 pub fn frame(out: &mut Vec<u8>, epoch: Epoch, txid: TxId, payload: &[u8]) {
     assert!(
         payload.len() <= PAYLOAD_BYTES_MAX,
-        "record of {} bytes",
+        "record payload of {} bytes is too large",
         payload.len()
     );
-    assert!(txid.0 > 0, "transactions count from 1");
+    assert!(txid.0 > 0, "txids start at 1");
     let start = out.len();
-    let length = u32::try_from(payload.len()).expect("capped above");
+    let length = u32::try_from(payload.len()).expect("checked above");
     let head = RecordHead {
         payload_length: length.into(),
         crc: U32::ZERO,
@@ -262,7 +262,7 @@ impl Batch {
             after,
         };
         let mut epochs = batch.records().map(|record| record.epoch);
-        let low = epochs.next().expect("a batch holds a record");
+        let low = epochs.next().expect("a batch has at least one record");
         let high = epochs.last().unwrap_or(low);
         (batch.epoch_low, batch.epoch_high) = (low, high);
         batch

@@ -338,20 +338,20 @@ mod tests {
             if facts.stop == Stop::Bad && facts.header_good && !facts.complete {
                 assert!(
                     matches!(verdict, Verdict::Doubtful | Verdict::Damaged),
-                    "a bad record is never zeroed or passed over: {facts:?}"
+                    "a bad record must never be zeroed or skipped: {facts:?}"
                 );
             }
             if verdict == Verdict::Doubtful {
                 assert!(
                     !facts.committed && !facts.finalized,
-                    "committed records are damaged, not doubtful: {facts:?}"
+                    "committed records must be damaged, not doubtful: {facts:?}"
                 );
             }
             if !facts.header_good && !facts.empty {
                 assert_ne!(
                     verdict,
                     Verdict::Clean,
-                    "records behind a lost header: {facts:?}"
+                    "a segment with data after a lost header cannot be clean: {facts:?}"
                 );
             }
         }

@@ -143,7 +143,10 @@ impl<'a, D: Disk> Stream<'a, D> {
 
     pub(crate) fn consume(&mut self, bytes: usize) {
         self.at += bytes;
-        assert!(self.at <= self.window.len(), "consumed what was never read");
+        assert!(
+            self.at <= self.window.len(),
+            "consumed more bytes than were read"
+        );
     }
 
     /// Reads until at least `bytes` bytes are buffered. Returns false if the file ends first.

@@ -30,7 +30,7 @@ impl<D: Disk> Journal<D> {
         digest_before: Digest,
         start: Start,
     ) -> Result<Tail, JournalError> {
-        assert!(first.0 > 0, "transactions count from 1");
+        assert!(first.0 > 0, "txids start at 1");
         let mut guard = self.exclusive().await?;
         if let Ok(existing) = self.inner.borrow().segment(first) {
             let exists = JournalError::SegmentExists {
@@ -49,7 +49,7 @@ impl<D: Disk> Journal<D> {
                 }
             }
         }
-        guard.arm("start of a segment");
+        guard.arm("starting a segment");
         let name = self.directory.join(in_progress_name(first));
         let temporary = name.with_added_extension("tmp");
         let file = self.prepared_file(&temporary).await?;
@@ -206,7 +206,7 @@ impl<D: Disk> Journal<D> {
         }
         self.check_end(first, last, digest)?;
         let file = self.file(first).await?;
-        guard.arm("finalise of a segment");
+        guard.arm("finalizing a segment");
         // The new name implies that the content is complete, so the content must be durable first.
         file.sync_data().await?;
         self.disk
@@ -335,7 +335,7 @@ impl<D: Disk> Journal<D> {
         }
         let position = self.locate(first, last.next()).await?;
         let file = self.file(first).await?;
-        guard.arm("cut of a segment");
+        guard.arm("truncating a segment");
         self.close(first, &mut guard);
         let length = file.length().await?;
         let data_end = self.inner.borrow().segment(first)?.data_end;

@@ -11,12 +11,10 @@ use thiserror::Error;
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ViewError {
     /// The first block is not a segment header.
-    #[error(
-        "this is no segment of edits: its first {HEADER_LEN} bytes are not a header, or are damaged"
-    )]
+    #[error("not an edit log segment: the first {HEADER_LEN} bytes are not a valid header")]
     NotASegment,
     /// The next bytes are not a valid record.
-    #[error("the record behind txid {after}, at byte {offset}, {what}")]
+    #[error("the record after txid {after}, at byte {offset}, {what}")]
     Damaged {
         /// The txid of the last valid record.
         after: TxId,
@@ -77,7 +75,7 @@ impl Iterator for SegmentView {
         let rest = self.bytes.get(self.at..).filter(|_| !self.ended)?;
         match parse(rest) {
             Parsed::Record(framed) if framed.txid != self.last.next() => {
-                self.damaged("has another txid than the next")
+                self.damaged("has an unexpected txid")
             }
             Parsed::Record(framed) => {
                 let payload = self.at + RECORD_HEAD_LEN..self.at + framed.length;
@@ -91,8 +89,10 @@ impl Iterator for SegmentView {
             }
             Parsed::Zero => None,
             Parsed::Short(_) if rest.iter().all(|byte| *byte == 0) => None,
-            Parsed::Short(_) => self.damaged("is cut short"),
-            Parsed::TooLong(_) => self.damaged("announces more bytes than a record may have"),
+            Parsed::Short(_) => self.damaged("is truncated"),
+            Parsed::TooLong(_) => {
+                self.damaged("declares a length that exceeds the maximum record size")
+            }
             Parsed::Bad => self.damaged("does not match its checksum"),
         }
     }
@@ -152,10 +152,10 @@ mod tests {
         assert!(error.unwrap().to_string().contains("checksum"));
         let (txids, error) = read(bytes[..end - 3].to_vec());
         assert_eq!(txids, [5, 6]);
-        assert!(error.unwrap().to_string().contains("cut short"));
+        assert!(error.unwrap().to_string().contains("is truncated"));
         let (txids, error) = read(segment(&[5, 7]));
         assert_eq!(txids, [5]);
-        assert!(error.unwrap().to_string().contains("behind txid 5"));
+        assert!(error.unwrap().to_string().contains("after txid 5"));
         assert_eq!(
             SegmentView::new(vec![0; 5000].into()).err(),
             Some(ViewError::NotASegment)

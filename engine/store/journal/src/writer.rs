@@ -58,7 +58,7 @@ impl<D: Disk> Open<D> {
         assert_eq!(
             block.len() as u64,
             end.offset % BLOCK,
-            "the last block goes up to the end of the log"
+            "the partial block must extend to the end of the log"
         );
         Self {
             first,
@@ -187,7 +187,7 @@ impl<D: Disk> Journal<D> {
         };
         guard.arm("append");
         let count = group.batches.len() as u64;
-        let last = group.batches.last().expect("a group has batches");
+        let last = group.batches.last().expect("a group is never empty");
         let (txid, digest) = (last.last().next(), last.digest());
         let end = group.start + (group.block.len() + group.bytes) as u64;
         let (length, zeroed, block) = self.write(&group, end).await?;
@@ -197,7 +197,7 @@ impl<D: Disk> Journal<D> {
         let open = inner
             .open
             .as_mut()
-            .expect("stays open while batches are queued");
+            .expect("the segment stays open while batches are queued");
         open.durable = Entry {
             txid,
             offset: end,
@@ -281,7 +281,11 @@ impl<D: Disk> Journal<D> {
                 out[at..at + batch.bytes().len()].copy_from_slice(batch.bytes());
                 at += batch.bytes().len();
             }
-            assert_eq!(at, block.len() + bytes, "the group is what was counted");
+            assert_eq!(
+                at,
+                block.len() + bytes,
+                "the group's size should match its batches"
+            );
             out[at..].fill(0);
             last_block.extend_from_slice(&out[at / ALIGN * ALIGN..at]);
             file.write_at(buf, 0..total, start).await.0
@@ -324,4 +328,7 @@ async fn grow<F: File>(file: &F, length: u64) -> Result<u64, DiskError> {
     Ok(longer)
 }
 
-const _: () = assert!(HEADER_LEN.is_multiple_of(ALIGN), "records start at a block");
+const _: () = assert!(
+    HEADER_LEN.is_multiple_of(ALIGN),
+    "records must start on a block boundary"
+);

@@ -40,7 +40,11 @@ fn copy_replaces_divergent_records() {
         ));
         copy.finish(TxId(4), source.digest()).await.unwrap();
         let kept = journal.segment(TxId(1)).unwrap();
-        assert_eq!(kept.digest, Some(digest(1, 4)), "not installed yet");
+        assert_eq!(
+            kept.digest,
+            Some(digest(1, 4)),
+            "the copy is not installed yet"
+        );
         let info = journal.install(copy, InstallAs::InProgress).await.unwrap();
         assert_eq!(
             (info.digest, info.writer_epoch, info.end),
@@ -93,7 +97,7 @@ fn cut_resolves_a_truncated_file() {
     disk.set_content(in_progress(1), bytes);
     let journal = open(&disk);
     let Some(End::Doubtful(from)) = journal.segment(TxId(1)).unwrap().end else {
-        panic!("a cut file is doubtful")
+        panic!("a truncated file should be doubtful")
     };
     run(&disk, async {
         let info = journal.cut(TxId(1), TxId(from.0 - 1)).await.unwrap();
@@ -131,7 +135,7 @@ fn finalized_copy_replaces_in_progress_and_corrupt_segments() {
     run(&disk, async {
         let journal = open_async(&disk).await;
         let Some(End::Damaged(from)) = journal.segment(TxId(1)).unwrap().end else {
-            panic!("rot is seen at the start")
+            panic!("corruption should be detected on open")
         };
         assert!(matches!(
             journal.read(from, TxId(99), 100).await,
@@ -140,7 +144,7 @@ fn finalized_copy_replaces_in_progress_and_corrupt_segments() {
         assert_eq!(
             read_until_error(&journal).await,
             (1..from.0).collect::<Vec<_>>(),
-            "what is good is still served"
+            "intact records should still be served"
         );
         let mut copy = journal
             .begin_copy(TxId(1), Epoch(1), EMPTY_DIGEST)

@@ -41,11 +41,11 @@ async fn workload(disk: &MemDisk, told: &Cell<Progress>) -> Result<(), JournalEr
         let again = journal.purge(TxId(1)).await.err();
         assert!(
             !poisoned || matches!(again, Some(JournalError::Poisoned(_))),
-            "a failed write is final"
+            "a failed write should be fatal"
         );
         assert!(
             !poisoned || disk.operations() == operations,
-            "a poisoned journal leaves the disk alone"
+            "a poisoned journal should not touch the disk"
         );
     }
     result
@@ -129,27 +129,29 @@ fn check(disk: &MemDisk, told: Progress, context: &str) {
             Some(End::Doubtful(from)) => {
                 assert!(
                     !info.finalized && from.0 > told.appended && from.0 <= told.submitted,
-                    "{context}: acknowledged and unreadable, or doubt about nothing: {told:?}, {info:?}"
+                    "{context}: an acknowledged record is unreadable, or a record that was never submitted is doubtful: {told:?}, {info:?}"
                 );
                 let bytes = |last| bytes_of(info.first.0, last);
-                let bound = info.doubtful_bytes.expect("a crash leaves the length");
+                let bound = info
+                    .doubtful_bytes
+                    .expect("a crash should leave a legal length");
                 assert!(
                     bound > bytes(from.0 - 1) && bound <= bytes(told.submitted),
-                    "{context}: the doubt ends at {bound}: {told:?}, {info:?}"
+                    "{context}: the doubtful region ends at {bound}: {told:?}, {info:?}"
                 );
             }
-            Some(end) => panic!("{context}: a crash is not {end:?}: {info:?}"),
+            Some(end) => panic!("{context}: a crash should not result in {end:?}: {info:?}"),
         }
         if info.last.is_some_and(|last| last.0 <= told.finalized) {
             assert!(
                 info.finalized,
-                "{context}: finalised and forgotten: {info:?}"
+                "{context}: a finalized segment reverted to in progress: {info:?}"
             );
         }
     }
     assert!(
         infos.iter().any(|info| info.first.0 == told.started) || told.started < 61,
-        "{context}: started and forgotten"
+        "{context}: a started segment was lost"
     );
     let oldest = infos.first().map_or(1, |info| info.first.0);
     assert!(
@@ -194,7 +196,7 @@ fn check(disk: &MemDisk, told: Progress, context: &str) {
             (last + 1..=last + 40)
                 .map(|txid| (2, txid))
                 .collect::<Vec<_>>(),
-            "{context}: nothing old came back"
+            "{context}: old records must not reappear"
         );
     });
 }
@@ -218,7 +220,7 @@ fn no_failed_operation_loses_an_edit() {
             if result.is_ok() {
                 assert!(
                     kind == ErrorKind::StorageFull,
-                    "operation {k} ({op:?}) failed and nobody said so"
+                    "operation {k} ({op:?}) failed, but no error was returned"
                 );
             }
             disk.heal();
@@ -391,7 +393,9 @@ fn a_crash_while_replacing_leaves_one_whole_segment() {
             });
             disk.each_crash(8, |disk| {
                 let journal = open(&disk);
-                let info = journal.segment(TxId(1)).expect("never without the segment");
+                let info = journal
+                    .segment(TxId(1))
+                    .expect("the segment should always exist");
                 assert_eq!(
                     (journal.segments().len(), info.end),
                     (1, Some(End::Clean)),

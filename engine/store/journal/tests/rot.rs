@@ -37,14 +37,16 @@ fn written(finalize: bool) -> (MemDisk, PathBuf) {
 /// serves.
 fn inspect(disk: &MemDisk, committed: u64) -> SegmentInfo {
     let journal = open_committed(disk, committed);
-    let info = journal.segment(TxId(1)).expect("the name is there");
+    let info = journal
+        .segment(TxId(1))
+        .expect("the segment should be listed");
     let readable = match info.end.expect("scanned") {
         End::Clean => info.last.map_or(0, |last| last.0),
         End::Gap(from) | End::Doubtful(from) | End::Damaged(from) => from.0 - 1,
     };
     if readable > 0 {
-        let served =
-            run(disk, read_all(&journal, 1, readable)).expect("what the scan called readable");
+        let served = run(disk, read_all(&journal, 1, readable))
+            .expect("records that the scan found readable should be served");
         assert_eq!(
             served,
             (1..=readable).map(|txid| (1, txid)).collect::<Vec<_>>()
@@ -73,7 +75,7 @@ fn every_flipped_bit_is_detected() {
         let used = 4096 + batch(1, 1, LAST, EMPTY_DIGEST).bytes().len();
         assert!(
             used > 4096 + 2000 && whole.len() > used,
-            "records and a tail of zeros"
+            "the file should contain records followed by zeros"
         );
         let mut seen = 0;
         for bit in 0..whole.len() * 8 {
@@ -88,7 +90,7 @@ fn every_flipped_bit_is_detected() {
                 };
                 assert!(
                     bit / 8 >= sector,
-                    "bit {bit} of a record, the header or the last sector went unnoticed"
+                    "flipping bit {bit} in a record, the header or the last sector went unnoticed"
                 );
                 continue;
             }
@@ -111,11 +113,13 @@ fn every_flipped_bit_is_detected() {
             if finalize || bit < 4096 * 8 {
                 assert_eq!(info.doubtful_bytes, None, "bit {bit}");
             } else {
-                let bound = info.doubtful_bytes.expect("header and length are good");
+                let bound = info
+                    .doubtful_bytes
+                    .expect("the header and length are intact");
                 assert!(bound >= before_last + 24, "bit {bit}: {bound}");
             }
         }
-        assert!(seen >= used * 8, "only {seen} flips seen");
+        assert!(seen >= used * 8, "only {seen} flips were detected");
     }
 }
 
@@ -143,13 +147,16 @@ fn every_truncation_is_detected() {
             cut.set_content(&path, whole[..length].to_vec());
             let info = inspect(&cut, 0);
             if unchanged(&info) {
-                assert!(length >= used, "cut at {length} went unnoticed");
+                assert!(length >= used, "truncation at {length} went unnoticed");
             } else {
                 assert!(
                     matches!(info.end, Some(End::Doubtful(_) | End::Damaged(_))),
-                    "cut at {length}: {info:?}"
+                    "truncation at {length}: {info:?}"
                 );
-                assert_eq!(info.doubtful_bytes, None, "what was cut off is not known");
+                assert_eq!(
+                    info.doubtful_bytes, None,
+                    "the amount lost to truncation is unknown"
+                );
             }
         }
     }
@@ -259,7 +266,7 @@ fn records_out_of_sequence_end_the_log() {
         assert_eq!(
             marked.content(in_progress(1)),
             bytes,
-            "nothing is zeroed at a damaged record"
+            "a damaged record must not be zeroed"
         );
     }
 }
@@ -283,7 +290,7 @@ fn a_lost_header_is_damage_unless_the_segment_is_empty() {
     run(&disk, async {
         assert!(
             journal.resume(TxId(1)).await.is_err(),
-            "its epoch is unknown"
+            "the segment's epoch is unknown"
         );
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 3).await.unwrap();

@@ -44,7 +44,7 @@ fn appends_survive_a_reopen_and_read_back() {
         assert_eq!(
             txids(&read_all(&journal, 17, 20).await.unwrap()),
             (17..=20).collect::<Vec<_>>(),
-            "only up to what was asked"
+            "the read should stop at the requested txid"
         );
         for txid in [0, 1, 250, 399, 400, 401] {
             assert_eq!(
@@ -143,7 +143,11 @@ fn out_of_sequence_batches_are_rejected() {
             older,
             Err(JournalError::Batch(BatchError::EpochDecreased { .. }))
         ));
-        assert_eq!(disk.content(in_progress(1)), whole, "nothing was written");
+        assert_eq!(
+            disk.content(in_progress(1)),
+            whole,
+            "nothing should have been written"
+        );
         append(&journal, 2, 4, 4).await.unwrap();
     });
 }
@@ -193,7 +197,7 @@ fn segment_is_finalized_only_at_its_last_txid() {
         journal
             .finalize(TxId(1), TxId(3), Some(digest(1, 3)))
             .await
-            .expect("repeating it is allowed");
+            .expect("finalizing should be idempotent");
         let elsewhere = journal.finalize(TxId(1), TxId(4), None).await;
         assert!(matches!(
             elsewhere,
@@ -209,7 +213,7 @@ fn segment_is_finalized_only_at_its_last_txid() {
         journal
             .finalize(TxId(1), TxId(3), Some(digest(1, 3)))
             .await
-            .expect("also after a restart");
+            .expect("finalizing should be idempotent across a restart");
         assert!(matches!(
             journal.finalize(TxId(1), TxId(3), Some(digest(2, 3))).await,
             Err(JournalError::DigestDiffers { .. })
@@ -255,7 +259,7 @@ fn segment_may_start_after_a_gap() {
         assert_eq!(
             infos[1].digest,
             Some(digest(1, 8)),
-            "the header carried the digest over the gap"
+            "the header should carry the digest across the gap"
         );
         assert_eq!(txids(&read_all(&journal, 6, 100).await.unwrap()), [6, 7, 8]);
         // Reading from a gap returns a specific error, not "no new edits".
@@ -283,7 +287,9 @@ fn segment_with_one_record_may_be_started_again() {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 1).await.unwrap();
-        start(&journal, 1, 1).await.expect("only its start record");
+        start(&journal, 1, 1)
+            .await
+            .expect("the segment holds only its first record");
         assert_eq!(tail(&journal).next, TxId(1));
         append(&journal, 1, 1, 2).await.unwrap();
         assert!(matches!(
@@ -296,7 +302,7 @@ fn segment_with_one_record_may_be_started_again() {
         assert_eq!(
             tail(&journal).next,
             TxId(3),
-            "the refusal left the segment open"
+            "the segment should still be open after the rejection"
         );
         journal.finalize(TxId(1), TxId(2), None).await.unwrap();
         for start in [Start::Fresh, Start::Restart] {
@@ -340,7 +346,7 @@ fn a_restart_replaces_dropped_records() {
                 start(&journal, 2, 1).await,
                 Err(JournalError::Unreadable { .. })
             ),
-            "not without a decision"
+            "an unreadable segment must not be replaced without a recovery decision"
         );
         journal
             .start_segment(TxId(1), Epoch(2), EMPTY_DIGEST, Start::Restart)
@@ -353,7 +359,7 @@ fn a_restart_replaces_dropped_records() {
     assert_eq!(
         (info.last, info.end, info.writer_epoch),
         (Some(TxId(1)), Some(End::Clean), Some(Epoch(2))),
-        "nothing of the old ones is left"
+        "none of the old records should remain"
     );
 }
 
@@ -385,7 +391,7 @@ fn segments_from_another_namespace_are_rejected() {
             .unwrap();
         assert!(
             journal.segments().is_empty(),
-            "formatted for another namespace"
+            "the journal should be empty after formatting"
         );
     });
 }
@@ -432,20 +438,20 @@ fn purge_removes_only_segments_below_the_limit() {
         assert_eq!(txids(&read_all(&journal, 3, 9).await.unwrap()), [3, 4, 5]);
         assert!(
             disk.content(path("spare")).iter().all(|&b| b == 0),
-            "no record of the purged segment is left in the spare"
+            "the spare should contain no records from the purged segment"
         );
         let purged = journal.purge(TxId(100)).await.unwrap();
         assert_eq!(
             purged.segments,
             [TxId(3), TxId(4)],
-            "the open segment stays"
+            "the open segment should be kept"
         );
         append(&journal, 1, 6, 6).await.unwrap();
         journal.finalize(TxId(5), TxId(6), None).await.unwrap();
         start(&journal, 1, 7).await.unwrap();
         assert!(
             !disk.names(DIRECTORY).contains(&"spare".to_owned()),
-            "the spare became segment 7"
+            "the spare should have become segment 7"
         );
         append(&journal, 1, 7, 90).await.unwrap();
     });
@@ -499,7 +505,10 @@ fn no_room_for_a_spare_does_not_block_appends() {
             disk.fail_in(k, std::io::ErrorKind::StorageFull);
             journal.sweep().await.unwrap();
             refused += u32::from(disk.failed().is_some());
-            assert!(!journal.has_leftovers(), "not tried at every append");
+            assert!(
+                !journal.has_leftovers(),
+                "the spare should not be retried on every append"
+            );
             disk.heal();
             let names = disk.names(DIRECTORY);
             assert_eq!(names, ["edits_inprogress_00000000000000000001"], "{k}");
@@ -534,7 +543,7 @@ fn an_unfinished_segment_is_purged_once_superseded() {
         assert_eq!(
             journal.purge(TxId(6)).await.unwrap(),
             store_journal::Purged::default(),
-            "the open segment stays"
+            "the open segment should be kept"
         );
         journal.resume(TxId(6)).await.unwrap();
         let purged = journal.purge(TxId(6)).await.unwrap();
@@ -565,7 +574,7 @@ fn a_gap_is_closed_and_stays_closed() {
     );
     assert!(
         disk.content(in_progress(1))[end..].iter().all(|&b| b == 0),
-        "zeroed before anything is appended"
+        "the data should be zeroed before anything is appended"
     );
     // At or below the committed txid, the same bytes count as corruption and are left untouched.
     let before = rotten.content(in_progress(1));
@@ -617,7 +626,7 @@ fn operations_wait_for_queued_batches() {
         assert_eq!(
             read_all(&journal, 1, 9).await.unwrap().len(),
             3,
-            "what was durable can still be read"
+            "durable records should still be readable"
         );
     });
 }
@@ -682,6 +691,10 @@ fn long_records_are_written_and_read_back() {
             .await
             .unwrap()
             .unwrap();
-        assert_eq!(chunk.batch.last(), TxId(5), "at most a batch's cap");
+        assert_eq!(
+            chunk.batch.last(),
+            TxId(5),
+            "a read is limited to the maximum batch size"
+        );
     });
 }

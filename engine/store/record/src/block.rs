@@ -37,7 +37,8 @@ pub fn write(
     fields: &(impl IntoBytes + Immutable),
     rest: &[u8],
 ) {
-    let (preamble, body) = Preamble::mut_from_prefix(&mut out[..ALIGN]).expect("a block is larger");
+    let (preamble, body) =
+        Preamble::mut_from_prefix(&mut out[..ALIGN]).expect("a block is larger than its preamble");
     body.fill(0);
     let (first, second) = body.split_at_mut(size_of_val(fields));
     first.copy_from_slice(fields.as_bytes());

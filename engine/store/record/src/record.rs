@@ -30,7 +30,7 @@ pub enum RecordError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The payload exceeds [`PAYLOAD_MAX`]. Nothing was written.
-    #[error("payload of {length} bytes for record {path} exceeds the cap of {cap} bytes", path = .path.display(), cap = PAYLOAD_MAX)]
+    #[error("payload of {length} bytes for record {path} exceeds the limit of {cap} bytes", path = .path.display(), cap = PAYLOAD_MAX)]
     TooLong {
         /// The record's file.
         path: PathBuf,
@@ -39,14 +39,14 @@ pub enum RecordError {
     },
     /// An earlier store failed or was canceled partway through. Only reopening the record can
     /// determine which version is on disk.
-    #[error("record {path} takes no more stores: an earlier one failed; restart the node after the disk has been seen to", path = .path.display())]
+    #[error("cannot write record {path} because an earlier write failed; check the disk, then restart the node", path = .path.display())]
     Poisoned {
         /// The record's file.
         path: PathBuf,
     },
     /// The record was unreadable when it was opened, and storing to it would hide the loss. Use
     /// [`Record::recreate`] to replace it.
-    #[error("record {path} is unreadable and must be recreated on purpose before it can be stored to", path = .path.display())]
+    #[error("record {path} is unreadable and must be explicitly recreated before it can be written", path = .path.display())]
     Unreadable {
         /// The record's file.
         path: PathBuf,
@@ -314,5 +314,5 @@ fn name_crc(path: &Path) -> u32 {
 }
 
 fn index_u32(index: usize) -> u32 {
-    u32::try_from(index).expect("two slots")
+    u32::try_from(index).expect("there are only two slots")
 }

@@ -39,7 +39,7 @@ impl Slot {
     pub(crate) fn encode(&self, name_crc: u32, index: u32, out: &mut [u8]) {
         assert!(
             self.payload.len() <= PAYLOAD_MAX,
-            "payload was checked against the cap"
+            "the payload size was already checked"
         );
         let fields = SlotLayout {
             sequence: self.sequence.into(),
@@ -311,12 +311,16 @@ mod tests {
         let mut bytes = vec![0xff; SLOT_LEN];
         slot.encode(11, 0, &mut bytes);
         assert_eq!(Slot::decode(&bytes, 11, 0), Some(slot));
-        assert_eq!(Slot::decode(&bytes, 12, 0), None, "another file's slot");
-        assert_eq!(Slot::decode(&bytes, 11, 1), None, "the other place's slot");
+        assert_eq!(Slot::decode(&bytes, 12, 0), None, "slot from another file");
+        assert_eq!(
+            Slot::decode(&bytes, 11, 1),
+            None,
+            "slot from the other position"
+        );
         assert_eq!(
             Slot::decode(&bytes[..SLOT_LEN - 1], 11, 0),
             None,
-            "cut short"
+            "truncated slot"
         );
     }
 

@@ -90,7 +90,7 @@ enum NameChange {
 impl NameChange {
     fn directory(&self) -> &Path {
         let (Self::Set(path, _) | Self::Rename(path, _) | Self::Remove(path)) = self;
-        path.parent().expect("files live in directories")
+        path.parent().expect("a file path has a parent directory")
     }
 
     fn apply(&self, names: &mut BTreeMap<PathBuf, usize>) {
@@ -192,7 +192,7 @@ impl MemDisk {
                 return None;
             }
         }
-        panic!("the future waits for something that never comes");
+        panic!("the future never completed");
     }
 
     /// The number of operations so far.
@@ -539,7 +539,7 @@ impl Disk for MemDisk {
         assert_eq!(
             from.parent(),
             to.parent(),
-            "renames stay inside a directory"
+            "renames must stay within a directory"
         );
         self.operate(DiskOp::Rename, from, |state| {
             if !state.names.contains_key(from) {
@@ -671,7 +671,7 @@ impl File for MemFile {
     ) -> (Result<(), DiskError>, MemBuf) {
         assert!(
             self.options.write,
-            "{} is open for reading",
+            "{} is open read-only",
             self.path.display()
         );
         self.check(&range, offset);

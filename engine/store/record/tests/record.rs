@@ -48,7 +48,11 @@ fn stored(payloads: &[&[u8]]) -> MemDisk {
 fn stores_and_reads_back() {
     let disk = fresh();
     assert_eq!(read(&disk), Contents::Empty);
-    assert_eq!(read(&disk), Contents::Empty, "created, never stored");
+    assert_eq!(
+        read(&disk),
+        Contents::Empty,
+        "a newly created record should be empty"
+    );
     let disk = stored(&[b"1", b"", &[7; PAYLOAD_MAX]]);
     assert_eq!(read(&disk), present(&[7; PAYLOAD_MAX], 3));
     disk.run(async {
@@ -76,7 +80,7 @@ fn every_flipped_bit_is_repaired() {
         bytes[bit / 8] ^= 1 << (bit % 8);
         rotten.set_content(PATH, bytes);
         assert_eq!(read(&rotten), present(b"epoch 42", 2), "bit {bit}");
-        assert_eq!(rotten.content(PATH), whole, "bit {bit} healed");
+        assert_eq!(rotten.content(PATH), whole, "bit {bit} should be repaired");
     }
 }
 
@@ -103,12 +107,20 @@ fn corruption_of_both_slots_is_not_mistaken_for_empty() {
         }
         let zeros = disk.fork();
         zeros.set_content(PATH, vec![0; 2 * SLOT_LEN]);
-        assert_eq!(read(&zeros), Contents::Unreadable, "zeros are damage too");
+        assert_eq!(
+            read(&zeros),
+            Contents::Unreadable,
+            "a zeroed file should count as corrupt"
+        );
         zeros
             .run(Record::recreate(&zeros, Path::new(PATH)))
             .unwrap()
             .unwrap();
-        assert_eq!(read(&zeros), Contents::Empty, "recreated on purpose");
+        assert_eq!(
+            read(&zeros),
+            Contents::Empty,
+            "a recreated record should be empty"
+        );
     }
 }
 
@@ -126,7 +138,7 @@ fn truncations_and_misplaced_sectors_are_detected() {
         } else {
             Contents::Unreadable
         };
-        assert_eq!(read(&cut), expected, "cut at {length}");
+        assert_eq!(read(&cut), expected, "truncation at {length}");
     }
     let older = stored(&[]).content(PATH);
     let other = fresh();
@@ -182,7 +194,7 @@ fn no_failed_operation_loses_a_store() {
                         let again = record.store(&[9]).await;
                         assert!(
                             matches!(again, Err(RecordError::Poisoned { .. })),
-                            "a failed store is final"
+                            "a failed store should poison the record"
                         );
                         return;
                     }
@@ -197,12 +209,12 @@ fn no_failed_operation_loses_a_store() {
                     Contents::Empty => 0,
                     Contents::Present { payload, .. } => payload[0],
                     Contents::Unreadable => {
-                        panic!("operation {k}: a fault of the disk lost the record")
+                        panic!("operation {k}: a disk fault lost the record")
                     }
                 };
                 assert!(
                     found == acknowledged || found == acknowledged + 1,
-                    "operation {k}: {found} after {acknowledged}"
+                    "operation {k}: found {found} after {acknowledged} was acknowledged"
                 );
             });
             if over {
@@ -249,7 +261,7 @@ fn no_crash_loses_a_store() {
             let seen = value(&read(&disk));
             assert!(
                 seen == acknowledged || seen == acknowledged + 1,
-                "crash in operation {k}: {seen} after {acknowledged}"
+                "crash in operation {k}: found {seen} after {acknowledged} was acknowledged"
             );
             for slot in [0, SLOT_LEN] {
                 let rotten = disk.fork();
@@ -259,7 +271,7 @@ fn no_crash_loses_a_store() {
                 assert_eq!(
                     value(&read(&rotten)),
                     seen,
-                    "rot of either slot rolls nothing back that was read"
+                    "corrupting either slot must not roll back a value that was already read"
                 );
             }
             for again in 0..6 {

@@ -16,13 +16,13 @@ fn for_bytes(wanted: &u64) -> String {
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// This DataNode has no replica of the block.
-    #[error("{id}: no replica of it on this DataNode")]
+    #[error("{id}: no replica on this DataNode")]
     NotFound {
         /// The block that was requested.
         id: BlockId,
     },
     /// The operation needs a FINALIZED replica (append).
-    #[error("{id}: replica is {state}, the operation needs a FINALIZED one")]
+    #[error("{id}: replica is {state}, but the operation requires a FINALIZED replica")]
     Unfinalized {
         /// The replica's block ID.
         id: BlockId,
@@ -30,7 +30,7 @@ pub enum StoreError {
         state: ReplicaState,
     },
     /// The operation needs an RBW replica (recoverRbw).
-    #[error("{id}: replica is {state}, the operation needs an RBW one")]
+    #[error("{id}: replica is {state}, but the operation requires an RBW replica")]
     NotRbw {
         /// The replica's block ID.
         id: BlockId,
@@ -38,7 +38,7 @@ pub enum StoreError {
         state: ReplicaState,
     },
     /// The operation needs a FINALIZED or RBW replica (recoverAppend, recoverClose).
-    #[error("{id}: replica is {state}, the operation needs a FINALIZED or RBW one")]
+    #[error("{id}: replica is {state}, but the operation requires a FINALIZED or RBW replica")]
     UnfinalizedNonRbw {
         /// The replica's block ID.
         id: BlockId,
@@ -46,7 +46,7 @@ pub enum StoreError {
         state: ReplicaState,
     },
     /// The operation needs a TEMPORARY replica.
-    #[error("{id}: replica is {state}, the operation needs a TEMPORARY one")]
+    #[error("{id}: replica is {state}, but the operation requires a TEMPORARY replica")]
     NotTemporary {
         /// The replica's block ID.
         id: BlockId,
@@ -54,7 +54,7 @@ pub enum StoreError {
         state: ReplicaState,
     },
     /// The operation needs a replica under recovery (RUR).
-    #[error("{id}: replica is {state}, the operation needs one under recovery")]
+    #[error("{id}: replica is {state}, but the operation requires a replica under recovery")]
     NotUnderRecovery {
         /// The replica's block ID.
         id: BlockId,
@@ -63,13 +63,13 @@ pub enum StoreError {
     },
     /// A TEMPORARY replica cannot take part in block recovery, because it is an incomplete transfer
     /// of another replica.
-    #[error("{id}: a TEMPORARY replica takes no part in block recovery")]
+    #[error("{id}: a TEMPORARY replica cannot take part in block recovery")]
     NotRecoverable {
         /// The replica's block ID.
         id: BlockId,
     },
     /// This DataNode already has a replica of the block.
-    #[error("{id}: a replica in state {state} with generation stamp {stamp} exists already")]
+    #[error("{id}: a replica in state {state} with generation stamp {stamp} already exists")]
     AlreadyExists {
         /// The replica's block ID.
         id: BlockId,
@@ -79,7 +79,7 @@ pub enum StoreError {
         stamp: GenerationStamp,
     },
     /// The replica's generation stamp does not match the request, so one of them is stale.
-    #[error("{id}: generation stamp here is {here}, the request needs {wanted}")]
+    #[error("{id}: replica has generation stamp {here}, but the request requires {wanted}")]
     StaleStamp {
         /// The replica's block ID.
         id: BlockId,
@@ -89,7 +89,7 @@ pub enum StoreError {
         wanted: GenerationStamp,
     },
     /// The replica's length does not match the request.
-    #[error("{id}: {here} bytes here, the request needs {wanted}")]
+    #[error("{id}: replica has {here} bytes, but the request requires {wanted}")]
     WrongLength {
         /// The replica's block ID.
         id: BlockId,
@@ -100,7 +100,7 @@ pub enum StoreError {
     },
     /// A recovery with the same or a higher ID is in progress. Only a newer recovery can preempt
     /// it.
-    #[error("{id}: recovery {running} is in progress, recovery {asked} is not newer")]
+    #[error("{id}: recovery {running} is in progress, and recovery {asked} is not newer")]
     RecoveryInProgress {
         /// The block being recovered.
         id: BlockId,
@@ -110,7 +110,7 @@ pub enum StoreError {
         asked: GenerationStamp,
     },
     /// The update is for a different recovery than the one in progress.
-    #[error("{id}: recovery {running} is in progress, the update names {asked}")]
+    #[error("{id}: recovery {running} is in progress, but the update is for recovery {asked}")]
     WrongRecovery {
         /// The block being recovered.
         id: BlockId,
@@ -121,7 +121,7 @@ pub enum StoreError {
     },
     /// The replica is not visible to readers, because it is TEMPORARY or waiting to be recovered
     /// (RWR).
-    #[error("{id}: replica is {state} and not readable")]
+    #[error("{id}: replica is {state} and cannot be read")]
     NotReadable {
         /// The replica's block ID.
         id: BlockId,
@@ -130,13 +130,13 @@ pub enum StoreError {
     },
     /// This writer was fenced because block recovery, pipeline recovery or a deletion took over the
     /// replica.
-    #[error("{id}: another operation took the replica over; this writer is stopped")]
+    #[error("{id}: another operation took over the replica, so this writer was stopped")]
     Fenced {
         /// The block being written.
         id: BlockId,
     },
     /// No volume has enough free space.
-    #[error("no volume has room{}; free space or add a volume", for_bytes(.wanted))]
+    #[error("no volume has room{}; free up space or add a volume", for_bytes(.wanted))]
     OutOfSpace {
         /// The number of bytes needed, or 0 if the file system rejected a write and the shortfall
         /// is unknown.
@@ -157,7 +157,7 @@ pub enum StoreError {
         computed: u32,
     },
     /// A packet does not continue from the end of the replica.
-    #[error("{id}: packet at {offset} does not continue a replica of {length} bytes")]
+    #[error("{id}: packet at offset {offset} does not continue a replica of {length} bytes")]
     Gap {
         /// The block being written.
         id: BlockId,
@@ -167,7 +167,7 @@ pub enum StoreError {
         length: u64,
     },
     /// The number of checksums does not match the length of the data.
-    #[error("{id}: {given} bytes of checksums, {needed} needed")]
+    #[error("{id}: received {given} bytes of checksums, but expected {needed}")]
     ChecksumCount {
         /// The block being written.
         id: BlockId,
@@ -177,7 +177,7 @@ pub enum StoreError {
         needed: usize,
     },
     /// The block is longer than the store allows.
-    #[error("{id}: {length} bytes exceed the largest block of {max}")]
+    #[error("{id}: length {length} exceeds the maximum block size of {max} bytes")]
     TooLong {
         /// The block being written.
         id: BlockId,
@@ -188,7 +188,7 @@ pub enum StoreError {
     },
     /// The on-disk layout does not support this chunk size (see `Geometry`).
     #[error(
-        "bytes per checksum {0} is not supported: 64 to 65536 whose common multiple with 4096 is at most 131072"
+        "bytes per checksum {0} is not supported: it must be between 64 and 65536, and its least common multiple with 4096 must be at most 131072"
     )]
     BadChunkSize(u32),
     /// The range is outside the readable part of the replica.
@@ -223,10 +223,10 @@ pub enum StoreError {
     #[error("no usable volume")]
     NoVolume,
     /// The store has no storage with this UUID.
-    #[error("no storage {0} here")]
+    #[error("no storage {0} on this DataNode")]
     NoStorage(StorageUuid),
     /// The volume's identity file does not match this DataNode.
-    #[error("{}: its VERSION says {field} {found}, this DataNode has {expected}; give it a directory of its own", .dir.display())]
+    #[error("{}: the VERSION file has {field} {found}, but this DataNode has {expected}; give each DataNode its own directory", .dir.display())]
     WrongIdentity {
         /// The volume's directory.
         dir: PathBuf,
@@ -238,7 +238,7 @@ pub enum StoreError {
         expected: String,
     },
     /// The identity file is corrupt.
-    #[error("{}: damaged ({what}); restore it or empty the directory", .path.display())]
+    #[error("{}: file is corrupt ({what}); restore it or empty the directory", .path.display())]
     BadIdentity {
         /// The path of the identity file.
         path: PathBuf,

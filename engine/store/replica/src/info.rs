@@ -48,7 +48,7 @@ pub struct RecoveryInfo {
 /// renamed or its slot durably freed. The space is reclaimed by [`crate::ReplicaStore::collect`],
 /// or else at the next startup.
 #[derive(Debug)]
-#[must_use = "the bytes stay until the token is given to ReplicaStore::collect"]
+#[must_use = "the space is not reclaimed until this token is passed to ReplicaStore::collect"]
 pub struct Deleted {
     /// ID, generation stamp and length of the deleted replica.
     pub block: Block,
@@ -160,7 +160,7 @@ impl ReadPart {
     /// The CRC32C of each chunk.
     pub fn crcs(&self) -> impl Iterator<Item = u32> + '_ {
         let checksums = self.checksums.chunks_exact(4);
-        checksums.map(|crc| u32::from_le_bytes(crc.try_into().expect("four bytes")))
+        checksums.map(|crc| u32::from_le_bytes(crc.try_into().expect("slice is 4 bytes long")))
     }
 }
 

@@ -1,9 +1,24 @@
 //! The DataNode's replica store. A large replica consists of a data file, which holds the raw bytes
 //! of the block, and a meta file. A small replica occupies a slot in a shared extent file. Bulk
 //! transfers use direct I/O, and everything else goes through the page cache. After a crash, the
-//! store determines the state of each replica from the disk alone (see the table in `recovery`).
+//! store determines the state of each replica from the disk alone (see `recovery::table`).
 //!
 //! `engine/store/README.md` explains what survives a crash and why.
+//!
+//! # Modules
+//!
+//! From the top layer to the bottom. A module imports only from modules listed below it.
+//!
+//! * `offline`: reads and verifies replica files without opening a store.
+//! * `store`: [`ReplicaStore`] and its operations, readers, and writers.
+//! * `recovery`: determines the state of each replica at startup.
+//! * `replica`: the replica map, and the buffers and files of each replica.
+//! * `volume`: one data directory, with its extents, slots, and group commit.
+//! * `options`: options for the store, its volumes, and new replicas.
+//! * `space`: disk space accounting.
+//! * `info`: types that report on replicas and volumes.
+//! * `layout`: the on-disk formats and offsets.
+//! * `error`: [`StoreError`].
 #![forbid(unsafe_code)]
 
 mod error;

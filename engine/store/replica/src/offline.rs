@@ -172,7 +172,7 @@ async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<Opened<D>>, Store
     } else {
         Err(StoreError::Corrupt {
             id,
-            what: "impossible layout",
+            what: "invalid layout",
         })
     }
 }
@@ -245,7 +245,7 @@ async fn scan_replica<D: Disk>(
         None => Ok(good),
         Some(_) => Err(StoreError::Corrupt {
             id,
-            what: "tail record",
+            what: "invalid tail record",
         }),
     }
 }
@@ -262,7 +262,7 @@ async fn verify_extent<D: Disk>(
         let offset = u64::from(slot) * class.slot();
         let buf = read(disk, file, offset, class.slot() as usize).await?;
         let (header, data) = buf.as_ref()[..class.slot() as usize].split_at(class.header());
-        let storage = header[88..104].try_into().expect("sixteen bytes");
+        let storage = header[88..104].try_into().expect("slice is 16 bytes long");
         let place = SlotPlace {
             storage: StorageUuid(u128::from_le_bytes(storage)),
             class: class.0,

@@ -101,7 +101,11 @@ mod tests {
         lake.took(300);
         lake.use_bytes(300);
         assert_eq!(pond.remaining(100, u64::MAX, 0), 400);
-        assert_eq!(pond.remaining(100, 350, 0), 50, "the limit is for both");
+        assert_eq!(
+            pond.remaining(100, 350, 0),
+            50,
+            "the limit applies to both stores combined"
+        );
         pond.set(Space {
             capacity: 1_000,
             available: 500,

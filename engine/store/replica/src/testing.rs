@@ -35,7 +35,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
         }
         assert!(
             flag.0.swap(false, Ordering::Relaxed),
-            "stuck: nobody will wake this future"
+            "deadlock: nothing will wake this future"
         );
     }
 }
@@ -310,8 +310,14 @@ impl TestDisk {
     pub(crate) fn edit<T>(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let mut world = self.0.world.borrow_mut();
         let inode = world.names[path];
-        let inode = world.inodes.get_mut(&inode).expect("named inodes exist");
-        assert!(inode.pending.is_empty(), "edit after a crash or sync");
+        let inode = world
+            .inodes
+            .get_mut(&inode)
+            .expect("every directory entry has an inode");
+        assert!(
+            inode.pending.is_empty(),
+            "cannot edit a file with unsynced changes; crash or sync first"
+        );
         let result = change(&mut inode.durable);
         inode.now = inode.durable.clone();
         result
@@ -320,7 +326,7 @@ impl TestDisk {
     /// Removes a file behind the store's back. Open handles can still read it.
     pub(crate) fn remove(&self, path: &Path) {
         let mut world = self.0.world.borrow_mut();
-        world.names.remove(path).expect("such a file");
+        world.names.remove(path).expect("the file exists");
         world.durable_names.remove(path);
     }
 
@@ -343,7 +349,7 @@ impl TestDisk {
         world
             .inodes
             .get_mut(&inode)
-            .expect("named inodes exist")
+            .expect("every directory entry has an inode")
             .now[byte] ^= mask;
     }
 
@@ -575,7 +581,10 @@ impl TestFile {
     /// Asserts that direct and cached I/O are never mixed on an unsynced page.
     fn access(&self, range: &Range<usize>, offset: u64, op: DiskOp) {
         let mut world = self.disk.0.world.borrow_mut();
-        let inode = world.inodes.get_mut(&self.inode).expect("open files exist");
+        let inode = world
+            .inodes
+            .get_mut(&self.inode)
+            .expect("every open file has an inode");
         for page in offset / 4096..(offset + range.len() as u64).div_ceil(4096) {
             let is_mixed = inode.written.get(&page) == Some(&!self.direct);
             assert!(
@@ -596,7 +605,10 @@ impl TestFile {
 
     fn change(&self, change: Change) {
         let mut world = self.disk.0.world.borrow_mut();
-        let inode = world.inodes.get_mut(&self.inode).expect("open files exist");
+        let inode = world
+            .inodes
+            .get_mut(&self.inode)
+            .expect("every open file has an inode");
         apply(&mut inode.now, &change);
         inode.pending.push(change);
     }
@@ -668,7 +680,10 @@ impl File for TestFile {
     async fn sync_data(&self) -> Result<(), DiskError> {
         self.disk.operate(DiskOp::Sync, &self.path).await?;
         let mut world = self.disk.0.world.borrow_mut();
-        let inode = world.inodes.get_mut(&self.inode).expect("open files exist");
+        let inode = world
+            .inodes
+            .get_mut(&self.inode)
+            .expect("every open file has an inode");
         inode.durable = inode.now.clone();
         inode.pending.clear();
         inode.written.clear();

@@ -1,5 +1,9 @@
 //! Test helpers for a journal on an in-memory disk.
-#![allow(dead_code, unreachable_pub, reason = "each test file uses its part")]
+#![allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test file uses only some of the helpers"
+)]
 
 use hadal_env::Disk;
 use hadal_types::{Epoch, TxId};
@@ -41,7 +45,7 @@ pub fn new_disk() -> MemDisk {
 
 /// Runs a future that is not expected to crash.
 pub fn run<T>(disk: &MemDisk, future: impl Future<Output = T>) -> T {
-    disk.run(future).expect("no crash was asked for")
+    disk.run(future).expect("no crash was injected")
 }
 
 pub async fn try_open(disk: &MemDisk, committed: u64) -> Result<MemJournal, JournalError> {
@@ -86,7 +90,7 @@ pub fn digest(epoch: u64, last: u64) -> Digest {
 }
 
 pub fn tail(journal: &MemJournal) -> Tail {
-    journal.tail().expect("a segment is open")
+    journal.tail().expect("a segment should be open")
 }
 
 pub async fn start(journal: &MemJournal, epoch: u64, first: u64) -> Result<Tail, JournalError> {
@@ -144,7 +148,7 @@ pub async fn read_all(
             assert_eq!(
                 record.payload,
                 payload(record.epoch.0, record.txid.0),
-                "wrong bytes served for {}",
+                "wrong payload for txid {}",
                 record.txid
             );
             found.push((record.epoch.0, record.txid.0));

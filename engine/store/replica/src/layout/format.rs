@@ -124,7 +124,7 @@ fn crc_of(layout: &(impl IntoBytes + Immutable)) -> U32 {
     let (fields, _) = layout
         .as_bytes()
         .split_last_chunk::<4>()
-        .expect("it ends in its CRC");
+        .expect("every layout ends with its CRC");
     crc32c(fields).into()
 }
 
@@ -322,8 +322,8 @@ impl TailRecord {
 /// A slot is written only once, with its header and data in a single write. Any change writes a new
 /// slot and then frees the old one.
 ///
-/// * `upgrade` is 0, or the upgrade for which a deleted replica is set aside (see `trash`). It is
-///   the only field that is ever changed in place.
+/// * `upgrade` is 0, or the upgrade for which a deleted replica is set aside (see `store::trash`).
+///   It is the only field that is ever changed in place.
 /// * `sequence` increases per volume. If a block has two slots, the one with the higher sequence
 ///   number wins, provided that it is intact.
 /// * `synced_sequence` means that every slot up to this sequence number was durable when this slot
@@ -453,7 +453,8 @@ impl SlotHeader {
 
 /// Salts and encodes the checksums of the chunks starting at `first`.
 pub(crate) fn encode_checksums(id: BlockId, first: u64, checksums: &[u32], out: &mut [u8]) {
-    let (stored, _) = <[U32]>::mut_from_prefix_with_elems(out, checksums.len()).expect("they fit");
+    let (stored, _) = <[U32]>::mut_from_prefix_with_elems(out, checksums.len())
+        .expect("the buffer has room for the checksums");
     for ((stored, crc), chunk) in stored.iter_mut().zip(checksums).zip(first..) {
         stored.set(crc ^ chunk_salt(id, chunk));
     }
@@ -461,7 +462,8 @@ pub(crate) fn encode_checksums(id: BlockId, first: u64, checksums: &[u32], out: 
 
 /// Decodes and unsalts `count` checksums, for the chunks starting at `first`.
 pub(crate) fn decode_checksums(id: BlockId, first: u64, count: usize, bytes: &[u8]) -> Vec<u32> {
-    let (stored, _) = <[U32]>::ref_from_prefix_with_elems(bytes, count).expect("they are there");
+    let (stored, _) = <[U32]>::ref_from_prefix_with_elems(bytes, count)
+        .expect("the buffer contains the checksums");
     let unsalted = |(stored, chunk): (&U32, u64)| stored.get() ^ chunk_salt(id, chunk);
     stored.iter().zip(first..).map(unsalted).collect()
 }

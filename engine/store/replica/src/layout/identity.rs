@@ -45,25 +45,25 @@ impl VolumeIdentity {
             ("storage", &format_args!("{:032x}", self.storage.0)),
         ];
         for (key, value) in lines {
-            writeln!(text, "{key}={value}").expect("strings take everything");
+            writeln!(text, "{key}={value}").expect("writing to a String cannot fail");
         }
         let crc = crc32c(text.as_bytes());
-        writeln!(text, "crc32c={crc:08x}").expect("strings take everything");
+        writeln!(text, "crc32c={crc:08x}").expect("writing to a String cannot fail");
         text
     }
 
     fn decode(text: &str) -> Result<Self, &'static str> {
-        let (body, crc) = text.rsplit_once("crc32c=").ok_or("no crc32c line")?;
+        let (body, crc) = text.rsplit_once("crc32c=").ok_or("missing crc32c line")?;
         if crc != format!("{:08x}\n", crc32c(body.as_bytes())) {
-            return Err("checksum does not match");
+            return Err("checksum mismatch");
         }
         let fields: BTreeMap<&str, &str> = body
             .lines()
             .filter_map(|line| line.split_once('='))
             .collect();
-        let field = |key| fields.get(key).copied().ok_or("a line is missing");
+        let field = |key| fields.get(key).copied().ok_or("missing field");
         let number = |key| parse_number(field(key)?);
-        let uuid = |key| u128::from_str_radix(field(key)?, 16).map_err(|_| "an id is malformed");
+        let uuid = |key| u128::from_str_radix(field(key)?, 16).map_err(|_| "malformed UUID");
         Ok(Self {
             format: FormatVersion(parse_number(field("format")?)?),
             datanode: DatanodeUuid(uuid("datanode")?),
@@ -131,7 +131,7 @@ impl VolumeIdentity {
 }
 
 fn parse_number<T: FromStr>(text: &str) -> Result<T, &'static str> {
-    text.parse().map_err(|_| "a number is malformed")
+    text.parse().map_err(|_| "malformed number")
 }
 
 /// Reads the identity of a data directory. Returns `None` if the directory was never formatted.
@@ -149,7 +149,7 @@ pub async fn read<D: Disk>(disk: &D, dir: &Path) -> Result<Option<VolumeIdentity
         path: path.clone(),
         what,
     };
-    let text = std::str::from_utf8(bytes).map_err(|_| bad("not text"))?;
+    let text = std::str::from_utf8(bytes).map_err(|_| bad("not valid UTF-8"))?;
     VolumeIdentity::decode(text).map(Some).map_err(bad)
 }
 
@@ -167,7 +167,7 @@ pub(crate) async fn write<D: Disk>(
     let mut buf = disk.buf(BYTES_MAX).await;
     assert!(
         bytes.len() <= BYTES_MAX,
-        "identity of {} bytes",
+        "identity is too large: {} bytes",
         bytes.len()
     );
     buf.as_mut()[..bytes.len()].copy_from_slice(bytes);
@@ -217,7 +217,7 @@ mod tests {
         for cut in 0..text.len() {
             assert!(
                 VolumeIdentity::decode(&text[..cut]).is_err(),
-                "cut at {cut}"
+                "truncated at {cut}"
             );
         }
         for bit in 0..text.len() * 8 {

@@ -1,5 +1,5 @@
 //! Inspects a replica's files at startup and collects the evidence for the decision table in
-//! `recovery`.
+//! [`super::table`].
 
 use super::table::{Data, Evidence, Header, Home};
 use crate::StoreError;
@@ -68,7 +68,7 @@ impl FileFound {
 
     /// Converts this into the open file of a replica of `length` bytes.
     pub(crate) fn into_file<D: Disk>(self, volume: &Rc<Volume<D>>, length: u64) -> ReplicaFile<D> {
-        let geometry = self.geometry.expect("a sound replica has a geometry");
+        let geometry = self.geometry.expect("a valid replica has a geometry");
         let file = ReplicaFile::new(volume, self.id, self.path, geometry);
         file.data_length.set(self.data_length);
         file.meta_length.set(self.meta_length);

@@ -87,67 +87,67 @@ fn valid(evidence: &Evidence, state: StoredState) -> bool {
 /// proves only that the data was *submitted*. The settled mark proves that the data is durable.
 const TABLE: [Row; 14] = [
     Row {
-        name: "a free slot",
+        name: "free slot",
         applies: |e| e.header == Header::Empty && e.home == Home::Slot,
         decision: Decision::Free,
     },
     Row {
-        name: "a file created, nothing durable in it: never acknowledged",
+        name: "file has no durable contents and was never acknowledged",
         applies: |e| e.header == Header::Empty && e.home == Home::File,
         decision: Decision::Remove,
     },
     Row {
-        name: "a data file without its meta file",
+        name: "meta file is missing",
         applies: |e| e.header == Header::Missing,
         decision: Decision::Corrupt,
     },
     Row {
-        name: "a damaged header that names no block",
+        name: "header is corrupt and does not identify a block",
         applies: |e| e.header == Header::Unknown,
         decision: Decision::Corrupt,
     },
     Row {
-        name: "a sector that cannot be read",
+        name: "unreadable sector",
         applies: |e| e.header == Header::Unreadable,
         decision: Decision::Corrupt,
     },
     Row {
-        name: "a header torn by the crash, its write never acknowledged",
+        name: "header was torn by a crash and never acknowledged",
         applies: |e| e.header == Header::Damaged && !e.settled,
         decision: Decision::Remove,
     },
     Row {
-        name: "a header that was durable and is damaged",
+        name: "durable header is corrupt",
         applies: |e| e.header == Header::Damaged && e.settled,
         decision: Decision::Corrupt,
     },
     Row {
-        name: "a copy in flight",
+        name: "incomplete transfer",
         applies: |e| valid(e, StoredState::Temporary),
         decision: Decision::Remove,
     },
     Row {
-        name: "FINALIZED and durable, metadata agree: not read",
+        name: "FINALIZED and durable with consistent metadata; data not read",
         applies: |e| valid(e, StoredState::Finalized) && e.settled && e.whole,
         decision: Decision::Finalized,
     },
     Row {
-        name: "FINALIZED and durable, metadata do not agree",
+        name: "FINALIZED and durable, but metadata is inconsistent",
         applies: |e| valid(e, StoredState::Finalized) && e.settled && !e.whole,
         decision: Decision::Corrupt,
     },
     Row {
-        name: "FINALIZED, perhaps not durable, and all there",
+        name: "FINALIZED and complete, but possibly not durable",
         applies: |e| valid(e, StoredState::Finalized) && !e.settled && e.data == Data::All,
         decision: Decision::Finalized,
     },
     Row {
-        name: "FINALIZED, not durable, torn by the crash",
+        name: "FINALIZED but not durable, and torn by a crash",
         applies: |e| valid(e, StoredState::Finalized) && !e.settled && e.data == Data::Prefix,
         decision: Decision::Waiting,
     },
     Row {
-        name: "shorter than what was durable: rot, not a torn tail",
+        name: "shorter than its durable length (bit rot, not a torn tail)",
         applies: |e| {
             (valid(e, StoredState::Finalized) && !e.settled || valid(e, StoredState::Rbw))
                 && e.data == Data::Short
@@ -166,7 +166,7 @@ pub(crate) fn decide(evidence: &Evidence) -> (Decision, &'static str) {
     let row = TABLE
         .iter()
         .find(|row| (row.applies)(evidence))
-        .expect("every input has a row");
+        .expect("every input matches a row");
     (row.decision, row.name)
 }
 
@@ -296,7 +296,7 @@ mod tests {
                 old
             ]),
             Ok(Some(1)),
-            "torn, never acknowledged"
+            "a torn version was never acknowledged"
         );
         assert_eq!(
             choose(&[Version {
@@ -308,12 +308,12 @@ mod tests {
         assert_eq!(
             choose(&[version(Decision::Corrupt, 2, false), old]),
             Ok(Some(1)),
-            "torn, never acknowledged"
+            "a torn version was never acknowledged"
         );
         assert_eq!(
             choose(&[version(Decision::Corrupt, 2, true), old]),
             Err(0),
-            "rotten: the old one is outdated"
+            "the durable version is corrupt, and the old one is stale"
         );
         assert_eq!(choose(&[version(Decision::Corrupt, 2, false)]), Err(0));
         assert_eq!(choose(&[version(Decision::Remove, 2, false)]), Ok(None));
@@ -325,7 +325,7 @@ mod tests {
         assert_eq!(
             choose(&[old, moving]),
             Ok(Some(0)),
-            "a move that has not caught up"
+            "the file has not caught up with the slot yet"
         );
         assert_eq!(choose(&[]), Ok(None));
     }

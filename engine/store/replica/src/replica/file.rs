@@ -230,7 +230,7 @@ impl<D: Disk> ReplicaFile<D> {
             Err(error) if error.is_not_found() => {
                 return Err(StoreError::Corrupt {
                     id: self.id,
-                    what: "its file is missing",
+                    what: "replica file is missing",
                 });
             }
             other => Rc::new(self.volume.check(other)?),
@@ -313,7 +313,7 @@ impl<D: Disk> ReplicaFile<D> {
         let durable = self.durable_tail.get();
         (0..TAIL_SLOTS as u8)
             .find(|slot| Some(*slot) != current && Some(*slot) != durable)
-            .expect("three slots, two in use at most")
+            .expect("at most two of the three tail slots are in use")
     }
 
     /// Preallocates space for the headers and tail records, so that a full disk cannot prevent

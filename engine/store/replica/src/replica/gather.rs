@@ -265,12 +265,12 @@ impl<D: Disk> Body<D> {
             };
             self.gather = Some(self.acquire(replica, self.front + bytes).await?);
         }
-        let have = self.gather.as_ref().expect("just put there").as_ref().len() - self.front;
+        let have = self.gather.as_ref().expect("set above").as_ref().len() - self.front;
         if have < room {
             let mut wide = self
                 .acquire(replica, self.front + self.geometry.group)
                 .await?;
-            let old = self.gather.take().expect("just put there");
+            let old = self.gather.take().expect("set above");
             let range = self.front..self.front + self.fill;
             wide.as_mut()[range.clone()].copy_from_slice(&old.as_ref()[range]);
             replica
@@ -301,7 +301,7 @@ impl<D: Disk> Body<D> {
         if loaded.checksums != self.checksums {
             return Err(StoreError::Corrupt {
                 id: replica.id,
-                what: "other bytes are read than were written",
+                what: "data read back differs from what was written",
             });
         }
         self.gather = loaded.gather;
@@ -486,7 +486,10 @@ impl<D: Disk> Body<D> {
         let before = if inside == 0 {
             0
         } else {
-            *self.checksums.last().expect("a begun chunk has a checksum")
+            *self
+                .checksums
+                .last()
+                .expect("a partial chunk has a checksum")
         };
         let start = self.front + self.fill;
         let target = &mut self.gather.as_mut().expect("ensured").as_mut()[start..start + bytes];
@@ -507,7 +510,7 @@ impl<D: Disk> Body<D> {
             *self
                 .checksums
                 .last_mut()
-                .expect("a begun chunk has a checksum") = whole;
+                .expect("a partial chunk has a checksum") = whole;
         }
         self.took(replica, bytes);
         Ok(crc)

@@ -24,7 +24,7 @@ impl<D: Disk> Body<D> {
         };
         assert!(
             length <= on_disk,
-            "{}: {length} of {on_disk} bytes",
+            "{}: cannot load {length} bytes, only {on_disk} are on disk",
             replica.id
         );
         match location {
@@ -58,13 +58,13 @@ impl<D: Disk> Body<D> {
         let Found::Valid(slot) = found else {
             return Err(StoreError::Corrupt {
                 id,
-                what: "slot header",
+                what: "invalid slot header",
             });
         };
         if slot.id != id || slot.length < on_disk {
             return Err(StoreError::Corrupt {
                 id,
-                what: "slot holds something else",
+                what: "slot does not hold the expected replica",
             });
         }
         let data = &buf.as_ref()[self.front..self.front + on_disk as usize];
@@ -114,7 +114,7 @@ impl<D: Disk> Body<D> {
                     .filter(|tail| tail.unit == whole / geometry.unit as u64);
                 let tail = tail.ok_or(StoreError::Corrupt {
                     id,
-                    what: "no tail record",
+                    what: "missing tail record",
                 })?;
                 let (buf, record) = read_tail(&file, tail, buf, at - PAGE).await?;
                 self.checksums.extend(record.checksums);
@@ -161,7 +161,7 @@ pub(crate) async fn read_tail<D: Disk>(
         .filter(|record| (record.sequence, record.bytes) == (tail.sequence, tail.bytes))
         .ok_or(StoreError::Corrupt {
             id: file.id,
-            what: "tail record",
+            what: "invalid tail record",
         })?;
     Ok((buf, record))
 }

@@ -1,4 +1,7 @@
-//! The in-memory replica map. It is sorted by `mix(id)`, the order that block reports use.
+//! Individual replicas: their in-memory state, their write buffers, and their files.
+//!
+//! This file also defines the replica map, which is sorted by `mix(id)`, the order that block
+//! reports use.
 
 pub(crate) mod body;
 pub(crate) mod file;

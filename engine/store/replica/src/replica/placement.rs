@@ -121,10 +121,13 @@ impl<D: Disk> Body<D> {
         replica.release_reservation(new);
         let (data, meta) = (file.open_data(self.access).await?, file.open_meta().await?);
         if let (Access::Direct, Some(handles)) = (self.access, &mut self.handles) {
-            debug_assert!(from == start && end == geometry.group, "only whole groups");
+            debug_assert!(
+                from == start && end == geometry.group,
+                "direct writes must cover a whole group"
+            );
             handles.direct = Some(data.clone());
         }
-        let mut buf = self.gather.take().expect("bytes are gathered");
+        let mut buf = self.gather.take().expect("gather buffer is present");
         self.fill_head(replica, buf.as_mut(), end);
         self.submitted = stop;
         self.units_in_flight.insert(from);
@@ -198,7 +201,7 @@ impl<D: Disk> Body<D> {
                 unit: index,
                 bytes,
             };
-            let mut buf = self.gather.take().expect("bytes are gathered");
+            let mut buf = self.gather.take().expect("gather buffer is present");
             // It is safe to build the tail's header in the preceding page of the buffer. Any units
             // in that page are already in place, and the group head is rebuilt before every write.
             let (start, stop) = (self.front + full, self.front + fill);
@@ -399,7 +402,7 @@ impl<D: Disk> Body<D> {
         self.ensure_gather(replica, self.fill).await?;
         let data = file.open_data(Access::Cached).await?;
         let range = self.front + (from - self.group_start()) as usize..self.front + self.fill;
-        let buf = self.gather.take().expect("bytes are gathered");
+        let buf = self.gather.take().expect("gather buffer is present");
         file.begin_data_write(Access::Cached, length);
         let write = async move { data.write_at(buf, range, from).await };
         self.submit(replica, write, WriteKind::TailCopy).await?;
@@ -579,11 +582,14 @@ impl<D: Disk> Body<D> {
         if !self.fill.is_multiple_of(chunk) {
             let range: Range<usize> =
                 self.front + self.fill / chunk * chunk..self.front + self.fill;
-            let buf = self.gather.as_ref().expect("a begun chunk is gathered");
+            let buf = self
+                .gather
+                .as_ref()
+                .expect("a partial chunk is in the gather buffer");
             *self
                 .checksums
                 .last_mut()
-                .expect("a begun chunk has a checksum") = crc32c(&buf.as_ref()[range]);
+                .expect("a partial chunk has a checksum") = crc32c(&buf.as_ref()[range]);
         }
     }
 }

@@ -81,7 +81,7 @@ async fn prepare<D: Disk>(file: &ReplicaFile<D>, length: u64) -> Result<Vec<u32>
     }
     if whole < length {
         let corrupt = |what| StoreError::Corrupt { id: file.id, what };
-        let tail = file.tail.get().ok_or(corrupt("no tail record"))?;
+        let tail = file.tail.get().ok_or(corrupt("missing tail record"))?;
         let buf = volume.disk.buf(PAGE + 2 * geometry.unit).await;
         let (buf, record) = read_tail(file, tail, buf, 0).await?;
         let bytes = (length - whole) as usize;

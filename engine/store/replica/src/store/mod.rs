@@ -1,4 +1,4 @@
-//! The store itself: the replica map, the volumes, and replica creation and deletion.
+//! [`ReplicaStore`] and its operations: startup, writes, reads, scans, deletion and the trash.
 
 pub(crate) mod create;
 pub(crate) mod directory;
@@ -448,7 +448,11 @@ impl<D: Disk> Drop for Inner<D> {
                 .filter(|replica| replica.state() == ReplicaState::Finalized)
                 .for_each(|replica| tree.remove(&replica.block()));
             let rest = (tree.replicas(), tree.root());
-            assert_eq!(rest, Default::default(), "in the tree and not in the map");
+            assert_eq!(
+                rest,
+                Default::default(),
+                "the digest tree has replicas that are not in the map"
+            );
         }
     }
 }

@@ -158,7 +158,7 @@ impl<D: Disk> ReplicaStore<D> {
             let on_disk = replica.meta.borrow().on_disk;
             **held = Some(Box::new(Body::load(replica, on_disk).await?));
         }
-        Ok(held.as_mut().expect("just put there"))
+        Ok(held.as_mut().expect("body was just loaded"))
     }
 
     /// Truncates an open replica to exactly `length` bytes.
@@ -178,7 +178,7 @@ impl<D: Disk> ReplicaStore<D> {
         meta.received = length;
         meta.durable = meta.durable.min(length);
         drop(meta);
-        Ok(held.as_mut().expect("opened above"))
+        Ok(held.as_mut().expect("body was opened above"))
     }
 
     /// Takes over an RBW replica from its writer for pipeline recovery. Durably raises the

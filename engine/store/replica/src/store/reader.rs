@@ -334,7 +334,7 @@ impl<D: Disk> ReplicaReader<D> {
         match self.location.clone() {
             Location::Memory => Box::pin(ready(Err(StoreError::Corrupt {
                 id: replica.id,
-                what: "nothing on disk",
+                what: "no data on disk",
             }))),
             Location::Slot(lease) => Box::pin(async move {
                 match read_slot(&replica, &lease, position, end).await {
@@ -388,7 +388,7 @@ fn part<D: Disk>(
             at + (end - position) as usize,
             at + (stop - position) as usize,
         );
-        let crc = checksums.last_mut().expect("a part has a chunk");
+        let crc = checksums.last_mut().expect("a part has at least one chunk");
         if crc32c(&buf.as_ref()[last..whole]) != *crc {
             return Err(StoreError::Corrupt {
                 id: replica.id,
@@ -437,13 +437,13 @@ pub(crate) async fn read_slot<D: Disk>(
     let Found::Valid(mut slot) = SlotHeader::decode(lease.place(), &buf.as_ref()[..header]) else {
         return Err(StoreError::Corrupt {
             id,
-            what: "slot header",
+            what: "invalid slot header",
         });
     };
     if slot.id != id || slot.length < end || u64::from(slot.bytes_per_checksum) != chunk {
         return Err(StoreError::Corrupt {
             id,
-            what: "slot holds something else",
+            what: "slot does not hold the expected replica",
         });
     }
     let stop = round_up(end, chunk).min(slot.length);
@@ -483,7 +483,7 @@ async fn read_file<D: Disk>(
             }
             return Err(StoreError::Corrupt {
                 id: file.id,
-                what: "no tail record",
+                what: "missing tail record",
             });
         };
         let buf = replica.volume.disk.buf(PAGE + tail.bytes as usize).await;

@@ -57,7 +57,7 @@ impl IdleReplica {
                 overstated: lease.overstated,
             },
             Location::File(file) => IdleLocation::File(file.snapshot()),
-            Location::Memory => unreachable!("a replica found at start is on disk"),
+            Location::Memory => unreachable!("a replica found at startup is always on disk"),
         };
         Self {
             id: replica.id,

@@ -33,9 +33,10 @@ const FILES_AT_ONCE: usize = 8;
 
 impl<D: Disk> ReplicaStore<D> {
     /// Opens the volumes, formats the empty ones, and recovers replicas according to the table in
-    /// `recovery`. FINALIZED replicas are loaded from their metadata, and their data is read only
-    /// if a crash may have torn it. RBW replicas become RWR and keep their longest verified prefix.
-    /// TEMPORARY replicas and leftovers are removed. An unusable volume is reported and skipped.
+    /// `recovery::table`. FINALIZED replicas are loaded from their metadata, and their data is read
+    /// only if a crash may have torn it. RBW replicas become RWR and keep their longest verified
+    /// prefix. TEMPORARY replicas and leftovers are removed. An unusable volume is reported and
+    /// skipped.
     /// Returns [`StoreError::NoVolume`] if no usable volume remains.
     pub async fn open(
         disk: D,
@@ -223,7 +224,7 @@ impl<D: Disk> ReplicaStore<D> {
         kept: Candidate<D>,
         report: &mut StartupReport,
     ) -> Result<(), StoreError> {
-        let geometry = kept.geometry.expect("a sound replica has a geometry");
+        let geometry = kept.geometry.expect("a valid replica has a geometry");
         let state = match kept.decision {
             Decision::Finalized => ReplicaState::Finalized,
             _ => ReplicaState::Rwr,

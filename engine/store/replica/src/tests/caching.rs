@@ -51,7 +51,7 @@ fn only_bulk_transfers_and_scans_bypass_the_cache() {
         assert!(is_direct(LONG, CachePolicy::HotData).await);
         assert!(
             !is_direct(LONG, CachePolicy::HotData).await,
-            "it is hot now"
+            "the replica should be hot by now"
         );
     });
 }

@@ -278,11 +278,11 @@ async fn check(
         let Some(info) = info else {
             assert!(
                 p.deleting || (least == 0 && p.finalized.is_none()),
-                "{case}: {n} is gone, {least} bytes promised"
+                "{case}: block {n} is missing, but {least} bytes were guaranteed"
             );
             continue;
         };
-        assert!(!p.deleted, "{case}: {n} came back");
+        assert!(!p.deleted, "{case}: deleted block {n} reappeared");
         if let (Some(stamp), false, false) = (p.finalized, p.busy, p.deleting) {
             let expected = block(n, stamp, p.content.len() as u64);
             assert_eq!(
@@ -300,12 +300,12 @@ async fn check(
                 .is_some_and(|before| before.starts_with(&got));
         assert!(
             right,
-            "{case}: {n} holds other bytes, {} of them",
+            "{case}: block {n} has the wrong contents ({} bytes)",
             got.len()
         );
         assert!(
             got.len() >= least,
-            "{case}: {n} has {} of {least} bytes",
+            "{case}: block {n} has only {} of {least} bytes",
             got.len()
         );
     }
@@ -379,7 +379,7 @@ fn guarantees_hold_after_power_failure_at_any_operation() {
         let mut cases = 0;
         for k in 0..operations {
             let (disk, guarantees, completed, _) = run(course, options, Some((k, Fault::Crash)));
-            assert!(!completed, "a crash is noticed");
+            assert!(!completed, "the crash went unnoticed");
             let pending = disk.unsynced();
             let masks: Vec<u64> = if pending <= 6 {
                 (0..1 << pending).collect()
@@ -464,7 +464,7 @@ fn guarantees_hold_after_second_crash() {
                         let read = read_all(&store, 98).await;
                         let read =
                             read.unwrap_or_else(|error| panic!("{case}: {error}, {report:?}"));
-                        assert!(read == later, "{case}: other bytes");
+                        assert!(read == later, "{case}: wrong contents");
                     });
                     block_on(check(&found, options, &guarantees, false, &case));
                 }
@@ -535,7 +535,7 @@ fn disk_errors_are_reported_and_guarantees_hold() {
                 let (disk, guarantees, completed, _) = run(course, options, Some((k, fault)));
                 assert!(
                     !completed || fault == Fault::Full,
-                    "operation {k} failed, and that was not reported"
+                    "operation {k} failed, but the failure was not reported"
                 );
                 for keep in [
                     Keep::All,
@@ -588,7 +588,7 @@ fn failed_startup_loses_no_data() {
                 options,
                 &guarantees,
                 true,
-                &format!("start, operation {k}"),
+                &format!("startup, operation {k}"),
             ));
             k += 1;
         }

@@ -104,7 +104,7 @@ fn test_disk_put_does_not_replace_other_files() {
         let made = disk.open(Path::new("/made"), OpenOptions::create()).await;
         let made = made.expect("opens");
         disk.put(Path::new("/put"), vec![1]);
-        assert_eq!(made.length().await.expect("is there"), 0);
+        assert_eq!(made.length().await.expect("the file exists"), 0);
     });
 }
 
@@ -138,7 +138,7 @@ fn replica_with_missing_file_fails_verification() {
     block_on(async {
         let (disk, store) = filled(files_only()).await;
         disk.remove(&file(3));
-        let verified = store.verify(id(3)).await.expect("the volume is sound");
+        let verified = store.verify(id(3)).await.expect("the volume is healthy");
         assert_eq!(verified, VerifyOutcome::Corrupt { chunk: 0 });
         assert!(store.is_usable(StorageUuid(1)) && !store.is_usable(StorageUuid(2)));
         let next = store.next_finalized(StorageUuid(1), None).expect("some");

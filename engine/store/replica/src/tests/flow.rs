@@ -27,7 +27,7 @@ fn written_data_reads_back_unchanged() {
                     assert_eq!(
                         read_all(&store, n).await.as_ref(),
                         Ok(&data),
-                        "{length} by {bytes_per_checksum}"
+                        "length {length}, {bytes_per_checksum} bytes per checksum"
                     );
                     assert_eq!(
                         store.verify(id(n)).await.unwrap(),
@@ -388,7 +388,7 @@ fn out_of_space_during_flush_fails_the_volume() {
                 let again = writer.sync().await.is_ok();
                 assert!(
                     synced || !again,
-                    "operation {after}: a failed flush is final"
+                    "operation {after}: a failed flush must not succeed on retry"
                 );
                 let volume = store.volumes().remove(0);
                 assert_eq!(
@@ -400,7 +400,7 @@ fn out_of_space_during_flush_fails_the_volume() {
                 Some(())
             });
         }
-        assert!(failed > 0, "a flush failed");
+        assert!(failed > 0, "no flush failed");
     }
 }
 
@@ -442,11 +442,11 @@ fn reader_fails_after_concurrent_truncation() {
             let error = loop {
                 match reader.next().await {
                     Ok(Some(part)) => assert!(!part.data.is_empty()),
-                    Ok(None) => panic!("{left}: bytes that are gone were read"),
+                    Ok(None) => panic!("{left}: the reader returned truncated bytes"),
                     Err(error) => break error,
                 }
                 seen += 1;
-                assert!(seen < 10, "{left}: it never ends");
+                assert!(seen < 10, "{left}: the reader never stops");
             };
             assert!(
                 matches!(error, StoreError::OutOfRange { .. }),
@@ -534,13 +534,13 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
                     let replica = store.find(id(1)).unwrap();
                     {
                         let held = replica.body.lock().await;
-                        let body = held.as_ref().expect("the writer goes on");
+                        let body = held.as_ref().expect("the writer is still open");
                         assert!(body.gather.is_none() && body.spare.is_none());
                     }
                     assert_eq!(
                         read_all(&store, 1).await.as_deref(),
                         Ok(&all[..before]),
-                        "what was acknowledged is on disk"
+                        "acknowledged data must be on disk"
                     );
                     let mut from = before;
                     match then {
@@ -573,7 +573,7 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
                     }
                     writer.finish(true).await.unwrap();
                     let (store, _) = open(&disk.after_crash(Keep::Mask(0)), options).await;
-                    let case = format!("{before} after {flushes} flushes, {then}");
+                    let case = format!("{before} bytes, {flushes} flushes, then {then}");
                     assert_eq!(
                         read_all(&store, 1).await.as_deref(),
                         Ok(&all[..from]),
@@ -694,9 +694,9 @@ fn locate_finds_replica_data() {
         block_on(async {
             let (store, _) = open(&disk, options).await;
             let writer = store.create_rbw(id(2), gs(1), chunk(512)).await.unwrap();
-            assert_eq!(store.locate(id(2)), None, "only in memory");
+            assert_eq!(store.locate(id(2)), None, "the replica is only in memory");
             drop(writer);
-            assert_eq!(store.locate(id(3)), None, "not here");
+            assert_eq!(store.locate(id(3)), None, "the replica does not exist");
             let data = content(1, length);
             put(&store, 1, 1, &data, chunk(512)).await;
             let (path, offset) = store.locate(id(1)).expect("on disk");
@@ -729,7 +729,7 @@ fn volume_can_be_taken_out_of_service() {
         for n in 1..=4 {
             put(&store, n, 1, &content(n, 5000), chunk(512)).await;
         }
-        store.fail_volume("/d1".as_ref(), "the record beside it failed");
+        store.fail_volume("/d1".as_ref(), "another write to this disk failed");
         let failed: Vec<Option<String>> = store
             .volumes()
             .into_iter()
@@ -737,7 +737,7 @@ fn volume_can_be_taken_out_of_service() {
             .collect();
         assert_eq!(
             failed,
-            [Some("the record beside it failed".to_owned()), None]
+            [Some("another write to this disk failed".to_owned()), None]
         );
         assert_eq!(store.finalized(StorageUuid(1)), []);
         assert_eq!(store.finalized(StorageUuid(2)).len(), 2);

@@ -26,7 +26,12 @@ async fn borrow(disk: &TestDisk, store: &Store, data: &[u8]) -> Arc<Recorder> {
         LentData::File(path) => disk.content(&path),
         LentData::Copy(bytes) => bytes.to_vec(),
     };
-    assert!(lent == data, "{} bytes lent of {}", lent.len(), data.len());
+    assert!(
+        lent == data,
+        "the loan has {} bytes, expected {}",
+        lent.len(),
+        data.len()
+    );
     assert_eq!(
         loan.checksums,
         data.chunks(512).map(crc32c).collect::<Vec<_>>()

@@ -44,9 +44,9 @@ fn outcome_label<T>(result: Result<T, StoreError>) -> &'static str {
     match result {
         Ok(_) => "ok",
         Err(StoreError::NotFound { .. }) => "not found",
-        Err(StoreError::Unfinalized { .. }) => "unfinalised",
+        Err(StoreError::Unfinalized { .. }) => "unfinalized",
         Err(StoreError::NotRbw { .. }) => "non-RBW",
-        Err(StoreError::UnfinalizedNonRbw { .. }) => "unfinalised and non-RBW",
+        Err(StoreError::UnfinalizedNonRbw { .. }) => "unfinalized and non-RBW",
         Err(StoreError::AlreadyExists { .. }) => "exists",
         Err(other) => panic!("{other}"),
     }
@@ -56,17 +56,17 @@ fn outcome_label<T>(result: Result<T, StoreError>) -> &'static str {
 /// rejected operation must have no effect.
 #[test]
 fn operations_are_allowed_only_in_valid_states() {
-    let neither = "unfinalised and non-RBW";
+    let neither = "unfinalized and non-RBW";
     // The columns are FINALIZED, TEMPORARY, RBW, RWR, RUR and absent.
     let rows: [(&str, [&str; 6]); 6] = [
         (
             "append",
             [
                 "ok",
-                "unfinalised",
-                "unfinalised",
-                "unfinalised",
-                "unfinalised",
+                "unfinalized",
+                "unfinalized",
+                "unfinalized",
+                "unfinalized",
                 "not found",
             ],
         ),
@@ -295,12 +295,12 @@ fn ineligible_replicas_are_excluded_from_recovery() {
         let low = store.init_recovery(id(1), gs(9), gs(9)).await;
         assert!(
             matches!(low, Err(StoreError::StaleStamp { .. })),
-            "recovery id below the stamp"
+            "the recovery ID is below the generation stamp"
         );
         let stale = store.init_recovery(id(1), gs(11), gs(12)).await;
         assert!(
             matches!(stale, Err(StoreError::StaleStamp { .. })),
-            "replica older than the block"
+            "the replica is older than the block"
         );
         assert_eq!(
             store.init_recovery(id(99), gs(10), gs(11)).await.unwrap(),
@@ -394,7 +394,7 @@ fn recovery_takeover_and_deletion_stop_the_writer() {
             assert_eq!(
                 second.info().block,
                 block(1, 2, 7000),
-                "cut to what was acknowledged"
+                "the replica must be truncated to the acknowledged length"
             );
             send(&mut second, &data, 7000, 33_001).await.unwrap();
             let info = store
@@ -405,7 +405,7 @@ fn recovery_takeover_and_deletion_stop_the_writer() {
             assert_eq!(info.block.length, 33_001);
             assert!(
                 matches!(second.finish(true).await, Err(StoreError::Fenced { .. })),
-                "a writer that closes during a recovery"
+                "a writer must not be able to close during a recovery"
             );
             store
                 .update_recovered(id(1), gs(3), 33_001, 30_001)
@@ -423,7 +423,7 @@ fn recovery_takeover_and_deletion_stop_the_writer() {
             assert_eq!(
                 read_all(&store, 1).await,
                 Ok(content(9, 100)),
-                "a copy that came back is not touched"
+                "collecting the old replica must not affect the new one"
             );
         });
     }
@@ -466,7 +466,7 @@ fn append_close_and_stamp_bump_survive_restarts() {
                     assert_eq!(
                         read_all(&store, 1).await.as_deref(),
                         Ok(&data[..from]),
-                        "readable while appended to"
+                        "the replica must stay readable during an append"
                     );
                     send(&mut writer, &data, from, (from + to) / 2)
                         .await

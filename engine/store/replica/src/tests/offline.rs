@@ -13,7 +13,7 @@ async fn stored(options: StoreOptions, data: &[u8]) -> (TestDisk, PathBuf, usize
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
     put(&store, 1, 10, data, chunk(512)).await;
-    let (_, offset) = store.locate(id(1)).expect("it is on the disk");
+    let (_, offset) = store.locate(id(1)).expect("the replica is on disk");
     drop(store);
     let disk = disk.after_crash(Keep::All);
     let path = file_with(&disk, 1, options);
@@ -54,7 +54,7 @@ fn checksums_are_recomputed_from_current_data() {
         let copied = compute_checksums(&disk, &path, out).await.expect("copied");
         assert_eq!(copied, Some(block(1, 10, 50_000)));
         let again = compute_checksums(&disk, &path, out).await;
-        assert!(again.is_err(), "the file exists");
+        assert!(again.is_err(), "the output file already exists");
         let meta = meta_path(&path);
         disk.rename(out, &meta).await.expect("renamed");
         let found = verify_file(&disk, &meta).await.expect("readable");

@@ -77,7 +77,7 @@ fn writer_crc_survives_restart() {
                 };
                 put(&store, 1, 10, &content(1, 3_000), spec).await;
                 let (store, _) = open(&disk.after_crash(Keep::All), options).await;
-                let info = store.get(id(1)).expect("it is there");
+                let info = store.get(id(1)).expect("the replica exists");
                 assert_eq!(info.writer_crc, writer_crc);
             });
         }
@@ -104,7 +104,7 @@ fn synced_bytes_survive_a_kill_and_then_a_power_failure() {
                 drop(open(&disk, small()).await);
                 let (store, report) = open(&disk.after_crash(keep), small()).await;
                 assert!(report.corrupt.is_empty(), "{:?}", report.corrupt);
-                let length = store.get(id(1)).expect("it is there").block.length;
+                let length = store.get(id(1)).expect("the replica exists").block.length;
                 assert!(length >= 1531, "{length} of {grown} with {keep:?}");
             });
         }
@@ -161,7 +161,7 @@ fn rbw_with_corrupt_tail_is_truncated_to_last_valid_chunk() {
                 let at = bytes
                     .windows(16)
                     .position(|w| w == &data[499..])
-                    .expect("the tail is there")
+                    .expect("the file contains the tail")
                     + 15;
                 bytes[at] ^= 0x40;
             });
@@ -227,7 +227,7 @@ fn leftovers_are_removed_and_finalized_replicas_stay() {
             .iter()
             .filter(|path| path.parent() == Some(Path::new("/d1/replicas")))
             .count();
-        assert_eq!(left, 6, "two files each for 2, 3 and 4");
+        assert_eq!(left, 6, "expected two files each for blocks 2, 3 and 4");
     });
 }
 
@@ -297,7 +297,7 @@ fn rbw_shorter_than_synced_length_is_corrupt() {
         );
         assert!(
             store.create_rbw(id(1), gs(11), chunk(512)).await.is_ok(),
-            "the block can come back"
+            "it must be possible to store the block again"
         );
     });
 }
@@ -344,11 +344,12 @@ fn truncated_bytes_never_reappear() {
                     ] {
                         let (store, report) = open(&disk.after_crash(keep), options).await;
                         let got = read_recovered(&store, 1).await;
-                        let got = got
-                            .unwrap_or_else(|e| panic!("{e}, cut at {cut}, {keep:?}: {report:?}"));
+                        let got = got.unwrap_or_else(|e| {
+                            panic!("{e}, truncated at {cut}, {keep:?}: {report:?}")
+                        });
                         assert!(
                             got.len() >= least && data.starts_with(&got),
-                            "{} of {least}, cut at {cut}",
+                            "{} of {least} bytes, truncated at {cut}",
                             got.len()
                         );
                     }
@@ -448,7 +449,7 @@ fn a_failed_volume_leaves_the_others_serving() {
         assert_eq!(
             (lost.len(), store.finalized(StorageUuid(2)).len()),
             (3, 3),
-            "by turns"
+            "replicas must alternate between the volumes"
         );
         disk.break_path(Path::new("/d1"));
         let mut failures = 0;
@@ -465,7 +466,7 @@ fn a_failed_volume_leaves_the_others_serving() {
         }
         assert_eq!(
             failures, 1,
-            "after the first failure nothing goes to the failed volume"
+            "no writes may go to the volume after its first failure"
         );
         let status = store.volumes();
         assert!(status[0].failed.is_some() && status[1].failed.is_none());

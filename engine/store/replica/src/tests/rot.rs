@@ -12,7 +12,7 @@ pub(super) fn file_with(disk: &TestDisk, n: u64, options: StoreOptions) -> PathB
     disk.files()
         .into_iter()
         .find(|path| path.starts_with("/d1/extents"))
-        .expect("an extent")
+        .expect("an extent exists")
 }
 
 /// Returns every file that holds part of block 1.
@@ -65,7 +65,7 @@ fn every_bit_flip_is_detected_on_read() {
                     disk.flip(&path, byte, 1 << bit);
                     match read_all(&store, 1).await {
                         Ok(got) => {
-                            assert!(got == data, "bit {bit} of byte {byte}: wrong bytes");
+                            assert!(got == data, "bit {bit} of byte {byte}: wrong data");
                             unchanged += 1;
                         }
                         Err(_) => noticed += 1,
@@ -75,7 +75,7 @@ fn every_bit_flip_is_detected_on_read() {
             }
             assert!(
                 noticed > 65_000 && unchanged > 0,
-                "{noticed} noticed, {unchanged} without effect"
+                "{noticed} flips detected, {unchanged} had no effect"
             );
             assert_eq!(read_all(&store, 1).await, Ok(data));
         });
@@ -142,16 +142,16 @@ fn truncated_file_is_never_loaded_as_shorter_replica() {
                 assert_eq!(
                     read_recovered(&store, 1).await.as_deref(),
                     Ok(&data[..]),
-                    "cut at {cut}"
+                    "truncated at {cut}"
                 );
                 continue;
             }
-            assert_eq!(store.get(id(1)), None, "cut at {cut}");
+            assert_eq!(store.get(id(1)), None, "truncated at {cut}");
             let empty = cut == 0 && path.extension().is_some();
             assert_eq!(
                 (report.corrupt.len(), report.removed),
                 (usize::from(!empty), usize::from(empty)),
-                "cut at {cut}"
+                "truncated at {cut}"
             );
         }
     });

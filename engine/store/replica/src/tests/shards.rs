@@ -35,13 +35,13 @@ impl Shards {
     fn digest(&self) -> DigestTree {
         let trees = self.0.iter().map(|store| {
             let tree = store.with_digest(StorageUuid(1), DigestTree::clone);
-            tree.expect("the volume is alive")
+            tree.expect("the volume has not failed")
         });
         let add = |mut sum: DigestTree, tree: DigestTree| {
             sum.merge(&tree);
             sum
         };
-        trees.reduce(add).expect("there is a shard")
+        trees.reduce(add).expect("there is at least one shard")
     }
 }
 
@@ -74,7 +74,7 @@ fn changing_shard_count_moves_no_data() {
                 assert_eq!(
                     store.replicas(),
                     blocks,
-                    "sorted by key as one shard has them"
+                    "replicas must be in the same key order as with one shard"
                 );
                 assert_eq!(Some(store.digest().root()), root);
                 for n in 1..=40 {

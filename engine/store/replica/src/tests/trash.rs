@@ -43,7 +43,7 @@ fn trashed_replica_is_restored_unchanged() {
                 assert_eq!(
                     store.bring_back(TxId(51), gs(10), gs(90)).await,
                     0,
-                    "another one"
+                    "a different upgrade must restore nothing"
                 );
                 assert_eq!(store.bring_back(UPGRADE, gs(10), gs(90)).await, 1);
                 let (store, _) = open(&disk.after_crash(Keep::Mask(0)), options).await;
@@ -139,7 +139,7 @@ fn emptying_trash_frees_space() {
             let all = used(&store);
             set_aside(&store, 1, UPGRADE).await;
             set_aside(&store, 2, TxId(60)).await;
-            assert_eq!(used(&store), all, "the bytes are still there");
+            assert_eq!(used(&store), all, "the trash still takes up space");
             assert_eq!(store.empty_trash(UPGRADE).await.unwrap(), 1);
             assert_eq!(used(&store), all / 3 * 2);
             let disk = disk.after_crash(Keep::Mask(0));

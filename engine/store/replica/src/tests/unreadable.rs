@@ -54,7 +54,7 @@ fn unreadable_sector_affects_only_one_slot() {
         let disk = with_replicas(small(), 6, 3_000).await;
         let (path, data) = {
             let (store, _) = open(&disk, small()).await;
-            store.locate(id(3)).expect("it has a slot")
+            store.locate(id(3)).expect("the replica is in a slot")
         };
         disk.break_sector(&path, data - 1..data);
         let (store, report) = open(&disk, small()).await;
@@ -86,7 +86,7 @@ fn open_replica_with_unreadable_slot_data_is_corrupt() {
             .await
             .unwrap();
         writer.sync().await.unwrap();
-        let (path, data) = store.locate(id(2)).expect("it has a slot");
+        let (path, data) = store.locate(id(2)).expect("the replica is in a slot");
         let disk = disk.after_crash(Keep::All);
         disk.break_sector(&path, data..data + 512);
         let (store, report) = open(&disk, small()).await;
@@ -109,7 +109,7 @@ fn many_unreadable_sectors_fail_the_volume() {
         }
         let specs = vec![volume(1), volume(2)];
         let opened = ReplicaStore::open(disk.clone(), specs, identity(), files_only()).await;
-        let (store, report) = opened.expect("the other volume serves");
+        let (store, report) = opened.expect("the other volume is usable");
         let failed: Vec<_> = report.failed.iter().map(|(dir, _)| dir.as_path()).collect();
         assert_eq!(failed, [Path::new("/d1")]);
         assert_eq!(report.finalized, 0);

@@ -1,4 +1,4 @@
-//! A shard's view of one data directory.
+//! A shard's view of one data directory, including its extents, slots, group commit and loans.
 
 pub(crate) mod counters;
 pub(crate) mod extent;
@@ -284,7 +284,7 @@ impl<D: Disk> Volume<D> {
         if got + PAGE <= wanted {
             return Err(StoreError::Corrupt {
                 id,
-                what: "file ends early",
+                what: "unexpected end of file",
             });
         }
         buf.as_mut()[start + got..end].fill(0);

@@ -171,7 +171,7 @@ impl SharedVolumeState {
         let next = slots.next_extent.entry(class).or_default();
         let before = *next;
         let number = (before..).find(|number| self.home(*number) == shard);
-        let number = number.expect("one in as many as there are shards");
+        let number = number.expect("every shard is home to some extent number");
         *next = number + 1;
         ExtentNumber {
             shared: self,
