@@ -64,14 +64,16 @@ pub enum PipelineError {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ImpossibleAck {
     /// The acknowledgment covers bytes that were never pushed.
-    #[error("the pipeline acknowledged {offset} bytes of the block, more than it was sent")]
+    #[error("the pipeline acknowledged {offset} bytes of the block, which is more than were sent")]
     NeverSent {
         /// The number of bytes that the pipeline acknowledged.
         offset: u64,
     },
     /// The pipeline acknowledged the end of the block at the wrong offset, or before the writer
     /// requested it.
-    #[error("the pipeline ended the block after {offset} bytes, where the writer did not")]
+    #[error(
+        "the pipeline ended the block after {offset} bytes, but the writer did not end it there"
+    )]
     NotTheEnd {
         /// The number of bytes that the pipeline acknowledged.
         offset: u64,
@@ -202,7 +204,10 @@ impl BlockStream {
 
     /// Queues a packet for sending.
     pub fn push(&mut self, packet: Packet) {
-        assert!(!self.is_ending(), "no packet follows the end of a block");
+        assert!(
+            !self.is_ending(),
+            "cannot push a packet after the end of the block"
+        );
         self.unacked.push(packet);
     }
 
@@ -222,7 +227,9 @@ impl BlockStream {
             Phase::SettingUp { end } | Phase::Streaming { end, .. } => {
                 end.get_or_insert(requested);
             }
-            Phase::Reopening { .. } => panic!("a reopened block is set up before it ends"),
+            Phase::Reopening { .. } => {
+                panic!("a reopened block must be set up before it can be finished")
+            }
             Phase::Finished => {}
         }
     }
@@ -489,7 +496,7 @@ impl BlockStream {
         assert_eq!(
             self.acked(),
             0,
-            "only a block without acknowledged bytes is replaced"
+            "cannot replace a block that has acknowledged bytes"
         );
         self.block = Block { length: 0, ..block };
         self.recorded_stamp = block.generation_stamp;
@@ -533,7 +540,10 @@ impl BlockStream {
 
     /// Switches the block to a new generation stamp.
     pub fn handle_new_stamp(&mut self, stamp: GenerationStamp) {
-        assert!(stamp > self.block.generation_stamp, "stamps only grow");
+        assert!(
+            stamp > self.block.generation_stamp,
+            "generation stamps must increase"
+        );
         self.block.generation_stamp = stamp;
     }
 

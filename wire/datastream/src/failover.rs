@@ -112,7 +112,7 @@ impl Failover {
         mutation: bool,
         now: Tick,
     ) -> Self {
-        assert!(namenodes > 0, "a client knows at least one NameNode");
+        assert!(namenodes > 0, "a client needs at least one NameNode");
         let window = if mutation {
             options.window_ms.min(options.mutation_window_ms)
         } else {
@@ -352,7 +352,7 @@ mod tests {
             now = at.after_ms(1);
             tries += 1;
         }
-        assert!(tries < 100, "asked {tries} times within 15 s");
+        assert!(tries < 100, "made {tries} attempts within 15 s");
         assert_eq!(call.final_error(), FinalError::Fault(fault));
     }
 
@@ -379,7 +379,7 @@ mod tests {
             "gave up at {now:?}"
         );
         let FinalError::Unreachable(reasons) = call.final_error() else {
-            panic!("nobody answered");
+            panic!("expected every NameNode to be unreachable");
         };
         assert_eq!(reasons.len(), 3);
     }
@@ -455,7 +455,7 @@ mod tests {
         assert_eq!(
             call.probe_at(at_ms(10), Some(at_ms(100))),
             Some(at_ms(100 + silence_ms)),
-            "a connection that stands has its own patience"
+            "an established connection has its own timeout"
         );
         let mut probed = at_ms(260);
         for _ in 0..20 {

@@ -44,7 +44,7 @@ impl Packetizer {
     /// multiple of `chunk_bytes`, but at least one chunk.
     #[must_use]
     pub fn new(chunk_bytes: u32, packet_bytes: u32) -> Self {
-        assert!(chunk_bytes > 0, "a chunk has at least one byte");
+        assert!(chunk_bytes > 0, "the chunk size must not be zero");
         let chunk = chunk_bytes as usize;
         let packet = (packet_bytes as usize / chunk).max(1) * chunk;
         Self {
@@ -70,7 +70,7 @@ impl Packetizer {
         assert_eq!(
             tail.len() as u64,
             length % u64::from(chunk_bytes),
-            "a chunk that goes on is known from its start"
+            "the tail must contain the entire partial chunk"
         );
         packetizer.offset = length - tail.len() as u64;
         packetizer.length = tail.len();
@@ -196,7 +196,7 @@ mod tests {
     fn an_append_continues_inside_the_last_chunk() {
         let mut packetizer = Packetizer::resume(4, 8, 6, Bytes::from_static(b"ef"));
         assert_eq!((packetizer.position(), packetizer.unsent()), (6, 0));
-        assert!(packetizer.flush().is_none(), "nothing new");
+        assert!(packetizer.flush().is_none(), "there are no new bytes");
         packetizer.fill(&mut Bytes::from_static(b"ghijkl"));
         let packet = packetizer.take_full().unwrap();
         assert_eq!(
@@ -217,7 +217,10 @@ mod tests {
             (first.offset, joined(&first).as_slice()),
             (0, b"abcdef".as_slice())
         );
-        assert!(packetizer.flush().is_none(), "nothing new to flush");
+        assert!(
+            packetizer.flush().is_none(),
+            "there are no new bytes to flush"
+        );
         assert_eq!(packetizer.position(), 6);
         packetizer.fill(&mut Bytes::from_static(b"gh"));
         let second = packetizer.flush().unwrap();

@@ -109,6 +109,9 @@ mod tests {
             before = least;
         }
         choice.handle_progress();
-        assert!(choice.wait_ms(0) < before, "progress starts anew");
+        assert!(
+            choice.wait_ms(0) < before,
+            "progress should reset the backoff"
+        );
     }
 }

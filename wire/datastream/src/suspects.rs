@@ -94,13 +94,13 @@ mod tests {
         let third = DatanodeUuid(3);
         assert!(
             suspects.handle_verified(BlockId(8), third, &ALL).is_empty(),
-            "another block"
+            "a different block confirms nothing"
         );
         assert!(
             suspects
                 .handle_verified(BlockId(7), third, &(8_192..65_536))
                 .is_empty(),
-            "other bytes"
+            "a different byte range confirms nothing"
         );
         let reported = suspects.handle_verified(BlockId(7), third, &ALL);
         assert_eq!(reported, vec![replica(7, 1), replica(7, 2)]);

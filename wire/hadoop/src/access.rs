@@ -59,14 +59,14 @@ impl Origin {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refusal {
     /// The client's address is outside the allowed networks.
-    #[error("clients from {0} are not let in")]
+    #[error("clients are not allowed to connect from {0}")]
     Address(IpAddr),
     /// The user is not on the allowlist.
-    #[error("user {0} is not let in")]
+    #[error("user {0} is not allowed to connect")]
     User(String),
     /// The user name is missing or invalid.
     #[error(
-        "a client must state the name of its user: up to {USER_LEN_MAX} bytes, none of them a control character"
+        "the client must send a user name of at most {USER_LEN_MAX} bytes with no control characters"
     )]
     NoName,
 }
@@ -127,19 +127,19 @@ impl Access {
 /// Summarizes the policy for the startup log.
 impl fmt::Display for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("clients are believed who they are")?;
+        f.write_str("clients are not authenticated")?;
         if !self.networks.is_empty() {
             let networks: Vec<String> = self.networks.iter().map(IpNet::to_string).collect();
-            write!(f, "; they must come from {}", networks.join(", "))?;
+            write!(f, "; allowed networks: {}", networks.join(", "))?;
         }
         if let Some(users) = &self.users {
             let users: Vec<&str> = users.iter().map(String::as_str).collect();
-            write!(f, "; they can be {}", users.join(", "))?;
+            write!(f, "; allowed users: {}", users.join(", "))?;
         }
         if self.remote_superuser {
-            f.write_str("; from any host they can be the superuser")
+            f.write_str("; superuser access is allowed from any host")
         } else {
-            f.write_str("; from other hosts they cannot be the superuser")
+            f.write_str("; superuser access is limited to this host")
         }
     }
 }

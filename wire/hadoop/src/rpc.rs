@@ -56,7 +56,7 @@ pub enum Authentication {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum RpcError {
     /// An HTTP request from a browser or another program that expects the web UI on this port.
-    #[error("an HTTP request came to the port of Hadoop RPC")]
+    #[error("received an HTTP request on the Hadoop RPC port")]
     Http,
     /// A different protocol, or an unsupported version of this one.
     #[error("Server IPC version {VERSION} cannot communicate with client version {found}")]
@@ -71,7 +71,7 @@ pub enum RpcError {
         found: u8,
     },
     /// A frame that is too long.
-    #[error("a call of {length} bytes is over the limit of {FRAME_LEN_MAX}")]
+    #[error("call of {length} bytes exceeds the limit of {FRAME_LEN_MAX} bytes")]
     TooLong {
         /// The declared frame length, in bytes.
         length: u32,
@@ -119,7 +119,9 @@ impl RpcError {
             out.put_i32(INVALID_CALL);
             out.put_i32(-1);
             for text in [VERSION_MISMATCH, &self.to_string()] {
-                out.put_u32(u32::try_from(text.len()).expect("short texts"));
+                out.put_u32(
+                    u32::try_from(text.len()).expect("the class name and message are short"),
+                );
                 out.put_slice(text.as_bytes());
             }
         }
@@ -130,7 +132,7 @@ impl RpcError {
 const VERSION_MISMATCH: &str = "org.apache.hadoop.ipc.RPC$VersionMismatch";
 
 const HTTP_RESPONSE: &[u8] = b"HTTP/1.1 404 Not Found\r\nContent-type: text/plain\r\n\r\n\
-    This port speaks Hadoop RPC, not HTTP. The web interface has a port of its own.\r\n";
+    This port speaks Hadoop RPC, not HTTP. The web UI is on a separate port.\r\n";
 
 /// Reads the preamble from the buffer: `hrpc`, the version, an unused service class, and the
 /// authentication method.
@@ -334,7 +336,7 @@ fn response_header(call: &RpcRequestHeaderProto, status: RpcStatus) -> RpcRespon
 
 fn put_response(out: &mut BytesMut, header: &RpcResponseHeaderProto, body: &[u8]) {
     let head = header.encode_length_delimited_to_vec();
-    let length = u32::try_from(head.len() + body.len()).expect("answers are smaller than 4 GiB");
+    let length = u32::try_from(head.len() + body.len()).expect("responses are smaller than 4 GiB");
     out.reserve(4 + head.len() + body.len());
     out.put_u32(length);
     out.put_slice(&head);

@@ -27,7 +27,7 @@ impl Protocol for AdminProtocol {
 
 /// Appears in the safe mode message when the metadata has been restored from an old backup. `fsck`
 /// searches for this text.
-pub const STALE_METADATA: &str = "The metadata were set back";
+pub const STALE_METADATA: &str = "The metadata is stale";
 
 wire_enum! {
     /// An operator's request. Each variant names the kind of node that handles it. Other nodes
@@ -320,7 +320,7 @@ impl Wire for DatanodeState {
     }
 
     fn decode(input: &mut Input) -> Result<Self, DecodeError> {
-        let what = "state of a DataNode";
+        let what = "DataNode state";
         Self::from_name(&get_string(input, what)?).ok_or(DecodeError::Invalid { what })
     }
 }

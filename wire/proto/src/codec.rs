@@ -26,13 +26,13 @@ use thiserror::Error;
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum DecodeError {
     /// The input ended in the middle of a value.
-    #[error("message ends inside {what}")]
+    #[error("message is truncated in the middle of {what}")]
     Truncated {
         /// The type being decoded.
         what: &'static str,
     },
     /// An enum tag that does not exist in this version.
-    #[error("unknown tag {tag} for {what}: written by a newer version, or damaged")]
+    #[error("unknown tag {tag} for {what}: the data is corrupt or was written by a newer version")]
     UnknownTag {
         /// The enum being decoded.
         what: &'static str,
@@ -40,7 +40,7 @@ pub enum DecodeError {
         tag: u8,
     },
     /// A count or length exceeds its limit.
-    #[error("{what} of length {length} is over its cap of {cap}")]
+    #[error("{what} length {length} exceeds the limit of {cap}")]
     TooLong {
         /// The type being decoded.
         what: &'static str,
@@ -57,7 +57,7 @@ pub enum DecodeError {
     },
     /// A stored value uses a format version that this software cannot read.
     #[error(
-        "it is stored in format version {found}, and this software reads {readable}: start the newer software"
+        "the data is stored in format version {found}, but this software supports {readable}; run a newer release"
     )]
     Version {
         /// The version of the stored value.
@@ -66,7 +66,7 @@ pub enum DecodeError {
         readable: FormatRange,
     },
     /// There are extra bytes after the end of the message.
-    #[error("{left} bytes left over behind the message")]
+    #[error("{left} trailing bytes after the message")]
     Trailing {
         /// The number of extra bytes.
         left: usize,
@@ -76,7 +76,7 @@ pub enum DecodeError {
 /// The error returned when a value cannot be encoded in the requested format version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
-    "{what} needs format version {since}, and version {version} is in use: upgrade the older side, or finalize the upgrade"
+    "{what} requires format version {since}, but version {version} is in use; upgrade the older side or finalize the upgrade"
 )]
 pub struct NotInVersion {
     /// The names of the type and variant.
@@ -423,7 +423,7 @@ macro_rules! wire_enum {
             $variant $({ $(
                 $(#[$fmeta])*
                 $($(#[cfg($cfg)])?)?
-                #[allow(missing_docs, reason = "the doc of the variant speaks for its fields")]
+                #[allow(missing_docs, reason = "the variant's documentation covers its fields")]
                 $field: $ty
             ),* })?
         ),* }

@@ -85,14 +85,18 @@ fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)])
             for at in 0..good.len() {
                 assert!(
                     hadal_proto::decode::<T>(good.slice(..at), VERSION).is_err(),
-                    "{name} cut at {at} of {} is whole",
+                    "{name} still decodes when truncated to {at} of {} bytes",
                     good.len()
                 );
                 for bit in 0..8 {
                     let mut flipped = good.to_vec();
                     flipped[at] ^= 1 << bit;
                     let other = try_one::<T>(&Bytes::from(flipped));
-                    assert_ne!(other.as_ref(), Some(&value), "a bit of {name} says nothing");
+                    assert_ne!(
+                        other.as_ref(),
+                        Some(&value),
+                        "flipping a bit in {name} did not change the value"
+                    );
                 }
             }
             decoded += 1;
@@ -102,7 +106,7 @@ fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)])
         }
         assert!(
             decoded > 0 || WITH_ADDRESSES.contains(name),
-            "the generator does not reach {name}"
+            "the generator never produced a valid {name}"
         );
     }
 }
@@ -146,7 +150,7 @@ macro_rules! hostile {
         #[test]
         fn $name() {
             let decoded = feed::<$ty>(0x9e37_79b9_7f4a_7c15, 400_000);
-            assert!(decoded > 20, "only {decoded} inputs decoded: the generator does not reach this type");
+            assert!(decoded > 20, "only {decoded} inputs decoded; the generator does not cover this type");
         }
     )*};
 }
@@ -193,12 +197,12 @@ fn records_stay_within_their_batch() {
         let mut left = bytes.len();
         let mut walk = qjournal::Records::new(bytes);
         while let Some(Ok(_)) = walk.next() {
-            assert!(walk.left() < left, "every record takes something");
+            assert!(walk.left() < left, "every record must consume input");
             left = walk.left();
             walked += 1;
         }
     }
-    assert!(walked > 100, "{walked} records");
+    assert!(walked > 100, "only {walked} records were decoded");
 }
 
 #[test]
@@ -214,7 +218,10 @@ fn large_count_in_short_message_is_rejected() {
     let at = bytes.len() - 4;
     bytes[at..].copy_from_slice(&u32::MAX.to_le_bytes());
     let error = hadal_proto::decode::<client::Request>(Bytes::from(bytes), VERSION).unwrap_err();
-    assert!(error.to_string().contains("over its cap"), "{error}");
+    assert!(
+        error.to_string().contains("exceeds the limit of"),
+        "{error}"
+    );
 }
 
 #[test]

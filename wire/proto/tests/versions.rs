@@ -14,7 +14,7 @@ use std::fmt::Debug;
 const FIRST: FormatVersion = FormatVersion(1);
 
 fn bytes_of(hex: &str) -> Bytes {
-    let digit = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("two digits");
+    let digit = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("two hex digits");
     (0..hex.len()).step_by(2).map(digit).collect()
 }
 
@@ -138,7 +138,7 @@ fn newer_version_is_rejected_with_clear_error() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.contains("version 2") && error.contains("start the newer software"),
+        error.contains("version 2") && error.contains("run a newer release"),
         "{error}"
     );
 }

@@ -108,7 +108,8 @@ impl Grant<'_> {
             Access::Read => (0, 0),
             Access::Write(stamp) => (1, stamp.0),
         };
-        let names = u16::try_from(self.datanodes.len()).expect("longer ones are left out");
+        let names =
+            u16::try_from(self.datanodes.len()).expect("encode_names limits the total length");
         let variable = self.datanodes.len() + self.user.len();
         let mut out = Vec::with_capacity(8 + 8 + 1 + 8 + 8 + 2 + variable + MAC_LEN);
         out.extend_from_slice(&key.to_le_bytes());

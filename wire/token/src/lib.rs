@@ -37,5 +37,5 @@ use hmac::{Hmac, Mac};
 type Keyed = Hmac<sha2::Sha256>;
 
 fn keyed(secret: &KeySecret) -> Keyed {
-    Keyed::new_from_slice(&secret.0).expect("HMAC takes keys of any length")
+    Keyed::new_from_slice(&secret.0).expect("HMAC accepts keys of any length")
 }

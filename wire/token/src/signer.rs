@@ -117,7 +117,7 @@ impl Signer {
         let mut keys = self.keys.iter();
         let key = keys
             .find(|key| key.since <= now)
-            .expect("one key signs at any time");
+            .expect("there is always a current key");
         let mut token = grant.to_sign(key.id, key.end(self.life_ms).ms_since(now));
         let mac = key.keyed.clone().chain_update(&token).finalize();
         token.extend_from_slice(&mac.into_bytes());

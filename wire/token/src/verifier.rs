@@ -26,7 +26,7 @@ pub enum Refusal {
     Missing,
     /// This DataNode does not know the key, either because the NameNode has just started or because
     /// the key expired long ago.
-    #[error("has a key that is unknown here")]
+    #[error("was signed with an unknown key")]
     UnknownKey,
     /// The token is malformed, or its signature does not match.
     #[error("is forged")]
@@ -38,20 +38,20 @@ pub enum Refusal {
     #[error("is for {0}")]
     OtherBlock(BlockId),
     /// The token is read-only, but the operation is a write.
-    #[error("is for reading only")]
+    #[error("is read-only")]
     ReadOnly,
     /// The token is valid only for older generation stamps.
-    #[error("is for generation stamps up to {0}")]
+    #[error("is only valid for generation stamps up to {0}")]
     OlderStamp(GenerationStamp),
     /// The token cannot create a replica, because it was signed too long ago or before this
     /// DataNode started.
     #[error("is too old to create a replica")]
     TooOld,
     /// The token does not allow creating a replica on this DataNode.
-    #[error("creates no replica here")]
+    #[error("does not allow creating a replica on this DataNode")]
     Elsewhere,
     /// The token has already been used to create this replica.
-    #[error("was used already to create a replica")]
+    #[error("has already been used to create a replica")]
     Used,
     /// The token belongs to a user other than the caller.
     #[error("is for user {0}")]
@@ -332,7 +332,11 @@ mod tests {
                 if age < LIFE_MS {
                     assert_eq!(verdict, Ok(()), "at {ms} ms, signed at {signed}");
                 } else if age >= 2 * LIFE_MS {
-                    assert_eq!(verdict, Err(Refusal::Expired), "at {ms} ms, of {signed}");
+                    assert_eq!(
+                        verdict,
+                        Err(Refusal::Expired),
+                        "at {ms} ms, signed at {signed}"
+                    );
                 }
             }
             if ms % 950 == 0 {

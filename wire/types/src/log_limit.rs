@@ -47,7 +47,7 @@ impl fmt::Display for LeftOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             0 => Ok(()),
-            count => write!(f, " (such lines left out before this one: {count})"),
+            count => write!(f, " (similar messages suppressed: {count})"),
         }
     }
 }
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn suffix_is_empty_when_nothing_was_suppressed() {
         assert_eq!(LeftOut(0).to_string(), "");
-        let text = " (such lines left out before this one: 7)";
+        let text = " (similar messages suppressed: 7)";
         assert_eq!(LeftOut(7).to_string(), text);
     }
 }

@@ -19,7 +19,7 @@ impl U48 {
     #[must_use]
     #[inline]
     pub const fn new(value: u64) -> Self {
-        assert!(value <= Self::MAX, "value does not fit 48 bits");
+        assert!(value <= Self::MAX, "value does not fit in 48 bits");
         let b = value.to_le_bytes();
         Self([b[0], b[1], b[2], b[3], b[4], b[5]])
     }

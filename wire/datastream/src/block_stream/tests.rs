@@ -210,14 +210,20 @@ fn an_empty_appended_block_is_not_abandoned() {
 #[test]
 fn replacement_follows_policy_except_when_closing() {
     let mut stream = stream();
-    assert!(!stream.wants_replacement(3), "nothing failed");
+    assert!(!stream.wants_replacement(3), "no node has failed");
     stream.push(packet(0));
     drain(&mut stream);
     assert_eq!(stream.handle_ack(4), Ok(()));
     assert_eq!(stream.handle_failure(Some(2)), Ok(Recovery::Continue));
-    assert!(!stream.wants_replacement(3), "two of three go on");
+    assert!(
+        !stream.wants_replacement(3),
+        "two of three nodes are enough"
+    );
     stream.handle_flushed();
-    assert!(stream.wants_replacement(3), "flushed bytes");
+    assert!(
+        stream.wants_replacement(3),
+        "flushed data requires a replacement"
+    );
     stream.handle_replacement(node(4));
     assert!(!stream.wants_replacement(3));
     assert_eq!(stream.handle_failure(Some(0)), Ok(Recovery::Continue));
@@ -251,7 +257,10 @@ fn nodes_that_failed_before_the_last_progress_may_be_tried_again() {
     drain(&mut stream);
     stream.handle_established();
     assert_eq!(stream.handle_failure(Some(0)), Ok(Recovery::Continue));
-    assert!(!stream.readmit_failed(), "nothing was acknowledged since");
+    assert!(
+        !stream.readmit_failed(),
+        "nothing was acknowledged since the failure"
+    );
     drain(&mut stream);
     assert_eq!(stream.handle_ack(4), Ok(()));
     assert_eq!(stream.handle_failure(Some(0)), Ok(Recovery::Continue));
@@ -261,7 +270,7 @@ fn nodes_that_failed_before_the_last_progress_may_be_tried_again() {
     assert!(!stream.readmit_failed());
     drain(&mut stream);
     assert_eq!(stream.handle_ack(4), Ok(()));
-    assert!(!stream.readmit_failed(), "no byte more is acknowledged");
+    assert!(!stream.readmit_failed(), "no new bytes were acknowledged");
 }
 
 /// No node is blamed, no matter how often the caller cancels.
@@ -293,7 +302,7 @@ fn restarting_nodes_are_awaited_or_removed_without_counting_a_recovery() {
     assert_eq!(
         stream.handle_restarting(Some(1), None),
         None,
-        "never set up"
+        "the pipeline was never set up"
     );
     stream.handle_established();
     assert_eq!(
@@ -318,7 +327,7 @@ fn restarting_nodes_are_awaited_or_removed_without_counting_a_recovery() {
     assert_eq!(
         stream.handle_restarting(Some(0), None),
         Some(Recovery::Continue),
-        "the only one left"
+        "the stream should wait for the only remaining node"
     );
     let overdue = stream.handle_restart_overdue();
     assert_eq!(overdue, Some(0));
@@ -333,7 +342,7 @@ fn restarting_nodes_are_awaited_or_removed_without_counting_a_recovery() {
 fn repeated_restart_announcements_keep_first_deadline() {
     let mut stream = BlockStream::new(Block::default(), vec![node(1)]);
     stream.limit_restart(Tick(5));
-    assert!(!stream.may_still_restart(Tick(0)), "nothing restarts");
+    assert!(!stream.may_still_restart(Tick(0)), "no node is restarting");
     stream.handle_established();
     for deadline in [10, 20] {
         let next = stream.handle_restarting(Some(0), None);
@@ -396,7 +405,7 @@ fn a_failed_close_is_recovered_as_a_close() {
     assert_eq!(
         stream.recovery_stage(),
         close,
-        "still from the recorded stamp"
+        "recovery should still start from the recorded generation stamp"
     );
     assert!(!stream.is_finished());
     stream.handle_recovered();
@@ -444,7 +453,10 @@ fn address_changes_are_tolerated_up_to_a_limit() {
     moved.address.set_port(9000);
     let current = [moved, node(1)];
     assert!(stream.handle_locations(&current));
-    assert!(!stream.handle_locations(&current), "known by now");
+    assert!(
+        !stream.handle_locations(&current),
+        "the new address is already known"
+    );
     for _ in 0..MOVES_MAX {
         assert_eq!(stream.handle_moved(), Some(Recovery::Continue));
     }

@@ -7,12 +7,12 @@ use thiserror::Error;
 pub enum TransferError {
     /// The client started a SASL handshake.
     #[error(
-        "the client wants an encrypted or signed connection, which this version does not offer: unset dfs.data.transfer.protection and dfs.encrypt.data.transfer"
+        "the client requested an encrypted or signed connection, which this version does not support; unset dfs.data.transfer.protection and dfs.encrypt.data.transfer"
     )]
     Sasl,
     /// A different protocol, or an unsupported version of this one.
     #[error(
-        "DataTransferProtocol version {found} was asked for; this node speaks {}",
+        "the client requested DataTransferProtocol version {found}, but this node supports version {}",
         super::VERSION
     )]
     Version {
@@ -20,13 +20,13 @@ pub enum TransferError {
         found: u16,
     },
     /// An unknown operation.
-    #[error("operation {opcode} of DataTransferProtocol does not exist")]
+    #[error("unknown DataTransferProtocol opcode {opcode}")]
     Opcode {
         /// The opcode that the client sent.
         opcode: u8,
     },
     /// A length that is out of range.
-    #[error("{what} says it has {length} bytes; {min} to {max} are accepted")]
+    #[error("{what} length {length} is out of range ({min} to {max} bytes)")]
     Length {
         /// The name of the field.
         what: &'static str,

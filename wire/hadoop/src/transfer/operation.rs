@@ -151,7 +151,7 @@ pub fn put_message<M: Message>(out: &mut BytesMut, message: &M) {
     out.reserve(message.encoded_len() + 10);
     message
         .encode_length_delimited(out)
-        .expect("a buffer that grows has room");
+        .expect("BytesMut grows as needed");
 }
 
 fn decode<M: Message + Default>(

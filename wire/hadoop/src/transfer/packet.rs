@@ -35,8 +35,7 @@ impl Packet {
     /// Panics if the offset is negative, which [`take_packet`] rules out.
     #[must_use]
     pub fn offset(&self) -> u64 {
-        u64::try_from(self.header.offset_in_block)
-            .expect("offsets are checked when packets are taken")
+        u64::try_from(self.header.offset_in_block).expect("take_packet validates the offset")
     }
 }
 
@@ -84,7 +83,7 @@ pub fn take_packet(buffer: &mut BytesMut) -> Result<Option<Packet>, TransferErro
         return Ok(None);
     };
     let mut packet = buffer.split_to(length).freeze();
-    let header_length = usize::from(be_u16(&packet, 4).expect("the packet is there"));
+    let header_length = usize::from(be_u16(&packet, 4).expect("the whole packet has arrived"));
     packet.advance(LENGTHS);
     let header = PacketHeaderProto::decode(packet.split_to(header_length)).map_err(|error| {
         TransferError::Malformed {
@@ -121,12 +120,13 @@ pub fn take_packet(buffer: &mut BytesMut) -> Result<Option<Packet>, TransferErro
 /// # Panics
 /// Panics if the checksums and data add up to 4 GiB or more.
 pub fn put_packet_head(out: &mut BytesMut, header: &PacketHeaderProto, checksums: &[u8]) {
-    let data = usize::try_from(header.data_len).expect("data have a length");
-    let payload = u32::try_from(4 + checksums.len() + data).expect("packets are small");
+    let data = usize::try_from(header.data_len).expect("data_len is not negative");
+    let payload =
+        u32::try_from(4 + checksums.len() + data).expect("packets are smaller than 4 GiB");
     let length = header.encoded_len();
     out.reserve(LENGTHS + length + checksums.len());
     out.put_u32(payload);
     out.put_u16(u16::try_from(length).expect("headers have a fixed length"));
-    header.encode(out).expect("a buffer that grows has room");
+    header.encode(out).expect("BytesMut grows as needed");
     out.put_slice(checksums);
 }

@@ -72,7 +72,7 @@ fn decodes_operations_sent_by_java() {
         assert_eq!(&base.token.as_ref().unwrap().identifier[..], [1, 2, 3]);
     };
     let Operation::WriteBlock(request) = take_slowly(WRITE) else {
-        panic!("a write was sent");
+        panic!("expected WRITE_BLOCK");
     };
     base(&request.header.base_header);
     assert_eq!(request.header.client_name, "DFSClient_1");
@@ -98,7 +98,7 @@ fn decodes_operations_sent_by_java() {
     );
 
     let Operation::ReadBlock(request) = take_slowly(READ) else {
-        panic!("a read was sent");
+        panic!("expected READ_BLOCK");
     };
     base(&request.header.base_header);
     assert_eq!(
@@ -107,7 +107,7 @@ fn decodes_operations_sent_by_java() {
     );
 
     let Operation::TransferBlock(request) = take_slowly(TRANSFER) else {
-        panic!("a transfer was sent");
+        panic!("expected TRANSFER_BLOCK");
     };
     base(&request.header.base_header);
     assert_eq!(
@@ -119,7 +119,7 @@ fn decodes_operations_sent_by_java() {
     );
 
     let Operation::BlockChecksum(request) = take_slowly(CHECKSUM) else {
-        panic!("a question for a checksum was sent");
+        panic!("expected BLOCK_CHECKSUM");
     };
     base(&request.header);
     let options = request.block_checksum_options.unwrap();

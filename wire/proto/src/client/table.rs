@@ -207,7 +207,7 @@ macro_rules! calls {
             ),*}
         }
 
-        #[allow(unused_variables, reason = "each row picks the fields that it needs")]
+        #[allow(unused_variables, reason = "each row uses only the fields it needs")]
         impl Request {
             /// The [name](Self::name) and kind of every call.
             pub const KINDS: &'static [(&'static str, Kind)] = &[$((stringify!($call), $kind)),*];
