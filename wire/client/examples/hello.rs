@@ -7,11 +7,13 @@ use hadal_client::{ClientOptions, CreateOptions, Identity, connect};
 use std::env::args;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+const USAGE: &str = "usage: hello NAMENODE=ADDRESS USER";
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let namenode = args().nth(1).ok_or("which NameNode?")?;
-    let (name, address) = namenode.split_once('=').ok_or("NAMENODE=ADDRESS")?;
-    let user = args().nth(2).ok_or("which user?")?;
+    let namenode = args().nth(1).ok_or(USAGE)?;
+    let (name, address) = namenode.split_once('=').ok_or(USAGE)?;
+    let user = args().nth(2).ok_or(USAGE)?;
     let (certificate, key) = (format!("{user}.pem"), format!("{user}-key.pem"));
     let identity = Identity::load("ca.pem".as_ref(), certificate.as_ref(), key.as_ref())?;
     let dfs = connect(ClientOptions::new([(name, address.parse()?)]), &identity)?;

@@ -63,7 +63,10 @@ impl<R: Runtime> DistributedFileSystem<R> {
             Some(Ok(response)) => return Ok(response),
             Some(Err(AttemptError::Fault(fault))) => return Err(fault.into()),
             Some(Err(AttemptError::Net(reason))) => reason,
-            None => format!("no answer within {} ms", shared.options.failover.window_ms),
+            None => format!(
+                "no response within {} ms",
+                shared.options.failover.window_ms
+            ),
         };
         let node = expect.name.as_deref().unwrap_or("any");
         Err(ClientError::Unreachable {
@@ -109,7 +112,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         match attempt.await {
             Ok(transfer::Response::Done) => Ok(()),
             Ok(other) => {
-                let message = format!("{} does not answer ReplaceBlock", other.name());
+                let message = format!("unexpected response to ReplaceBlock: {}", other.name());
                 Err(Fault::new(FaultClass::BadRequest, message).into())
             }
             Err(AttemptError::Fault(fault)) => Err(fault.into()),
@@ -142,12 +145,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let reason = match until(&shared.runtime, deadline, attempt).await {
             Some(Ok(transfer::Response::DatanodeInfo { info })) => return Ok(info),
             Some(Ok(other)) => {
-                let message = format!("{} does not answer GetDatanodeInfo", other.name());
+                let message = format!("unexpected response to GetDatanodeInfo: {}", other.name());
                 return Err(ClientError::Protocol(message));
             }
             Some(Err(AttemptError::Fault(fault))) => return Err(fault.into()),
             Some(Err(AttemptError::Net(reason))) => reason,
-            None => format!("no answer within {window_ms} ms"),
+            None => format!("no response within {window_ms} ms"),
         };
         Err(ClientError::Unreachable {
             namenodes: format!("DataNode {} at {address}", name.unwrap_or("")),
@@ -182,12 +185,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let reason = match until(&shared.runtime, deadline, attempt).await {
             Some(Ok(qjournal::Response::State { state })) => return Ok(state),
             Some(Ok(other)) => {
-                let message = format!("{} does not answer GetState", other.name());
+                let message = format!("unexpected response to GetState: {}", other.name());
                 return Err(ClientError::Protocol(message));
             }
             Some(Err(AttemptError::Fault(fault))) => return Err(fault.into()),
             Some(Err(AttemptError::Net(reason))) => reason,
-            None => format!("no answer within {window_ms} ms"),
+            None => format!("no response within {window_ms} ms"),
         };
         Err(ClientError::Unreachable {
             namenodes: format!("JournalNode {name} at {address}"),

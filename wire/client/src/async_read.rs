@@ -53,7 +53,8 @@ impl AsyncSeek for DfsInputStream<TokioRuntime> {
             SeekFrom::Current(offset) => stream.position().checked_add_signed(offset),
         };
         let position = position.ok_or_else(|| {
-            let message = format!("{to:?} leads out of any file");
+            let message =
+                format!("cannot seek to {to:?}: the position would be negative or overflow");
             io::Error::new(io::ErrorKind::InvalidInput, message)
         })?;
         stream.seek(position);

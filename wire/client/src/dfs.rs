@@ -76,7 +76,7 @@ impl<R: Runtime> Clone for DistributedFileSystem<R> {
 }
 
 pub(crate) fn unexpected(response: &Response) -> ClientError {
-    ClientError::Protocol(format!("{} does not answer this call", response.name()))
+    ClientError::Protocol(format!("unexpected response type {}", response.name()))
 }
 
 fn no_such_path(path: &str) -> ClientError {

@@ -19,7 +19,7 @@ pub enum ClientError {
     Fault(Fault),
     /// No NameNode, or the specific node that was called, could be reached within the retry window.
     #[error(
-        "no NameNode answers ({namenodes}): {reason}; check that the cluster is up and the addresses in the client configuration are right"
+        "no response from {namenodes}: {reason}; check that the cluster is up and that the addresses in the client configuration are correct"
     )]
     Unreachable {
         /// The names and addresses of the nodes that were tried.
@@ -43,7 +43,7 @@ pub enum ClientError {
     /// The file was deleted or replaced while it was being read, and its remaining data is no
     /// longer available.
     #[error(
-        "{path} was deleted or replaced while it was read: the rest of the file that was opened is gone"
+        "{path} was deleted or replaced while it was being read, and the rest of the original file is no longer available"
     )]
     FileGone {
         /// The path that the file was opened with.
@@ -54,7 +54,7 @@ pub enum ClientError {
     /// Opening the file fails so that it never appears shorter than what was flushed. Equivalent to
     /// `CannotObtainBlockLengthException` in HDFS.
     #[error(
-        "could not obtain the length of the open block {block} of {path}: {reason}; recover its lease if its writer is gone"
+        "could not obtain the length of the open block {block} of {path}: {reason}; if the writer has died, recover the file's lease"
     )]
     LengthUnknown {
         /// The block whose length is unknown.
@@ -66,7 +66,7 @@ pub enum ClientError {
     },
     /// The file's last block did not reach minimal replication before the close timed out.
     #[error(
-        "could not close {path}: its last block has not reached minimal replication after {waited_ms} ms; the data is at the DataNodes, closing can be tried again"
+        "could not close {path}: its last block has not reached minimal replication after {waited_ms} ms; the data is on the DataNodes, so recover the file's lease to close it"
     )]
     NotClosed {
         /// The path of the file that is still open.
@@ -76,13 +76,13 @@ pub enum ClientError {
     },
     /// The stream was already closed, or failed earlier. If it failed, the first error gave the
     /// reason.
-    #[error("stream of {path} is closed")]
+    #[error("the stream for {path} is closed")]
     StreamClosed {
         /// The path of the stream's file.
         path: String,
     },
     /// A peer sent a message that violates the protocol.
-    #[error("unexpected answer: {0}")]
+    #[error("protocol error: {0}")]
     Protocol(String),
     /// The local endpoint or identity could not be set up.
     #[error("{0}")]

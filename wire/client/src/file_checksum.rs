@@ -102,7 +102,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         }
         FileChecksum::of(&blocks).ok_or_else(|| {
             let message = format!(
-                "{path} has no checksum: its blocks were written with dfs.checksum.type NULL, or with different checksum settings; a copy of the file has one"
+                "{path} has no checksum, because its blocks were written with dfs.checksum.type NULL or with different checksum settings; copy the file to get one"
             );
             ClientError::Fault(Fault::new(FaultClass::Unsupported, message))
         })
@@ -141,7 +141,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             kind: BlockChecksumKind::Md5OfCrcs,
             token: block.token.clone(),
         };
-        let mut reason = "no replica".to_owned();
+        let mut reason = "the block has no replicas".to_owned();
         for node in &block.locations {
             let Some(address) = node.address_for(block.block.id) else {
                 continue;
@@ -156,7 +156,9 @@ impl<R: Runtime> DistributedFileSystem<R> {
             };
             match response {
                 Ok(Response::Checksum { checksum }) => return Ok(checksum),
-                Ok(other) => reason = format!("{} from {}", other.name(), node.name),
+                Ok(other) => {
+                    reason = format!("unexpected response {} from {}", other.name(), node.name)
+                }
                 Err(error) => reason = format!("{error} from {}", node.name),
             }
         }
@@ -183,7 +185,9 @@ mod tests {
     }
 
     fn checksum(blocks: &[BlockChecksum]) -> String {
-        FileChecksum::of(blocks).expect("it has one").to_string()
+        FileChecksum::of(blocks)
+            .expect("the file has a checksum")
+            .to_string()
     }
 
     /// The expected values come from HDFS 3.5.0, for files with the same blocks.

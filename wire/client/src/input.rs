@@ -162,7 +162,7 @@ impl<R: Runtime> DfsInputStream<R> {
         // Read the last byte, because the replica that serves it also reports its chunk size.
         self.seek(end - 1);
         self.read_chunk().await?;
-        let chunk = self.chunk.expect("bytes came from a replica");
+        let chunk = self.chunk.expect("the chunk size is known after a read");
         self.seek(end - (end - start) % u64::from(chunk));
         Ok((Some(chunk), self.read_to_end().await?.into()))
     }
@@ -230,7 +230,7 @@ impl<R: Runtime> DfsInputStream<R> {
         while let Some(first) = self.ready.front_mut() {
             let length = first.len() as u64;
             if skipped < length {
-                first.advance(usize::try_from(skipped).expect("inside the piece"));
+                first.advance(usize::try_from(skipped).expect("the offset is within the buffer"));
                 return;
             }
             skipped -= length;
@@ -347,7 +347,7 @@ impl<R: Runtime> DfsInputStream<R> {
             ClientError::Fault(Fault::new(
                 FaultClass::NotFound,
                 format!(
-                    "{} has no byte {position} any more: it was truncated while it was read",
+                    "{} was truncated while it was being read, and offset {position} is now past its end",
                     self.path
                 ),
             ))
@@ -432,7 +432,8 @@ impl<R: Runtime> DfsInputStream<R> {
             let visible = length.min(source.end.saturating_sub(at));
             let skipped = first.saturating_sub(at);
             if skipped < visible {
-                let inside = |at: u64| usize::try_from(at).expect("inside the piece");
+                let inside =
+                    |at: u64| usize::try_from(at).expect("the offset is within the buffer");
                 piece.truncate(inside(visible));
                 self.ready.push_back(piece.split_off(inside(skipped)));
             }
@@ -463,7 +464,7 @@ impl<R: Runtime> DfsInputStream<R> {
         }
         let report = Request::ReportBadBlocks { blocks };
         if let Err(error) = self.dfs.call(report).await {
-            tracing::warn!("corrupt replicas could not be reported: {error}");
+            tracing::warn!("failed to report corrupt replicas: {error}");
         }
     }
 
@@ -492,12 +493,16 @@ impl<R: Runtime> DfsInputStream<R> {
             ReadFailure::Mismatch(at) => {
                 let locations = block.locations.len();
                 let is_bad = self.suspects.handle_mismatch(&bad, at, locations);
-                (format!("wrong checksum at byte {at}"), is_bad)
+                (format!("checksum mismatch at byte {at}"), is_bad)
             }
             ReadFailure::Corrupt(reason) => (reason, true),
             ReadFailure::Token(reason) | ReadFailure::Other(reason) => (reason, false),
         };
-        tracing::debug!("reading {} from {}: {reason}", block.block, node.name);
+        tracing::debug!(
+            "failed to read {} from {}: {reason}",
+            block.block,
+            node.name
+        );
         if is_bad {
             self.report_bad(vec![bad]).await;
         }

@@ -118,13 +118,13 @@ impl LocalReads {
             .now()
             .after_ms(shared.options.stream_timeout_ms);
         let read = until(&shared.runtime, deadline, replica.read(at)).await;
-        match read.unwrap_or_else(|| Err("no data in time".into())) {
+        match read.unwrap_or_else(|| Err("timed out waiting for data".into())) {
             Ok(bytes) => {
                 self.bytes += bytes.len() as u64;
                 Some((bytes, replica.bytes_per_checksum()))
             }
             Err(error) => {
-                tracing::debug!("{}: reading its file: {error}", block.block);
+                tracing::debug!("short-circuit read of {} failed: {error}", block.block);
                 self.suspect = self.open.take().map(|open| open.datanode);
                 self.failed = Some(id);
                 None
@@ -155,7 +155,7 @@ async fn open<R: Runtime>(
         match until(&shared.runtime, deadline, pending).await {
             Some(Ok(replica)) => return Some(replica),
             Some(Err(reason)) => tracing::debug!("{} on {}: {reason}", block.block, node.name),
-            None => tracing::debug!("{} on {}: no answer", block.block, node.name),
+            None => tracing::debug!("{} on {}: no response", block.block, node.name),
         }
     }
     None
@@ -180,7 +180,7 @@ async fn open_on<R: Runtime>(
     };
     let layout = match pending.await {
         Ok(Response::Local { local }) => local,
-        Ok(other) => return Err(format!("answered with {}", other.name())),
+        Ok(other) => return Err(format!("unexpected response {}", other.name())),
         Err(attempt) => {
             if let AttemptError::Fault(fault) = &attempt
                 && fault.class == FaultClass::Unsupported

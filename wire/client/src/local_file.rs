@@ -32,7 +32,7 @@ pub(crate) fn open(socket: &str, ticket: u128, buffers: Buffers) -> Opening {
                 });
                 Ok(LocalFiles { data, meta })
             }
-            Ok(Err(error)) => Err(format!("fetching the file: {error}")),
+            Ok(Err(error)) => Err(format!("cannot obtain the file descriptors: {error}")),
             Err(error) => Err(error.to_string()),
         }
     })
@@ -52,7 +52,7 @@ fn fetch(socket: &str, ticket: u128) -> io::Result<[OwnedFd; 2]> {
         &mut control,
         RecvFlags::CMSG_CLOEXEC,
     )?;
-    let refused = || io::Error::new(io::ErrorKind::PermissionDenied, "the ticket was refused");
+    let refused = || io::Error::new(io::ErrorKind::PermissionDenied, "the ticket was rejected");
     if received.bytes != 1 {
         return Err(refused());
     }
@@ -83,7 +83,7 @@ impl LocalFile for Descriptor {
 
     fn bypass_cache(&self, bypass: bool) {
         if let Err(error) = set_direct(&self.file, bypass) {
-            tracing::debug!("a local file is read through the page cache: {error}");
+            tracing::debug!("reading a local file through the page cache: {error}");
         }
     }
 }

@@ -46,8 +46,8 @@ fn retry_limit_error(request: &Request, lost: u32) -> Option<ClientError> {
         _ => return None,
     };
     let message = format!(
-        "the active NameNode was lost {lost} times while it {did} what is below {path}; it is not asked again, in case that \
-         was the reason"
+        "the active NameNode was lost {lost} times while it {did} the contents of {path}; not \
+         retrying, because this call may be the cause"
     );
     Some(ClientError::Fault(Fault::new(FaultClass::Retry, message)))
 }
@@ -278,7 +278,7 @@ impl<R: Runtime> Namenodes<R> {
         let namenodes = &self.options.namenodes;
         let details: Vec<String> = match &reasons[..] {
             [] => vec![format!(
-                "no answer within {} ms",
+                "no response within {} ms",
                 now.ms_since(failover.started())
             )],
             [(_, reason)] if namenodes.len() == 1 => vec![reason.clone()],

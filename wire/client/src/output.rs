@@ -155,7 +155,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.cursor = BlockCursor::Inside(pipeline);
         match &mut self.cursor {
             BlockCursor::Inside(pipeline) => Ok((pipeline, &mut self.packetizer)),
-            _ => unreachable!("the stream is inside a block since the line above"),
+            _ => unreachable!("the stream was moved inside a block above"),
         }
     }
 
@@ -408,7 +408,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             Lease::Held(_) => {
                 self.shut();
                 let message = format!(
-                    "{path}: this stream lost its lease, and another one of this client writes the file"
+                    "{path}: this stream lost its lease, and another stream of the same client is now writing the file"
                 );
                 Err(Fault::new(FaultClass::LeaseExpired, message).into())
             }

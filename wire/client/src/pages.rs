@@ -147,7 +147,7 @@ mod tests {
                         let expected = content.get(from..end).unwrap_or_default();
                         assert!(
                             found == expected,
-                            "{wanted} bytes at {from} of {length}, {step} at once"
+                            "{wanted} bytes at offset {from} of {length}, {step} per call"
                         );
                     }
                 }
@@ -187,7 +187,7 @@ mod tests {
         let all = read();
         let part = all.slice(5..10);
         drop(all);
-        assert_eq!(idle(), 0, "a reader still holds a part of it");
+        assert_eq!(idle(), 0, "a reader still holds part of the buffer");
         drop(part);
         assert_eq!(idle(), 1);
         let again = read();
@@ -196,7 +196,11 @@ mod tests {
         drop((again, many));
         assert_eq!(idle(), IDLE_MAX);
         let small = buffers.fill(0, 100, strict(&content, usize::MAX)).unwrap();
-        assert_eq!(idle(), IDLE_MAX, "a small read takes none of them");
+        assert_eq!(
+            idle(),
+            IDLE_MAX,
+            "a small read should not use a pooled buffer"
+        );
         drop(small);
         assert_eq!(idle(), IDLE_MAX);
     }

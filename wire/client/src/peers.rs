@@ -82,7 +82,7 @@ pub(crate) async fn open<C, T>(
     make_request: impl FnOnce(oneshot::Sender<Result<T, AttemptError>>) -> Open<C>,
 ) -> Result<T, AttemptError> {
     let (reply, response) = oneshot::channel();
-    let gone = || AttemptError::Net("the client's background future is not running".into());
+    let gone = || AttemptError::Net("the client's background task is not running".into());
     opens
         .clone()
         .send(make_request(reply))

@@ -243,7 +243,7 @@ impl<R: Runtime> Pipeline<R> {
         if self.stream.is_none() {
             self.set_up(WriteStage::Create, false).await?;
         }
-        let stream = self.stream.as_mut().expect("it is set up");
+        let stream = self.stream.as_mut().expect("the stream was set up above");
         let state = &mut self.state;
         stream.take_arrived(state)?;
         while let Some(packet) = state.poll_send() {
@@ -305,7 +305,7 @@ impl<R: Runtime> Pipeline<R> {
         };
         let address = first.address_for(block.id).ok_or_else(|| {
             let (name, address) = (&first.name, &first.address);
-            Failure::of_first(format!("{name} has the malformed address {address}"))
+            Failure::of_first(format!("{name} has a malformed address: {address}"))
         })?;
         let shared = Arc::clone(&self.dfs.shared);
         let expect = Expect::node(Role::Datanode, first.name.clone());
@@ -318,7 +318,7 @@ impl<R: Runtime> Pipeline<R> {
         let stream = until(&shared.runtime, deadline, open)
             .await
             .unwrap_or_else(|| {
-                let reason = format!("{} does not answer", first.name);
+                let reason = format!("timed out waiting for {} to respond", first.name);
                 Err(Failure::of_first(reason))
             })?;
         self.stream = Some(stream);

@@ -31,13 +31,13 @@ pub(crate) fn check(layout: &LocalReplica, wanted: Block) -> Result<(), String> 
         && layout.tail <= 1 << 40
         && length <= 1 << 50;
     if !fits {
-        return Err(format!("a layout that cannot be: {layout:?}"));
+        return Err(format!("invalid replica layout: {layout:?}"));
     }
     if layout.block.id != wanted.id
         || layout.block.generation_stamp < wanted.generation_stamp
         || length < wanted.length
     {
-        return Err(format!("its file holds {}", layout.block));
+        return Err(format!("the local file holds {} instead", layout.block));
     }
     Ok(())
 }
@@ -82,7 +82,7 @@ impl FileRead {
         }
         match self {
             Self::Read(bytes) => Ok(bytes.clone()),
-            Self::Reading(_) => unreachable!("it was read above"),
+            Self::Reading(_) => unreachable!("the read was completed above"),
         }
     }
 }
@@ -133,13 +133,16 @@ impl ReplicaFile {
             self.ahead.push_back(part);
         }
         let first = self.ahead.front_mut();
-        let part = first.ok_or("behind the end of the block")?;
+        let part = first.ok_or("past the end of the block")?;
         let data = part.data.get().await?;
         let head = match &mut part.head {
             None => data.clone(),
             Some(head) => head.get().await?,
         };
-        let part = self.ahead.pop_front().expect("looked at just now");
+        let part = self
+            .ahead
+            .pop_front()
+            .expect("the first part was accessed above");
         self.read_ahead.handle_consumed();
         let length = (part.to - part.from) as usize;
         let data = part_of(&data, part.data_at, length)?;
@@ -149,7 +152,8 @@ impl ReplicaFile {
         let id = self.layout.block.id;
         for (index, (bytes, stored)) in data.chunks(chunk).zip(checksums.chunks(4)).enumerate() {
             let number = first + index as u64;
-            let stored = u32::from_le_bytes(stored.try_into().expect("four bytes"));
+            let stored =
+                u32::from_le_bytes(stored.try_into().expect("a checksum is four bytes long"));
             if crc32c::crc32c(bytes) ^ chunk_salt(id, number) != stored {
                 return Err(format!("chunk {number} does not match its checksum"));
             }
@@ -198,7 +202,7 @@ impl ReplicaFile {
 
 fn part_of(bytes: &Bytes, at: usize, length: usize) -> Result<Bytes, String> {
     if bytes.len() < at + length {
-        return Err("the file ends early".into());
+        return Err("unexpected end of file".into());
     }
     Ok(bytes.slice(at..at + length))
 }
@@ -320,7 +324,10 @@ mod tests {
         for from in starts.chain(edges) {
             for replica in [&mut replica(block.clone(), false).0, &mut kept] {
                 let found = rest(replica, from).await.unwrap();
-                assert!(found == block[from..], "wrong bytes from {from} on");
+                assert!(
+                    found == block[from..],
+                    "wrong bytes when reading from offset {from}"
+                );
             }
         }
     }
@@ -351,7 +358,7 @@ mod tests {
         let all = reads.len();
         reads.sort_unstable();
         reads.dedup();
-        assert_eq!(reads.len(), all, "each place was read once");
+        assert_eq!(reads.len(), all, "each offset should be read only once");
         assert_eq!(*file.bypasses.lock().unwrap(), [true]);
     }
 
@@ -381,7 +388,7 @@ mod tests {
         replica.read(0).await.unwrap();
         replica.read(GROUP as u64).await.unwrap();
         let begun = file.reads.lock().unwrap().len();
-        assert_eq!(begun, 4, "all groups are under way");
+        assert_eq!(begun, 4, "all groups should be in flight");
         assert_eq!(
             replica.read((two + GROUP + 9) as u64).await.unwrap(),
             block()[two + GROUP + 9..WHOLE]

@@ -94,7 +94,10 @@ impl<R: Runtime> Namenodes<R> {
     }
 
     fn with_observers<T>(&self, f: impl FnOnce(&mut Observers) -> T) -> T {
-        let mut observers = self.observers.lock().expect("no holder of it panics");
+        let mut observers = self
+            .observers
+            .lock()
+            .expect("the observers mutex is never poisoned");
         f(&mut observers)
     }
 }

@@ -65,7 +65,7 @@ impl Clock for TokioRuntime {
 
 impl Random for TokioRuntime {
     fn random_u64(&self) -> u64 {
-        getrandom::u64().expect("the operating system gives random numbers")
+        getrandom::u64().expect("failed to get random numbers from the operating system")
     }
 }
 
@@ -137,7 +137,7 @@ pub fn connect_on(
 ) -> Result<DistributedFileSystem<TokioRuntime>, ClientError> {
     let setup = |what: &str, error: &dyn std::fmt::Display| {
         ClientError::Setup(format!(
-            "cannot make the client's endpoint: {what}: {error}"
+            "cannot create the client endpoint: {what}: {error}"
         ))
     };
     // Bind to the wildcard address in the NameNodes' address family.

@@ -5,7 +5,10 @@ use hadal_client::{CreateOptions, Dfs};
 
 fn assert_send<T: Send>(_: &T) {}
 
-#[allow(dead_code, reason = "compiled, never called: the bounds are the test")]
+#[allow(
+    dead_code,
+    reason = "only needs to compile, because the trait bounds are the test"
+)]
 fn public_futures(dfs: &Dfs) {
     assert_send(dfs);
     assert_send(&dfs.mkdirs("/a", 0o755, true));

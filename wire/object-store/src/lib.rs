@@ -96,7 +96,7 @@ impl HadalStore {
             .filter(|status| !status.is_dir)
             .ok_or_else(|| Error::NotFound {
                 path: location.to_string(),
-                source: format!("there is no file {file}").into(),
+                source: format!("no such file: {file}").into(),
             })
     }
 
@@ -150,7 +150,7 @@ impl HadalStore {
         if attributes.is_empty() {
             Ok(())
         } else {
-            Err(self.not_implemented("attributes of objects"))
+            Err(self.not_implemented("object attributes"))
         }
     }
 }
@@ -238,7 +238,7 @@ impl ObjectStore for HadalStore {
                 } else {
                     Err(Error::NotFound {
                         path: location.to_string(),
-                        source: "somebody else deleted it".into(),
+                        source: "the object was deleted concurrently".into(),
                     })
                 }
             }

@@ -61,7 +61,7 @@ impl Staged {
     fn output(&mut self) -> &mut DfsOutputStream<TokioRuntime> {
         self.output
             .as_mut()
-            .expect("only `publish` takes it, and that is the end")
+            .expect("output is only taken when the file is consumed")
     }
 
     /// Bytes written so far.
@@ -117,9 +117,6 @@ impl Drop for Staged {
 
 async fn remove(dfs: Dfs, file: WrittenFile) {
     if let Err(error) = dfs.discard(&file).await {
-        tracing::warn!(
-            "{} is of no use and could not be removed: {error}",
-            file.path
-        );
+        tracing::warn!("failed to remove temporary file {}: {error}", file.path);
     }
 }

@@ -62,7 +62,11 @@ impl Upload {
     fn ended(&self) -> Error {
         Error::Generic {
             store: STORE,
-            source: format!("the upload of {} has ended", self.location).into(),
+            source: format!(
+                "the upload of {} has already been completed or aborted",
+                self.location
+            )
+            .into(),
         }
     }
 }
@@ -88,10 +92,12 @@ impl Parts {
         while staged.position() < length {
             let written = staged.position() - *start;
             let mut rest = piece.clone();
-            rest.advance(usize::try_from(written).expect("inside the piece"));
+            rest.advance(
+                usize::try_from(written).expect("the position is within the current piece"),
+            );
             if rest.is_empty() {
                 *start += piece.len() as u64;
-                *piece = self.next().expect("what was handed over is queued");
+                *piece = self.next().expect("every submitted part is queued");
                 continue;
             }
             staged.write(rest).await?;

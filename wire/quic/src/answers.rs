@@ -55,7 +55,7 @@ impl<C: Conn> CallStream<C> {
         assert_eq!(
             self.protocol,
             P::ID,
-            "a call stream is split as the protocol it was opened for"
+            "a call stream must be split with the protocol it was opened for"
         );
         let shared = Arc::new(ResponseQueue {
             bound: unanswered,
@@ -119,7 +119,7 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
                 Err(error) => responder.answer(Err(Fault::new(
                     FaultClass::BadRequest,
                     format!(
-                        "the request is not one of protocol {:?} version {}: {error}",
+                        "not a valid request for protocol {:?} version {}: {error}",
                         P::ID,
                         self.shared.version
                     ),
@@ -159,7 +159,7 @@ enum Caller<P: Protocol> {
 }
 
 fn abandoned_fault() -> Fault {
-    let message = "the node gave the call up before its outcome was known; try again";
+    let message = "the node abandoned the call before its outcome was known; try again";
     Fault::new(FaultClass::Retry, message)
 }
 
@@ -217,7 +217,7 @@ impl<P: Protocol> Responder<P> {
                 Ok(()) if length > CALL_FRAME_CAP => Some(Fault::new(
                     FaultClass::Internal,
                     format!(
-                        "the answer takes {length} bytes, over the cap of {CALL_FRAME_CAP} for a call: ask for less"
+                        "the response is {length} bytes, which exceeds the limit of {CALL_FRAME_CAP} per call; request less data"
                     ),
                 )),
                 Ok(()) => None,
@@ -226,7 +226,7 @@ impl<P: Protocol> Responder<P> {
                 state.out.truncate(start);
                 let fault = Err::<P::Response, _>(fault);
                 put_response(&mut state.out, shared.version, self.id, &fault)
-                    .expect("these faults are in every version");
+                    .expect("these faults can be encoded in every version");
             }
         }
         PendingWake([state.writer.take(), state.reader.take()])
@@ -382,7 +382,7 @@ async fn write<S: SendStream>(guard: DeadOnDrop, mut send: S) {
         match poll_fn(|cx| guard.0.poll_batch(cx)).await {
             Batch::Answers(batch) => {
                 if let Err(error) = send.write_chunk(batch).await {
-                    tracing::debug!(%error, "answers not sent");
+                    tracing::debug!(%error, "failed to send responses");
                     return;
                 }
             }

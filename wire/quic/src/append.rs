@@ -41,7 +41,9 @@ pub enum StreamError {
     #[error("malformed frame: {0}")]
     Malformed(DecodeError),
     /// The header and `aux` do not match their checksum.
-    #[error("frame {sequence}: head and aux have CRC32C {found:#010x}, but carry {carried:#010x}")]
+    #[error(
+        "checksum mismatch in the header of frame {sequence}: computed CRC32C {found:#010x}, expected {carried:#010x}"
+    )]
     Checksum {
         /// The sequence number in the frame's header.
         sequence: u64,
@@ -51,7 +53,7 @@ pub enum StreamError {
         carried: u32,
     },
     /// A frame is missing or duplicated.
-    #[error("frame {found} came where frame {expected} was due")]
+    #[error("expected frame {expected}, but received frame {found}")]
     Sequence {
         /// The expected sequence number.
         expected: u64,
@@ -59,7 +61,7 @@ pub enum StreamError {
         found: u64,
     },
     /// The stream ended in the middle of a frame.
-    #[error("the stream ended inside frame {sequence}")]
+    #[error("the stream ended in the middle of frame {sequence}")]
     Truncated {
         /// The sequence number of the incomplete frame.
         sequence: u64,
@@ -106,7 +108,7 @@ pub(crate) async fn open<C: Conn, H: Wire>(
         return Err(NetError::new(
             NetErrorKind::Closed,
             format!(
-                "a stream header takes {length} bytes, and no more than {STREAM_HEADER_CAP} are accepted"
+                "the stream header is {length} bytes, which exceeds the limit of {STREAM_HEADER_CAP}"
             ),
         ));
     }
@@ -158,7 +160,7 @@ impl<C: Conn> AppendSender<C> {
         let payload_length: usize = payload.iter().map(Bytes::len).sum();
         assert!(
             aux.len() <= APPEND_AUX_CAP && payload_length <= APPEND_PAYLOAD_CAP,
-            "a frame's aux is at most {APPEND_AUX_CAP} bytes and its payload {APPEND_PAYLOAD_CAP}: {} and {payload_length}",
+            "a frame is limited to {APPEND_AUX_CAP} bytes of aux and {APPEND_PAYLOAD_CAP} bytes of payload, but has {} and {payload_length}",
             aux.len()
         );
         let sequence = self.next_sequence;

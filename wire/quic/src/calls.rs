@@ -39,7 +39,7 @@ pub enum CallError {
     #[error("{name}: {0}", name = .0.class.hadoop_name())]
     Fault(Fault),
     /// The response is not a valid message for this protocol.
-    #[error("the answer cannot be decoded: {0}")]
+    #[error("cannot decode the response: {0}")]
     BadResponse(DecodeError),
 }
 
@@ -436,7 +436,7 @@ impl Admission<'_> {
             Ok(()) if length > cap => Some(Fault::new(
                 FaultClass::BadRequest,
                 format!(
-                    "the request takes {length} bytes, over the cap of {cap} for a call: split it"
+                    "the request is {length} bytes, which exceeds the limit of {cap} per call; split it into smaller calls"
                 ),
             )),
             Ok(()) => None,
@@ -486,7 +486,7 @@ struct Pending<'a> {
 
 impl Pending<'_> {
     fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<Bytes, CallError>> {
-        let index = self.id.expect("not polled after it was ready") as u32;
+        let index = self.id.expect("polled after completion") as u32;
         let mut state = self.shared.lock();
         let slot = &mut state.slots[index as usize];
         if let Progress::Answered(body) = &mut slot.progress {
@@ -558,7 +558,10 @@ async fn write<S: SendStream>(shared: &CallTable, send: &mut S) -> NetError {
         }
     }
     send.finish();
-    NetError::new(NetErrorKind::Closed, "every holder of this client is gone")
+    NetError::new(
+        NetErrorKind::Closed,
+        "all clients of this call stream were dropped",
+    )
 }
 
 async fn read<R: RecvStream>(shared: &CallTable, reader: &mut Reader<R>) -> NetError {
@@ -569,7 +572,7 @@ async fn read<R: RecvStream>(shared: &CallTable, reader: &mut Reader<R>) -> NetE
                     reader.stop(code::of(FaultClass::BadRequest));
                     return NetError::new(
                         NetErrorKind::Lost,
-                        format!("the peer answered call {id:#x}, which is not in flight"),
+                        format!("the peer responded to call {id:#x}, which is not in flight"),
                     );
                 }
             }
@@ -581,7 +584,7 @@ async fn read<R: RecvStream>(shared: &CallTable, reader: &mut Reader<R>) -> NetE
                 reader.stop(code::of(FaultClass::BadRequest));
                 return NetError::new(
                     NetErrorKind::Lost,
-                    format!("the peer sent a malformed answer: {error}"),
+                    format!("the peer sent a malformed response: {error}"),
                 );
             }
         }

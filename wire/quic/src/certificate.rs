@@ -22,9 +22,9 @@ pub(crate) enum NoPrincipal {
         attribute: &'static str,
         found: usize,
     },
-    #[error("its organizational unit {0:?} is no role of Hadal")]
+    #[error("its organizational unit {0:?} is not a Hadal role")]
     UnknownRole(String),
-    #[error("its subject says role {role}, but it is not valid for the name {role}.hadal")]
+    #[error("its subject has the role {role}, but it is not valid for the name {role}.hadal")]
     NameOfRoleMissing { role: Role },
 }
 

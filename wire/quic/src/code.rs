@@ -59,7 +59,7 @@ pub fn fault(code: u64, detail: &str) -> Option<Fault> {
     let class = class(code)?;
     Some(Fault::new(
         class,
-        format!("the peer refused the stream ({}): {detail}", class.name()),
+        format!("the peer rejected the stream ({}): {detail}", class.name()),
     ))
 }
 

@@ -111,10 +111,10 @@ impl ConnectionInner {
             principal, addr, ..
         } = self;
         if !self.connection.is_closed() {
-            tracing::info!("the connection with {principal} at {addr} ends: {refusal}");
+            tracing::info!("closing the connection to {principal} at {addr}: {refusal}");
         }
         let reason = format!(
-            "the certificate of {principal} is not accepted any more ({refusal}): dial again with a renewed one"
+            "the certificate of {principal} is no longer accepted ({refusal}); reconnect with a renewed certificate"
         );
         self.connection.close(var_int(code::CLOSED), &reason);
     }
@@ -169,15 +169,15 @@ pub(crate) fn classify(error: &ConnectionError, silent: NetErrorKind) -> (NetErr
             )
         }
         ConnectionError::Reset => (NetErrorKind::Lost, "the peer restarted".into()),
-        ConnectionError::TimedOut => (silent, "no answer in time".into()),
-        ConnectionError::LocallyClosed => (NetErrorKind::Closed, "closed by this side".into()),
+        ConnectionError::TimedOut => (silent, "timed out".into()),
+        ConnectionError::LocallyClosed => (NetErrorKind::Closed, "closed locally".into()),
         ConnectionError::VersionMismatch => (
             NetErrorKind::Unreachable,
-            "the peer speaks another version of QUIC".into(),
+            "the peer uses a different version of QUIC".into(),
         ),
         ConnectionError::CidsExhausted => (
             NetErrorKind::Unreachable,
-            "this endpoint has no connection id left: raise the number of endpoints".into(),
+            "this endpoint has run out of connection IDs; increase the number of endpoints".into(),
         ),
     }
 }
@@ -349,7 +349,7 @@ impl NetworkRecv {
                 peer.error(NetErrorKind::Reset(code.into()), "reset by the sender")
             }
             ReadError::Stopped(code) => {
-                peer.error(NetErrorKind::Reset(code.into()), "stopped by this side")
+                peer.error(NetErrorKind::Reset(code.into()), "stopped locally")
             }
             ReadError::ConnectionLost(error) => peer.lost(&error),
         })

@@ -30,7 +30,7 @@ const REREAD_DELAY: Duration = Duration::from_millis(100);
 #[derive(Debug, Error)]
 pub enum IdentityError {
     /// A file could not be read.
-    #[error("cannot read {path}: {source}; check the path and that this user may read it")]
+    #[error("cannot read {path}: {source}; check the path and its permissions")]
     Read {
         /// The path of the unreadable file.
         path: PathBuf,
@@ -38,7 +38,7 @@ pub enum IdentityError {
         source: io::Error,
     },
     /// A file does not have the expected contents.
-    #[error("{path} holds no {what} in PEM: {detail}")]
+    #[error("{path} does not contain a PEM-encoded {what}: {detail}")]
     Pem {
         /// The path of the invalid file.
         path: PathBuf,
@@ -48,7 +48,7 @@ pub enum IdentityError {
         detail: String,
     },
     /// The certificate has expired.
-    #[error("{path} expired {expired_s} s ago: issue a new certificate with `hadal tls renew`")]
+    #[error("{path} expired {expired_s} s ago; issue a new certificate with `hadal tls renew`")]
     Expired {
         /// The path of the certificate.
         path: PathBuf,
@@ -57,7 +57,7 @@ pub enum IdentityError {
     },
     /// The certificate is not valid yet.
     #[error(
-        "{path} is not valid for another {wait_s} s: set this machine's clock, or issue a certificate that begins earlier"
+        "{path} will not be valid for another {wait_s} s; correct this machine's clock, or issue a certificate with an earlier start time"
     )]
     NotYetValid {
         /// The path of the certificate.
@@ -66,14 +66,14 @@ pub enum IdentityError {
         wait_s: u64,
     },
     /// The CA revoked the certificate.
-    #[error("{path} was revoked: issue a new certificate with `hadal tls renew`")]
+    #[error("{path} has been revoked; issue a new certificate with `hadal tls renew`")]
     Revoked {
         /// The path of the certificate.
         path: PathBuf,
     },
     /// The certificate was issued by a different CA.
     #[error(
-        "{path} was not issued by the CA in {ca_path}: use the CA of this cluster, or issue the certificate again with it"
+        "{path} was not issued by the CA in {ca_path}; use this cluster's CA file, or reissue the certificate with that CA"
     )]
     ForeignCa {
         /// The path of the certificate.
@@ -82,7 +82,9 @@ pub enum IdentityError {
         ca_path: PathBuf,
     },
     /// The certificate does not specify a role and name.
-    #[error("{path} says not who its holder is: {detail}; issue it with `hadal tls issue`")]
+    #[error(
+        "{path} does not identify its holder: {detail}; issue the certificate with `hadal tls issue`"
+    )]
     NoPrincipal {
         /// The path of the certificate.
         path: PathBuf,
@@ -90,7 +92,9 @@ pub enum IdentityError {
         detail: String,
     },
     /// The new certificate belongs to a different principal.
-    #[error("the new certificate is of {found}, and not of {wanted}: the files were mixed up")]
+    #[error(
+        "the new certificate belongs to {found}, not {wanted}; check that the files were not mixed up"
+    )]
     OtherHolder {
         /// The principal in the new certificate.
         found: Principal,
@@ -98,7 +102,7 @@ pub enum IdentityError {
         wanted: Principal,
     },
     /// The private key does not match the certificate.
-    #[error("{key_path} is not the private key of {path}: the files were mixed up")]
+    #[error("{key_path} is not the private key for {path}; check that the files were not mixed up")]
     KeyMismatch {
         /// The path of the certificate.
         path: PathBuf,
@@ -329,7 +333,7 @@ impl Files {
                 return Err(IdentityError::Pem {
                     path,
                     what: "revocation list",
-                    detail: "no X509 CRL section in it".into(),
+                    detail: "no X509 CRL section found".into(),
                 });
             }
             all.extend(revoked);
@@ -382,7 +386,7 @@ pub(crate) fn certificates(
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| bad(error.to_string()))?;
     if found.is_empty() {
-        return Err(bad("no CERTIFICATE section in it".into()));
+        return Err(bad("no CERTIFICATE section found".into()));
     }
     Ok(found)
 }

@@ -42,7 +42,7 @@ impl Link {
         let Err(_closed) = self.open.1.recv().await;
         self.error(
             NetErrorKind::Closed,
-            self.reason.get().expect("set before closing"),
+            self.reason.get().expect("the reason is set before closing"),
         )
     }
 
@@ -287,7 +287,7 @@ impl RecvStream for InProcessRecv {
     async fn read_chunk(&mut self, max: usize) -> Result<Option<Bytes>, NetError> {
         let (Incoming(pipe, chunks), link) = (&self.incoming, &self.end.link);
         if let Some(code) = pipe.stopped.get() {
-            return Err(link.error(NetErrorKind::Reset(*code), "stopped by this side"));
+            return Err(link.error(NetErrorKind::Reset(*code), "stopped locally"));
         }
         if self.rest.is_empty() {
             self.rest = link

@@ -152,7 +152,7 @@ async fn begin<C: Conn>(
         Ok(false) => {
             return Err(Refusal {
                 class: FaultClass::BadRequest,
-                reason: "it ended inside its prelude".into(),
+                reason: "the stream ended in the middle of its prelude".into(),
             });
         }
         Err(error) => return Err(Refusal::malformed(&error.into())),
@@ -173,7 +173,7 @@ async fn begin<C: Conn>(
         Ok(Some(header)) => Ok((prelude, header)),
         Ok(None) => Err(Refusal {
             class: FaultClass::BadRequest,
-            reason: "it ended before its header".into(),
+            reason: "the stream ended before its header".into(),
         }),
         Err(error) => Err(Refusal::malformed(&error)),
     }

@@ -77,7 +77,7 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
         let peer = match verified(&connection) {
             Ok(peer) => peer,
             Err(reason) => {
-                log(shared, addr, format_args!("peer refused: {reason}"));
+                log(shared, addr, format_args!("rejected peer: {reason}"));
                 connection.close(var_int(code::REFUSED), &reason);
                 return Ok(None);
             }
@@ -86,10 +86,10 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
         let Some(version) = tls::version(&connection, options.formats) else {
             let ours = options.formats;
             let reason = format!(
-                "{} speaks none of the {ours} of this node: upgrade the older one",
+                "{} does not support this node's {ours}; upgrade the older side",
                 peer.principal
             );
-            log(shared, addr, format_args!("peer refused: {reason}"));
+            log(shared, addr, format_args!("rejected peer: {reason}"));
             connection.close(var_int(code::of_formats(ours)), "no common version");
             return Ok(None);
         };
@@ -100,10 +100,10 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
             counted = shared.user_connections.admit(peer.principal.clone(), most);
             if counted.is_none() {
                 let reason = format!(
-                    "{} has {most} connections to this node already, the most that cluster.user_connections allows",
+                    "{} already has {most} connections to this node, the maximum allowed by cluster.user_connections",
                     peer.principal
                 );
-                log(shared, addr, format_args!("peer refused: {reason}"));
+                log(shared, addr, format_args!("rejected peer: {reason}"));
                 connection.close(var_int(code::CLOSED), &reason);
                 return Ok(None);
             }
@@ -126,7 +126,7 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
             None
         }
         None => {
-            log(shared, addr, "handshake not done in time");
+            log(shared, addr, "handshake timed out");
             None
         }
     }

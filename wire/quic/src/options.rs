@@ -172,7 +172,11 @@ impl TransportOptions {
             ("send_window", self.send_window),
         ] {
             if !(self.stream_window..=1 << 29).contains(&bytes) {
-                return out(option, u64::from(bytes), "stream_window to 512 MiB");
+                return out(
+                    option,
+                    u64::from(bytes),
+                    "between stream_window and 512 MiB",
+                );
             }
         }
         if self.handshake_timeout_ms == 0 {
@@ -182,7 +186,7 @@ impl TransportOptions {
             return out(
                 "keep_alive_ms",
                 u64::from(self.keep_alive_ms),
-                "below idle_timeout_ms, which is at least 1",
+                "less than idle_timeout_ms, which must be at least 1",
             );
         }
         if self.backlog == 0 {

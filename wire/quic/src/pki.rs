@@ -52,14 +52,16 @@ pub enum PkiError {
     },
     /// The CA or the certificate already exists.
     #[error(
-        "{path} exists: nothing was overwritten; `hadal tls renew` replaces certificates, else use another directory or name"
+        "{path} already exists and was not overwritten; use `hadal tls renew` to replace a certificate, or choose another directory or name"
     )]
     Exists {
         /// The path of the existing file.
         path: PathBuf,
     },
     /// A file does not contain what its name implies.
-    #[error("{path} is no {what}: {detail}; restore it, or make a new CA with `hadal tls init-ca`")]
+    #[error(
+        "{path} is not a valid {what}: {detail}; restore it, or create a new CA with `hadal tls init-ca`"
+    )]
     Damaged {
         /// The path of the invalid file.
         path: PathBuf,
@@ -69,9 +71,7 @@ pub enum PkiError {
         detail: String,
     },
     /// The file is not a node or user certificate.
-    #[error(
-        "{path} is no certificate of a node or user: {detail}; issue one with `hadal tls issue`"
-    )]
+    #[error("{path} is not a node or user certificate: {detail}; issue one with `hadal tls issue`")]
     NoCertificate {
         /// The path of the invalid file.
         path: PathBuf,
@@ -79,14 +79,14 @@ pub enum PkiError {
         detail: String,
     },
     /// A different CA issued the certificate, so this CA cannot revoke it.
-    #[error("{path} was issued by another CA: name the directory of that CA")]
+    #[error("{path} was issued by a different CA; specify that CA's directory")]
     ForeignCertificate {
         /// The path of the certificate.
         path: PathBuf,
     },
     /// The name is not usable as a file name or common name.
     #[error(
-        "{name:?} is no name for a certificate: use 1 to 64 of letters, digits, '-', '_' and '.', starting with a letter or digit, other than `ca`, `ca-key` and `crl`"
+        "{name:?} is not a valid certificate name; use 1 to 64 letters, digits, '-', '_' or '.', starting with a letter or digit (`ca`, `ca-key` and `crl` are reserved)"
     )]
     Name {
         /// The invalid name.
@@ -99,7 +99,7 @@ pub enum PkiError {
         name: String,
     },
     /// A key or certificate could not be generated.
-    #[error("cannot make the {what}: {detail}")]
+    #[error("cannot generate the {what}: {detail}")]
     Generate {
         /// What was being generated.
         what: &'static str,
@@ -233,7 +233,10 @@ impl ClusterCa {
         let own = own.ok_or_else(|| PkiError::Damaged {
             path: path.clone(),
             what: "CA certificate",
-            detail: format!("it holds none for the key in {}", key_path.display()),
+            detail: format!(
+                "it has no certificate for the key in {}",
+                key_path.display()
+            ),
         })?;
         let issuer = Issuer::from_ca_cert_der(&own, key)
             .map_err(|error| damaged(&path, "CA certificate", &error))?;
@@ -342,7 +345,7 @@ fn check_name(name: &str) -> Result<(), PkiError> {
 
 fn own_name(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, PkiError> {
     let details = details(certificate).map_err(|detail| PkiError::Generate {
-        what: "name of the CA",
+        what: "CA name",
         detail,
     })?;
     Ok(details.subject)
@@ -417,5 +420,5 @@ pub(crate) fn write_new(path: &Path, content: &str, secret: bool) -> Result<(), 
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), PkiError> {
     File::open(dir)
         .and_then(|opened| opened.sync_all())
-        .map_err(|source| file("make durable", dir, source))
+        .map_err(|source| file("sync", dir, source))
 }

@@ -183,7 +183,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
                     return Ok(opened);
                 }
                 Err(error) if conn.is_closed() => {
-                    tracing::debug!("{address}: {error}; connecting again");
+                    tracing::debug!("{address}: {error}; reconnecting");
                 }
                 Err(error) => return Err(error),
             }
@@ -266,7 +266,7 @@ async fn open_and_await_ack<C: Conn>(
     header: &WriteBlock,
 ) -> Result<OpenedPipeline<C>, NetError> {
     let (sender, mut acks) = open_append(conn, TransferProtocol::ID, header).await?;
-    let ended = || NetError::new(NetErrorKind::Closed, "the stream ended without an answer");
+    let ended = || NetError::new(NetErrorKind::Closed, "the stream ended without a response");
     let first_ack = Some(acks.next().await?.ok_or_else(ended)?);
     Ok(OpenedPipeline {
         sender,

@@ -88,7 +88,7 @@ impl<C: Conn> ReadResponder<C> {
         self.refusals.log(&fault);
         let reply = prefixed_outcome::<bool>(Err(&fault), self.version);
         if let Err(error) = self.send.write_chunk(reply).await {
-            tracing::debug!(%error, "refusal not sent");
+            tracing::debug!(%error, "failed to send the rejection");
             return;
         }
         self.send.finish();
@@ -113,7 +113,7 @@ fn prefixed_outcome<R: Wire>(outcome: Result<&R, &Fault>, version: FormatVersion
     let length = bytes.len() - 4;
     assert!(
         length <= STREAM_HEADER_CAP,
-        "a reply is at most {STREAM_HEADER_CAP} bytes: {length}"
+        "a reply is limited to {STREAM_HEADER_CAP} bytes, but has {length}"
     );
     bytes[..4].copy_from_slice(&(length as u32).to_le_bytes());
     Bytes::from(bytes)

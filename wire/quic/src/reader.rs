@@ -88,23 +88,26 @@ impl<R: RecvStream> Reader<R> {
                 return out;
             }
         }
-        panic!("peek of {N} bytes with {have} held: fill first");
+        panic!("cannot peek {N} bytes with only {have} buffered; call fill first");
     }
 
     /// Consumes `length` buffered bytes as one contiguous buffer, copying only if they span several
     /// pieces. Intended for headers and messages, not payloads.
     pub(crate) fn take(&mut self, length: usize) -> Bytes {
-        assert!(length <= self.buffered, "take of more than is held");
+        assert!(
+            length <= self.buffered,
+            "cannot take more bytes than are buffered"
+        );
         if length == 0 {
             return Bytes::new();
         }
         self.buffered -= length;
-        let first = self.pieces.front_mut().expect("bytes are held");
+        let first = self.pieces.front_mut().expect("the buffer is not empty");
         if first.len() > length {
             return first.split_to(length);
         }
         if first.len() == length {
-            return self.pieces.pop_front().expect("bytes are held");
+            return self.pieces.pop_front().expect("the buffer is not empty");
         }
         let mut out = BytesMut::with_capacity(length);
         self.buffered += length;
@@ -114,7 +117,10 @@ impl<R: RecvStream> Reader<R> {
 
     /// Consumes `length` buffered bytes, keeping the pieces that they arrived in.
     pub(crate) fn take_pieces(&mut self, length: usize) -> Vec<Bytes> {
-        assert!(length <= self.buffered, "take of more than is held");
+        assert!(
+            length <= self.buffered,
+            "cannot take more bytes than are buffered"
+        );
         let mut out = Vec::with_capacity(self.pieces.len());
         self.each(length, |piece| out.push(piece));
         out
@@ -122,7 +128,10 @@ impl<R: RecvStream> Reader<R> {
 
     /// Discards `length` buffered bytes.
     pub(crate) fn skip(&mut self, length: usize) {
-        assert!(length <= self.buffered, "skip of more than is held");
+        assert!(
+            length <= self.buffered,
+            "cannot skip more bytes than are buffered"
+        );
         self.each(length, drop);
     }
 
@@ -134,13 +143,13 @@ impl<R: RecvStream> Reader<R> {
     fn each(&mut self, mut length: usize, mut give: impl FnMut(Bytes)) {
         self.buffered -= length;
         while length > 0 {
-            let first = self.pieces.front_mut().expect("bytes are held");
+            let first = self.pieces.front_mut().expect("the buffer is not empty");
             if first.len() > length {
                 give(first.split_to(length));
                 return;
             }
             length -= first.len();
-            give(self.pieces.pop_front().expect("bytes are held"));
+            give(self.pieces.pop_front().expect("the buffer is not empty"));
         }
     }
 

@@ -26,13 +26,13 @@ impl Refusals {
         match fault.class {
             FaultClass::Forbidden => {
                 if let Some(left_out) = self.admit() {
-                    tracing::warn!(%peer, "refused: {fault}{left_out}");
+                    tracing::warn!(%peer, "rejected request: {fault}{left_out}");
                 }
             }
             // This is only informational, because legitimate readers' block tokens expire too.
             FaultClass::InvalidToken => {
                 if let Some(left_out) = self.admit() {
-                    tracing::info!(%peer, "refused: {fault}{left_out}");
+                    tracing::info!(%peer, "rejected request: {fault}{left_out}");
                 }
             }
             _ => {}
@@ -42,7 +42,7 @@ impl Refusals {
     /// Logs the reason for resetting one of the peer's streams.
     pub(crate) fn log_stream(&self, reason: &str) {
         if let Some(left_out) = self.admit() {
-            tracing::warn!(peer = %self.peer, "stream refused: {reason}{left_out}");
+            tracing::warn!(peer = %self.peer, "rejected stream: {reason}{left_out}");
         }
     }
 

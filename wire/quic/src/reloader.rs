@@ -17,7 +17,9 @@ pub(crate) fn start(identity: Weak<IdentityState>) -> Option<Thread> {
     match thread.spawn(move || run(&identity)) {
         Ok(running) => Some(running.thread().clone()),
         Err(error) => {
-            tracing::error!("new certificates will not be noticed: {error}");
+            tracing::error!(
+                "cannot start the certificate reload thread, so new certificates will not be picked up: {error}"
+            );
             None
         }
     }
@@ -38,12 +40,12 @@ fn run(identity: &Weak<IdentityState>) {
                 if changed {
                     let days = identity.days_left(SystemTime::now());
                     tracing::info!(
-                        "{holder} uses new certificate files; its certificate is valid for {days} more days"
+                        "{holder} loaded new certificate files; its certificate is valid for {days} more days"
                     );
                 }
             }
             Err(error) if refused.is_due(discriminant(&error)) => tracing::error!(
-                "{holder} goes on with its old certificate, as the new files cannot be used: {error}"
+                "{holder} is keeping its old certificate because the new files are unusable: {error}"
             ),
             Err(_) => {}
         }
@@ -53,10 +55,10 @@ fn run(identity: &Weak<IdentityState>) {
         }
         match days {
             0.. => tracing::warn!(
-                "the certificate of {holder} is valid for {days} more days: renew it with `hadal tls renew`"
+                "the certificate of {holder} expires in {days} days; renew it with `hadal tls renew`"
             ),
             _ => tracing::error!(
-                "the certificate of {holder} has expired, and nobody accepts it any more: renew it with `hadal tls renew`"
+                "the certificate of {holder} has expired and peers will reject it; renew it with `hadal tls renew`"
             ),
         }
     }

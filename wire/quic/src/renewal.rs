@@ -57,7 +57,7 @@ pub(crate) fn replace(path: &Path, content: &str, secret: bool) -> Result<(), Pk
         && owner(&new).is_ok_and(|own| own != (user, group))
     {
         chown(&new, Some(user), Some(group))
-            .map_err(|source| file("keep the owner of", path, source))?;
+            .map_err(|source| file("preserve the owner of", path, source))?;
     }
     fs::rename(&new, path).map_err(|source| file("replace", path, source))
 }

@@ -97,19 +97,19 @@ impl ClusterCa {
         };
         let damaged = |detail: String| PkiError::Damaged {
             path: path.to_owned(),
-            what: "revocation list of this CA",
+            what: "revocation list for this CA",
             detail,
         };
         let lists = CertificateRevocationListDer::pem_slice_iter(&text);
         let lists: Result<Vec<_>, _> = lists.collect();
         let lists = lists.map_err(|error| damaged(error.to_string()))?;
         let [list] = &*lists else {
-            return Err(damaged(format!("it holds {} lists", lists.len())));
+            return Err(damaged(format!("it contains {} lists", lists.len())));
         };
         let (_, list) = CertificateRevocationList::from_der(list)
             .map_err(|error| damaged(error.to_string()))?;
         if list.issuer().as_raw() != self.name {
-            return Err(damaged("another CA issued it".into()));
+            return Err(damaged("it was issued by a different CA".into()));
         }
         let entries = list.iter_revoked_certificates().map(|entry| {
             let since_s = u64::try_from(entry.revocation_date.timestamp()).unwrap_or(0);

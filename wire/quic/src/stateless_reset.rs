@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn tokens_depend_on_key_and_address() {
         let of = |key: &[u8], local: &str| {
-            let tokens = ResetKey::new(key).tokens(local.parse().expect("an address"));
+            let tokens = ResetKey::new(key).tokens(local.parse().expect("a valid address"));
             hmac::sign(&tokens, b"an id").as_ref().to_vec()
         };
         let one = of(b"one", "10.0.0.1:8020");

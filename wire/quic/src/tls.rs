@@ -174,41 +174,41 @@ mod alert {
 /// the peer rejected this side.
 pub(crate) fn explain(alert: u8, said: &str, ours: bool) -> (NetErrorKind, String) {
     let (whose, where_) = if ours {
-        ("our certificate", "at this node")
+        ("our certificate", "on this node")
     } else {
-        ("the peer's certificate", "at the peer")
+        ("the peer's certificate", "on the peer")
     };
     let text = match alert {
         alert::CERTIFICATE_EXPIRED
             if said.contains("not valid yet") || said.contains("NotValidYet") =>
         {
             format!(
-                "{whose} is not yet valid: check the clocks of both machines, or issue a certificate that begins earlier ({said})"
+                "{whose} is not yet valid; check the clocks on both machines, or issue a certificate with an earlier start time ({said})"
             )
         }
         alert::CERTIFICATE_EXPIRED => {
-            format!("{whose} is expired: issue a new one with `hadal tls renew` {where_} ({said})")
+            format!("{whose} has expired; issue a new one with `hadal tls renew` {where_} ({said})")
         }
         alert::CERTIFICATE_REVOKED => {
-            format!("{whose} was revoked: issue a new one with `hadal tls renew` {where_} ({said})")
+            format!("{whose} was revoked; issue a new one with `hadal tls renew` {where_} ({said})")
         }
         alert::UNKNOWN_CA | alert::DECRYPT_ERROR => format!(
-            "{whose} was issued by a foreign CA: both nodes need certificates of the same cluster CA ({said})"
+            "{whose} was issued by a foreign CA; both nodes need certificates from the same cluster CA ({said})"
         ),
         alert::BAD_CERTIFICATE
             if said.contains("not valid for name") || said.contains("NotValidForName") =>
         {
             format!(
-                "{whose} has the wrong role: check that the address is that of such a node, and its certificate ({said})"
+                "{whose} has the wrong role; check that the address belongs to the expected kind of node and that the node has the right certificate ({said})"
             )
         }
         alert::CERTIFICATE_REQUIRED => format!(
-            "no certificate was presented: every peer needs one issued by the cluster CA ({said})"
+            "no certificate was presented; every peer needs one issued by the cluster CA ({said})"
         ),
         alert::NO_APPLICATION_PROTOCOL => format!(
-            "the peer does not speak Hadal's protocol: another program answers at this address ({said})"
+            "the peer does not speak Hadal's protocol; another program is listening on this address ({said})"
         ),
-        _ => format!("TLS hand-shake failed with alert {alert} ({said})"),
+        _ => format!("TLS handshake failed with alert {alert} ({said})"),
     };
     (NetErrorKind::Untrusted, text)
 }

@@ -195,7 +195,7 @@ impl PortState {
                 configs
             }
             Err(error) => {
-                tracing::error!("a new certificate is not used: {error}");
+                tracing::error!("cannot use the new certificate: {error}");
                 known
             }
         }
@@ -307,7 +307,7 @@ impl QuicNet {
         endpoint_config
             .rng_seed(seed)
             .max_udp_payload_size(MAX_PAYLOAD)
-            .expect("the largest payload of UDP is in range");
+            .expect("the maximum UDP payload is in range");
         let endpoint = Endpoint::new(
             endpoint_config,
             listen.then(|| shared.configs().server(PathKind::Local)),
@@ -393,7 +393,7 @@ impl Net for QuicNet {
             None => Err(NetError::new(
                 NetErrorKind::Unreachable,
                 format!(
-                    "{} at {addr}: no answer within {} ms; check that it runs, and that UDP passes",
+                    "{} at {addr}: no response within {} ms; check that it is running and that UDP is not blocked",
                     wanted(expect),
                     shared.options.handshake_timeout_ms
                 ),
@@ -447,7 +447,7 @@ async fn dial(
         let principal = &peer.principal;
         if !expect.is_met_by(principal) {
             return Err(format!(
-                "{principal} answers instead: check the address, or the name configured for it"
+                "reached {principal} instead; check the address and the name configured for it"
             ));
         }
         Ok(peer)
@@ -487,7 +487,7 @@ async fn dial(
         }
         Err(ReadError::ConnectionLost(error)) => Err(failed(&error)),
         _ => {
-            let reason = "it greets unlike a node of Hadal";
+            let reason = "the peer did not send a valid Hadal greeting";
             connection.close(var_int(code::REFUSED), reason);
             Err(NetError::new(NetErrorKind::Untrusted, reason))
         }
@@ -501,6 +501,8 @@ pub(crate) fn verified(connection: &Connection) -> Result<Holder, String> {
         return Err("no certificate was presented".into());
     };
     holder(certificate).map_err(|error| {
-        format!("the certificate names no peer: {error}; issue it with `hadal tls issue`")
+        format!(
+            "the certificate does not identify the peer: {error}; issue it with `hadal tls issue`"
+        )
     })
 }

@@ -38,7 +38,7 @@ async fn payload_is_copied_once_per_link_and_once_before_forwarding() {
     let opened = open_append(&pair.dialer, ProtocolId::Transfer, &0u64).await;
     let (mut sender, _acks) = opened.unwrap();
     let Incoming::Append(_, stream) = accept(&pair.listener).await.unwrap() else {
-        panic!("an append stream was opened");
+        panic!("expected an append stream");
     };
     let (mut receiver, _acks) = stream.into_parts();
     let mut frames = Vec::new();

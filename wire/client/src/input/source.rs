@@ -62,7 +62,7 @@ impl<R: Runtime> Source<R> {
     ) -> Result<Self, ReadFailure> {
         let Some(address) = node.address_for(block.block.id) else {
             let (name, address) = (&node.name, node.address);
-            let reason = format!("{name} has the malformed address {address}");
+            let reason = format!("{name} has a malformed address: {address}");
             return Err(ReadFailure::Other(reason));
         };
         let header = ReadBlock {
@@ -90,13 +90,15 @@ impl<R: Runtime> Source<R> {
             .now()
             .after_ms(shared.options.stream_timeout_ms);
         let Some(opened) = until(&shared.runtime, deadline, opened).await else {
-            return Err(ReadFailure::other("no answer to a read"));
+            return Err(ReadFailure::other(
+                "timed out waiting for a response to the read request",
+            ));
         };
         let (reply, frames) = opened?;
         let is_covered = (reply.start..reply.end).contains(&wanted.start);
         if reply.bytes_per_checksum == 0 || !is_covered {
             let (name, first) = (&node.name, wanted.start);
-            let reason = format!("read reply of {name} does not cover byte {first}");
+            let reason = format!("the read response from {name} does not cover byte {first}");
             return Err(ReadFailure::Other(reason));
         }
         Ok(Self {
@@ -125,13 +127,13 @@ impl<R: Runtime> Source<R> {
                 Some(Ok(Some(frame))) => frame,
                 Some(Ok(None)) => return Err(ReadFailure::other("stream ended early")),
                 Some(Err(error)) => return Err(ReadFailure::other(error)),
-                None => return Err(ReadFailure::other("no data in time")),
+                None => return Err(ReadFailure::other("timed out waiting for data")),
             };
             match frame.head.kind {
                 FrameKind::Data if frame.head.offset == self.next => break frame,
                 FrameKind::KeepAlive => {}
                 FrameKind::Abort => return Err(self.reason(frame.aux)),
-                _ => return Err(ReadFailure::other("a frame out of order")),
+                _ => return Err(ReadFailure::other("received a frame out of order")),
             }
         };
         let chunk = self.bytes_per_checksum as usize;

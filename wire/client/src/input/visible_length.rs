@@ -45,7 +45,7 @@ impl<R: Runtime> DfsInputStream<R> {
             let block = self
                 .located
                 .last_block_mut()
-                .expect("there is a last block");
+                .expect("the file has a last block");
             block.block.length = block.block.length.max(length);
             self.length = self.length.max(block.offset + block.block.length);
             self.choice.handle_progress();
@@ -58,7 +58,7 @@ impl<R: Runtime> DfsInputStream<R> {
     /// its pipeline confirms this.
     async fn visible_length(&self, block: &LocatedBlock) -> Result<u64, String> {
         let shared = &self.dfs.shared;
-        let mut reason = "no DataNode is known to have it".to_owned();
+        let mut reason = "the block has no known locations".to_owned();
         let mut without_replica = 0;
         for node in &block.locations {
             let Some(address) = node.address_for(block.block.id) else {
@@ -79,13 +79,13 @@ impl<R: Runtime> DfsInputStream<R> {
             let deadline = shared.runtime.now().after_ms(VISIBLE_LENGTH_MAX_MS);
             let why = match until(&shared.runtime, deadline, query).await {
                 Some(Ok(transfer::Response::VisibleLength { length })) => return Ok(length),
-                Some(Ok(other)) => format!("answered with {}", other.name()),
+                Some(Ok(other)) => format!("unexpected response {}", other.name()),
                 Some(Err(AttemptError::Fault(fault))) if fault.class == FaultClass::NotFound => {
                     without_replica += 1;
                     fault.to_string()
                 }
                 Some(Err(attempt)) => attempt.to_string(),
-                None => "no answer".into(),
+                None => "no response".into(),
             };
             reason = format!("{}: {why}", node.name);
         }

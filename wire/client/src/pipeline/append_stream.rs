@@ -58,7 +58,9 @@ impl Failure {
     }
 
     fn silence(timeout_ms: u64) -> Self {
-        Self::unknown(format!("nothing sent or acknowledged for {timeout_ms} ms"))
+        Self::unknown(format!(
+            "nothing was sent or acknowledged for {timeout_ms} ms"
+        ))
     }
 }
 
@@ -247,7 +249,7 @@ impl<C: Conn> Acks<C> {
         let ack = match received {
             Ok(Some(ack)) => ack,
             Ok(None) => {
-                return Err(Failure::unknown("the pipeline ended the stream".into()));
+                return Err(Failure::unknown("the pipeline closed the stream".into()));
             }
             Err(error) => return Err(Failure::net(&error)),
         };
@@ -270,7 +272,7 @@ impl<C: Conn> Acks<C> {
         if let Some(slow) = block.handle_slow(ack.slow_nodes) {
             return Err(Failure {
                 bad_node: Some(slow),
-                ..Failure::unknown("the node calls itself slow".into())
+                ..Failure::unknown("the node reported itself as slow".into())
             });
         }
         self.newest = Some(sequence);

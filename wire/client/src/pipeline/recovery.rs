@@ -18,7 +18,11 @@ impl<R: Runtime> Pipeline<R> {
     /// or with a new block.
     pub(super) async fn recover(&mut self, failure: Failure) -> Result<(), ClientError> {
         self.abort();
-        tracing::debug!("pipeline of {}: {}", self.state.block(), failure.reason);
+        tracing::debug!(
+            "pipeline for {} failed: {}",
+            self.state.block(),
+            failure.reason
+        );
         let next = match self.handle_restarting(&failure) {
             Some(next) => {
                 // During a rolling restart, other nodes may have restarted since the last
@@ -47,7 +51,11 @@ impl<R: Runtime> Pipeline<R> {
             let Some(failure) = again else {
                 return Ok(());
             };
-            tracing::debug!("recovery of {}: {}", self.state.block(), failure.reason);
+            tracing::debug!(
+                "recovery of {} failed: {}",
+                self.state.block(),
+                failure.reason
+            );
             self.abort();
             next = match next {
                 Recovery::Abandon => self.handle_failure(&failure).await?,

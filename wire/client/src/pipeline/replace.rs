@@ -22,7 +22,10 @@ impl<R: Runtime> Pipeline<R> {
             return Ok(());
         };
         if self.dfs.shared.options.replacement.best_effort {
-            tracing::debug!("{} goes on with fewer nodes: {reason}", self.state.block());
+            tracing::debug!(
+                "continuing to write {} with fewer nodes: {reason}",
+                self.state.block()
+            );
             return Ok(());
         }
         Err(PipelineError::NoReplacement {
@@ -72,7 +75,7 @@ impl<R: Runtime> Pipeline<R> {
                 return Ok(Err(if reason.is_empty() {
                     none_left.into()
                 } else {
-                    format!("{none_left}; before that, {reason}")
+                    format!("{none_left}; previous error: {reason}")
                 }));
             };
             let source = existing[attempt as usize % existing.len()].clone();
@@ -83,8 +86,15 @@ impl<R: Runtime> Pipeline<R> {
                     return Ok(Ok(()));
                 }
                 Err(cause) => {
-                    tracing::debug!("{} to {}: {cause}", source.name, fresh.name);
-                    reason = format!("copying from {} to {}: {cause}", source.name, fresh.name);
+                    tracing::debug!(
+                        "transfer from {} to {} failed: {cause}",
+                        source.name,
+                        fresh.name
+                    );
+                    reason = format!(
+                        "transfer from {} to {} failed: {cause}",
+                        source.name, fresh.name
+                    );
                     tried.push(fresh.datanode);
                 }
             }
@@ -123,9 +133,9 @@ impl<R: Runtime> Pipeline<R> {
             .now()
             .after_ms(shared.options.stream_timeout_ms);
         match until(&shared.runtime, deadline, pending).await {
-            None => Err("no answer in time".into()),
+            None => Err("timed out waiting for a response".into()),
             Some(Ok(transfer::Response::Done)) => Ok(()),
-            Some(Ok(other)) => Err(format!("unexpected answer {}", other.name())),
+            Some(Ok(other)) => Err(format!("unexpected response {}", other.name())),
             Some(Err(error)) => Err(error),
         }
     }

@@ -280,7 +280,7 @@ impl Connection {
     ) -> Poll<Result<Option<usize>, ReadError>> {
         assert!(
             max_bytes > 0 && !pieces.is_empty(),
-            "there is room for data"
+            "the read buffer must not be empty"
         );
         if let Some(end) = &stream.end {
             return Poll::Ready(end.clone().map(|()| None));

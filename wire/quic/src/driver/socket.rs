@@ -63,7 +63,10 @@ impl Sender {
         mtu: u16,
         build: impl FnOnce(usize, &mut Vec<u8>) -> Option<Transmit>,
     ) -> bool {
-        assert!(self.unsent.is_none(), "the previous batch was flushed");
+        assert!(
+            self.unsent.is_none(),
+            "the previous batch must be flushed first"
+        );
         let segments = (MAX_SEND_BYTES / usize::from(mtu)).min(self.socket.max_transmit_segments());
         self.buffer.clear();
         self.unsent = build(segments.max(1), &mut self.buffer);
@@ -110,7 +113,8 @@ impl Receiver {
     ) -> Poll<io::Result<usize>> {
         let mut metas = [RecvMeta::default(); SLOTS];
         let mut slots = self.slots.chunks_mut(SLOT_BYTES).map(IoSliceMut::new);
-        let mut slots: [_; SLOTS] = std::array::from_fn(|_| slots.next().expect("one per slot"));
+        let mut slots: [_; SLOTS] =
+            std::array::from_fn(|_| slots.next().expect("there is one buffer per slot"));
         let filled = match ready!(self.socket.poll_recv(cx, &mut slots, &mut metas)) {
             // Some systems report ICMP errors this way, and anyone can forge those.
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => 0,

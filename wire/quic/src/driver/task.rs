@@ -47,7 +47,7 @@ pub(super) fn run(endpoint: &Arc<SharedEndpoint>) -> impl Future<Output = ()> + 
     };
     async move {
         if let Err(error) = poll_fn(|cx| task.turn(cx)).await {
-            tracing::error!("the QUIC endpoint has stopped, because its socket failed: {error}");
+            tracing::error!("the QUIC endpoint stopped because its socket failed: {error}");
         }
     }
 }

@@ -22,14 +22,20 @@ const PROTOCOL: ProtocolId = ProtocolId::Transfer;
 async fn append_stream<C: Conn>(conn: &C) -> AppendReceiver<C> {
     match accept(conn).await.unwrap() {
         Incoming::Append(PROTOCOL, stream) => stream,
-        other => panic!("expected an append stream of {:?}", other.protocol()),
+        other => panic!(
+            "expected an append stream, got a stream for {:?}",
+            other.protocol()
+        ),
     }
 }
 
 async fn read_stream<C: Conn>(conn: &C) -> ReadResponder<C> {
     match accept(conn).await.unwrap() {
         Incoming::Read(PROTOCOL, stream) => stream,
-        other => panic!("expected a read stream of {:?}", other.protocol()),
+        other => panic!(
+            "expected a read stream, got a stream for {:?}",
+            other.protocol()
+        ),
     }
 }
 
@@ -231,7 +237,7 @@ async fn slow_reader_stalls_the_sender() {
     let bound = (64 << 10) + u64::from(options.stream_window + options.send_window);
     assert!(
         largest_lead <= bound,
-        "the sender was {largest_lead} bytes ahead, the windows allow {bound}"
+        "the sender was {largest_lead} bytes ahead, but the windows allow only {bound}"
     );
 }
 
@@ -295,7 +301,7 @@ async fn dropped_sender_resets_the_stream() {
     let (mut incoming, _) = append_stream(&pair.listener).await.into_parts();
     drop(sender);
     let StreamError::Net(error) = incoming.next().await.unwrap_err() else {
-        panic!("a reset stream must not look like an end")
+        panic!("a reset must not look like the end of the stream")
     };
     assert_eq!(error.kind, NetErrorKind::Reset(code::DROPPED));
 }

@@ -27,7 +27,10 @@ async fn client_with(pair: &Pair, in_flight: usize) -> CallClient<Echo> {
 async fn stream(pair: &Pair) -> CallStream<QuicConn> {
     match accept(&pair.listener).await.unwrap() {
         Incoming::Call(ProtocolId::Transfer, stream) => stream,
-        other => panic!("expected calls, got a stream of {:?}", other.protocol()),
+        other => panic!(
+            "expected a call stream, got a stream for {:?}",
+            other.protocol()
+        ),
     }
 }
 
@@ -352,7 +355,7 @@ async fn pending_calls_fail_when_the_connection_ends() {
     let request = number(1);
     let (answer, _held) = futures_util::join!(client.call(&request), serve);
     let Err(CallError::Net(error)) = answer else {
-        panic!("the call must fail with the connection")
+        panic!("the call must fail with a connection error")
     };
     assert_eq!(error.kind, NetErrorKind::Closed);
     assert!(error.detail.contains("going away"), "{error}");

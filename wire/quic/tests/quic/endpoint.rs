@@ -49,7 +49,7 @@ async fn both_sides_agree_on_a_version() {
         let dialing = speaking(Role::Client, "it", formats);
         let outcome = tokio::select! {
             outcome = dialing.connect(addr, &expect) => outcome,
-            _ = listening.accept() => panic!("a connection without a common version"),
+            _ = listening.accept() => panic!("accepted a connection without a common version"),
         };
         let error = outcome.expect_err("no common version");
         assert_eq!(error.kind, NetErrorKind::Incompatible);
@@ -98,7 +98,7 @@ async fn connections_per_user_are_limited() {
     }
     let refused = tokio::select! {
         outcome = ann.connect(addr, &expect) => outcome,
-        _ = listening.accept() => panic!("one too many"),
+        _ = listening.accept() => panic!("accepted a connection over the limit"),
     };
     let error = refused.expect_err("refused");
     assert_eq!(error.kind, NetErrorKind::Closed);
@@ -168,7 +168,7 @@ fn first_flight(cluster: &Cluster) -> impl Future<Output = Vec<u8>> {
         let mut datagram = vec![0; 65_536];
         let expect = Expect::role(Role::Namenode);
         let length = tokio::select! {
-            _ = dialing.connect(addr, &expect) => panic!("nobody answers there"),
+            _ = dialing.connect(addr, &expect) => panic!("the capture socket never responds"),
             length = capture.recv(&mut datagram) => length.unwrap(),
         };
         datagram.truncate(length);
@@ -334,7 +334,7 @@ async fn connection_outlives_its_endpoint_until_last_clone_is_dropped() {
     let driver = tokio::spawn(driver);
     let serve = async {
         let Incoming::Call(Echo::ID, stream) = accept(&accepted).await.unwrap() else {
-            panic!("expected calls")
+            panic!("expected a call stream")
         };
         let (mut requests, driver) = stream.split::<Echo>();
         tokio::spawn(driver);
@@ -407,7 +407,7 @@ async fn out_of_range_options_are_rejected_by_name() {
             true,
         );
         let Err(TransportError::Option { option, .. }) = refused else {
-            panic!("{name} must be refused")
+            panic!("{name} must be rejected")
         };
         assert_eq!(option, name);
     }

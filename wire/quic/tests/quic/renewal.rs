@@ -49,7 +49,10 @@ impl Dir {
 async fn connect(from: &QuicNet, to: &QuicNet) -> Result<(QuicConn, QuicConn), NetError> {
     let expect = Expect::node(Role::Namenode, "nn1");
     let dialed = from.connect(to.local_addr(), &expect).await?;
-    Ok((dialed, to.accept().await.expect("it listens")))
+    Ok((
+        dialed,
+        to.accept().await.expect("the endpoint is listening"),
+    ))
 }
 
 /// Rotates the CA step by step without recreating any endpoint. Connections stay open while both
@@ -175,7 +178,10 @@ async fn invalid_new_files_are_ignored() {
             Some(before) => std::fs::write(&file, before).unwrap(),
             None => std::fs::remove_file(&file).unwrap(),
         }
-        assert!(!nn1.refresh(SystemTime::now()).unwrap(), "as before");
+        assert!(
+            !nn1.refresh(SystemTime::now()).unwrap(),
+            "the restored files must count as unchanged"
+        );
     }
     // A valid certificate that belongs to a different principal.
     for end in [".pem", "-key.pem"] {
@@ -216,7 +222,7 @@ fn renewal_preserves_the_holder() {
     let after = files.each_ref().map(|file| std::fs::read(file).unwrap());
     assert!(
         before[0] != after[0] && before[1] != after[1],
-        "a new key, too"
+        "renewal must replace both the certificate and the key"
     );
     let mode = std::fs::metadata(&files[1]).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);

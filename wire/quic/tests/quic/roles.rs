@@ -64,7 +64,7 @@ async fn rejected_caller_gets_the_reason() {
     };
     let error = tokio::select! {
         error = calling => error,
-        _ = accept(&pair.listener) => panic!("it must be refused"),
+        _ = accept(&pair.listener) => panic!("the stream must be rejected"),
     };
     assert_eq!(error.fault().unwrap().class, FaultClass::Forbidden);
     assert!(!error.is_retriable());
@@ -73,7 +73,7 @@ async fn rejected_caller_gets_the_reason() {
     tokio::spawn(driver);
     let serve = async {
         let hadal_quic::Incoming::Call(_, stream) = accept(&pair.listener).await.unwrap() else {
-            panic!("expected calls")
+            panic!("expected a call stream")
         };
         let (mut requests, driver) = stream.split::<ToNamenode>();
         tokio::spawn(driver);
@@ -99,7 +99,7 @@ async fn noise_on_a_stream_ends_only_the_stream() {
         send.finish();
         let error = tokio::select! {
             read = recv.read_chunk(1) => read.unwrap_err(),
-            _ = accept(&pair.listener) => panic!("it must be refused"),
+            _ = accept(&pair.listener) => panic!("the stream must be rejected"),
         };
         assert_eq!(
             error.kind,
@@ -121,7 +121,7 @@ async fn rejections_do_not_flood_the_log() {
         send.write_chunk(noise).await.unwrap();
         tokio::select! {
             read = recv.read_chunk(1) => drop(read.unwrap_err()),
-            _ = accept(&pair.listener) => panic!("it must be refused"),
+            _ = accept(&pair.listener) => panic!("the stream must be rejected"),
         }
     }
     // The limit may have refilled by a line or two since the last rejection. Without the

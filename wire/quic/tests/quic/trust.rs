@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// Dials `expect` at `addr` as `identity` and returns the resulting error.
 async fn dial(identity: &Identity, addr: SocketAddr, expect: &Expect) -> NetError {
     match endpoint(identity, false).connect(addr, expect).await {
-        Ok(conn) => panic!("{} must not be reached", conn.peer()),
+        Ok(conn) => panic!("connecting to {} must fail", conn.peer()),
         Err(error) => error,
     }
 }
@@ -24,7 +24,10 @@ async fn dial(identity: &Identity, addr: SocketAddr, expect: &Expect) -> NetErro
 fn assert_untrusted(error: &NetError, words: &[&str]) {
     assert_eq!(error.kind, NetErrorKind::Untrusted, "{error}");
     for word in words {
-        assert!(error.detail.contains(word), "{word:?} is not in: {error}");
+        assert!(
+            error.detail.contains(word),
+            "{word:?} not found in: {error}"
+        );
     }
 }
 
@@ -92,7 +95,7 @@ async fn raw_dial(config: rustls::ClientConfig, addr: SocketAddr) -> quinn::Conn
     match connecting.await {
         Err(error) => error,
         Ok(conn) => match conn.accept_uni().await {
-            Ok(_) => panic!("the listener must not greet it"),
+            Ok(_) => panic!("the listener must not send a greeting"),
             Err(error) => error,
         },
     }
@@ -147,7 +150,7 @@ async fn listener_rejects_certificate_without_role() {
     let config = raw_client(&hand_made, Some(&by_hand), b"hadal/1");
     let error = raw_dial(config, listening_there.local_addr()).await;
     let quinn::ConnectionError::ApplicationClosed(close) = error else {
-        panic!("it must be refused after the chain was verified: {error}")
+        panic!("expected a rejection after chain verification, got: {error}")
     };
     let reason = String::from_utf8_lossy(&close.reason).into_owned();
     assert!(reason.contains("organizational unit"), "{reason}");
@@ -164,7 +167,7 @@ async fn listener_rejects_invalid_dialers_with_a_reason() {
     let expired = cluster.outside_validity(Role::Client, "alice", true);
     assert_untrusted(
         &dial(&expired, addr, &expect).await,
-        &["our certificate is expired", "hadal tls renew"],
+        &["our certificate has expired", "hadal tls renew"],
     );
     let early = cluster.outside_validity(Role::Client, "alice", false);
     assert_untrusted(
@@ -176,7 +179,7 @@ async fn listener_rejects_invalid_dialers_with_a_reason() {
     let config = raw_client(&cluster, Some(&foreign), b"hadal/1");
     let error = raw_dial(config, addr).await;
     let quinn::ConnectionError::ConnectionClosed(close) = error else {
-        panic!("TLS must refuse it: {error}")
+        panic!("expected a TLS rejection, got: {error}")
     };
     let reason = String::from_utf8_lossy(&close.reason).into_owned();
     assert!(
@@ -200,7 +203,7 @@ async fn dialer_rejects_invalid_listeners_with_a_reason() {
     refused(
         cluster.outside_validity(Role::Namenode, "nn1", true),
         &[
-            "the peer's certificate is expired",
+            "the peer's certificate has expired",
             "namenode/nn1 at 127.0.0.1",
         ],
     )
@@ -234,7 +237,7 @@ async fn dialer_rejects_wrong_node_name() {
     let listening = endpoint(&cluster.identity(Role::Namenode, "nn2"), true);
     let expect = Expect::node(Role::Namenode, "nn1");
     let error = dial(&alice, listening.local_addr(), &expect).await;
-    assert_untrusted(&error, &["namenode/nn2 answers instead", "namenode/nn1 at"]);
+    assert_untrusted(&error, &["reached namenode/nn2 instead", "namenode/nn1 at"]);
 }
 
 #[tokio::test]
