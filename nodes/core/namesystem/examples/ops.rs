@@ -96,9 +96,9 @@ impl Bench {
 }
 
 fn main() {
-    let count = std::env::args()
-        .nth(1)
-        .map_or(200_000, |count| count.parse().expect("a number"));
+    let count = std::env::args().nth(1).map_or(200_000, |count| {
+        count.parse().expect("the count must be a number")
+    });
     // Bound the retry cache so that the image consists mostly of the namespace.
     let config = NamesystemConfig {
         retry_cache_max: 100_000,
@@ -185,9 +185,9 @@ fn main() {
     let started = Instant::now();
     let mut loader = ImageLoader::new(bench.ns.config());
     for (section, chunk) in &chunks {
-        loader.feed(*section, chunk).expect("a good image");
+        loader.feed(*section, chunk).expect("the image is valid");
     }
-    let loaded = loader.finish().expect("a good image");
+    let loaded = loader.finish().expect("the image is valid");
     println!(
         "image load     {:>9.0} inodes/s, txid {}",
         inodes / started.elapsed().as_secs_f64(),

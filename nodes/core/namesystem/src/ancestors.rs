@@ -83,7 +83,7 @@ impl Tree {
     /// Returns an inode's absolute path regardless of its length. Intended for tools.
     pub(crate) fn whole_path_of(&self, id: InodeId) -> String {
         let path = self.path_up_to(id, usize::MAX, usize::MAX);
-        path.expect("there is no limit")
+        path.expect("the limits are usize::MAX")
     }
 
     fn path_up_to(&self, id: InodeId, depth_max: usize, len_max: usize) -> Option<String> {

@@ -112,11 +112,14 @@ impl State {
             } => {
                 let newer = (*epoch, *block, *generation_stamp);
                 let upgrade = self.format.upgrade.take().map(|upgrade| upgrade.txid);
-                assert!(upgrade.is_some(), "only an open upgrade is taken back");
+                assert!(
+                    upgrade.is_some(),
+                    "only an upgrade in progress can be rolled back"
+                );
                 let counters = &mut self.counters;
                 self.history.keep_older(counters, newer, time_ms, upgrade);
             }
-            _ => unreachable!("`apply` sends other edits elsewhere: {op:?}"),
+            _ => unreachable!("`apply` does not route this edit here: {op:?}"),
         }
     }
 
@@ -191,7 +194,7 @@ impl State {
                 self.tree
                     .reclaim(*most, |id, inode| release(id, inode, leases, effects));
             }
-            _ => unreachable!("`apply` sends other edits elsewhere: {op:?}"),
+            _ => unreachable!("`apply` does not route this edit here: {op:?}"),
         }
     }
 
@@ -226,7 +229,7 @@ impl State {
                     replication: *replication,
                 }));
             }
-            _ => unreachable!("`apply` sends other edits elsewhere: {op:?}"),
+            _ => unreachable!("`apply` does not route this edit here: {op:?}"),
         }
     }
 
@@ -292,7 +295,7 @@ impl State {
             } => {
                 self.take_stamp(*generation_stamp);
                 let last = self.open_file(*inode).read().blocks.last();
-                let last = last.expect("an append continues a block");
+                let last = last.expect("an append requires a last block");
                 self.leases.keep_stamp(*inode, last.generation_stamp);
             }
             EditOp::Truncate {
@@ -306,7 +309,7 @@ impl State {
             EditOp::Concat { target, sources } => {
                 self.concat(*target, sources, time_ms, effects);
             }
-            _ => unreachable!("`apply` sends other edits elsewhere: {op:?}"),
+            _ => unreachable!("`apply` does not route this edit here: {op:?}"),
         }
     }
 
@@ -318,7 +321,11 @@ impl State {
         previous: Option<Block>,
         effects: &mut Vec<Effect>,
     ) {
-        assert_eq!(block.0, self.counters.block.0 + 1, "block ids count up");
+        assert_eq!(
+            block.0,
+            self.counters.block.0 + 1,
+            "block IDs must be sequential"
+        );
         self.counters.block = block;
         self.take_stamp(generation_stamp);
         let mut file = self.open_file(inode);
@@ -366,7 +373,7 @@ impl State {
         effects: &mut Vec<Effect>,
     ) {
         let mut file = self.file(inode);
-        assert!(!file.read().is_open, "inode {inode} is open already");
+        assert!(!file.read().is_open, "inode {inode} is already open");
         file.set_open(true);
         if let Some(block) = block {
             replace_last(&mut file, block);
@@ -384,17 +391,21 @@ impl State {
     ) {
         let mut file = self.file(inode);
         let is_open = file.read().is_open;
-        assert!(!is_open, "inode {inode} is open, it cannot be cut");
+        assert!(!is_open, "inode {inode} is open and cannot be truncated");
         let mut start = file.read().blocks.length();
         let mut dropped = 0;
         while start > length {
-            let last = file.read().blocks.last().expect("bytes are in blocks");
+            let last = file
+                .read()
+                .blocks
+                .last()
+                .expect("a non-empty file has a last block");
             start -= last.length;
             if start < length {
-                let cut = recovering.expect("a cut inside a block is recovered");
+                let cut = recovering.expect("a truncation inside a block requires recovery");
                 assert!(
                     cut.id == last.id && start + cut.length == length,
-                    "{cut} is not where inode {inode} is cut at {length}"
+                    "{cut} does not match the truncation of inode {inode} to {length} bytes"
                 );
                 // The replicas keep the old generation stamp until recovery finishes.
                 let block = Block {
@@ -413,12 +424,12 @@ impl State {
         assert_eq!(
             file.read().blocks.length(),
             length,
-            "inode {inode} is not longer than {length}"
+            "inode {inode} is shorter than the truncation length {length}"
         );
         assert_eq!(
             file.read().is_open,
             recovering.is_some(),
-            "inode {inode} is cut at {length} inside a block, or it is not"
+            "truncating inode {inode} to {length} bytes must start recovery if and only if it ends inside a block"
         );
         self.tree.counts.blocks -= dropped;
         if let Some(cut) = recovering {
@@ -437,10 +448,13 @@ impl State {
         let replication = self.file(target).read().replication;
         let mut parent = None;
         for source in sources {
-            assert_ne!(*source, target, "a file cannot be joined to itself");
+            assert_ne!(*source, target, "a file cannot be concatenated with itself");
             let mut file = self.file(*source);
             let is_open = file.read().is_open;
-            assert!(!is_open, "inode {source} is open, it cannot be moved");
+            assert!(
+                !is_open,
+                "inode {source} is open and cannot be concatenated"
+            );
             let changes = file.read().replication != replication;
             let blocks = file.take_blocks();
             // The blocks were already taken above, so they are not counted as removed.
@@ -478,7 +492,11 @@ impl State {
     }
 
     fn take_inode(&mut self, id: InodeId) {
-        assert_eq!(id.0, self.counters.inode.0 + 1, "inode ids count up");
+        assert_eq!(
+            id.0,
+            self.counters.inode.0 + 1,
+            "inode IDs must be sequential"
+        );
         self.counters.inode = id;
     }
 
@@ -486,7 +504,7 @@ impl State {
         assert_eq!(
             generation_stamp,
             self.counters.generation_stamp.next(),
-            "stamps count up"
+            "generation stamps must be sequential"
         );
         self.counters.generation_stamp = generation_stamp;
     }
@@ -518,6 +536,6 @@ fn release(id: InodeId, inode: InodeRef<'_>, leases: &mut Leases, effects: &mut 
 
 fn replace_last(file: &mut FileMut<'_>, block: Block) {
     let last = file.read().blocks.last().map(|last| last.id);
-    assert_eq!(last, Some(block.id), "only the last block changes");
+    assert_eq!(last, Some(block.id), "only the last block can change");
     file.set_last_block(block);
 }

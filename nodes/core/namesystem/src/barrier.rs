@@ -142,7 +142,7 @@ impl Barrier {
         while let Some((seen, ..)) = self.awaiting_commit.front()
             && *seen <= self.committed
         {
-            let (_, ticket, answer) = self.awaiting_commit.pop_front().expect("looked at above");
+            let (_, ticket, answer) = self.awaiting_commit.pop_front().expect("checked above");
             self.send(ticket, answer);
         }
         while let Some((seen, count)) = self.held.front()

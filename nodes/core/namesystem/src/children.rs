@@ -305,13 +305,15 @@ impl Children {
     pub(crate) fn drop_last(&mut self, count: usize) {
         let cut = |ids: &mut Vec<u64>| {
             let left = ids.len().checked_sub(count);
-            ids.truncate(left.expect("no more than there are"));
+            ids.truncate(left.expect("count fits in the last chunk"));
         };
         match self {
             Self::Few(ids) => cut(ids),
             Self::Many { count: all, chunks } => {
                 *all -= count;
-                let last = chunks.last_mut().expect("no directory is without chunks");
+                let last = chunks
+                    .last_mut()
+                    .expect("a large directory has at least one chunk");
                 cut(Arc::make_mut(last));
                 if last.is_empty() && chunks.len() > 1 {
                     chunks.pop();
@@ -403,7 +405,7 @@ mod tests {
             // chunk.
             assert!(
                 name_reads.get() <= COLLISIONS_MAX + 11,
-                "{} looks",
+                "{} name reads",
                 name_reads.get()
             );
             found

@@ -146,14 +146,17 @@ impl CommittedView {
                 if at <= state.counters.txid.0 || at > txid.0 {
                     continue;
                 }
-                let edit: Edit =
-                    decode_versioned(record.clone(), FormatRange::KNOWN).expect("encoded here");
+                let edit: Edit = decode_versioned(record.clone(), FormatRange::KNOWN)
+                    .expect("the edit was encoded by this process");
                 let applied = state.apply(&edit, &mut effects);
                 assert_eq!(applied.0, at, "there are no gaps between the batches");
                 effects.clear();
             }
         }
-        assert_eq!(state.counters.txid, txid, "committed edits were handed out");
+        assert_eq!(
+            state.counters.txid, txid,
+            "every committed edit was sent to the journal"
+        );
         state
     }
 

@@ -31,8 +31,8 @@ fn hash(bytes: &[u8]) -> u128 {
         let mut block = [0; 16];
         block[..chunk.len()].copy_from_slice(chunk);
         let (a, b) = block.split_at(8);
-        let a = u64::from_le_bytes(a.try_into().expect("eight bytes"));
-        let b = u64::from_le_bytes(b.try_into().expect("eight bytes"));
+        let a = u64::from_le_bytes(a.try_into().expect("the slice is 8 bytes long"));
+        let b = u64::from_le_bytes(b.try_into().expect("the slice is 8 bytes long"));
         let mixed = fold(a ^ KEYS[2] ^ low, b ^ KEYS[3] ^ high.rotate_left(23));
         low = fold(low ^ b, KEYS[1] ^ mixed) ^ a;
         high = high.rotate_left(17).wrapping_add(mixed) ^ fold(b ^ KEYS[0], mixed | 1);

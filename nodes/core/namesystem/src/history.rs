@@ -64,7 +64,7 @@ impl History {
     ) {
         assert!(
             block >= counters.block && generation_stamp >= counters.generation_stamp,
-            "ids and stamps only rise"
+            "block IDs and generation stamps must not decrease"
         );
         if self.given_up.len() >= DISCARDED_MAX {
             self.given_up.remove(0);

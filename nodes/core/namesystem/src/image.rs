@@ -122,7 +122,7 @@ impl Section {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ImageError {
     /// A chunk ends in the middle of a record or contains an out-of-range value.
-    #[error("malformed {what} in section {section:?} of the image")]
+    #[error("malformed {what} in image section {section:?}")]
     Malformed {
         /// The section that contains the chunk.
         section: Section,
@@ -131,7 +131,7 @@ pub enum ImageError {
     },
     /// The image was written by software that is too new or too old.
     #[error(
-        "the image is stored in format version {found}, and this software reads {readable}: start the newer software"
+        "the image has format version {found}, but this software reads {readable}; use a newer release"
     )]
     Version {
         /// The format version in the image header.
@@ -140,7 +140,7 @@ pub enum ImageError {
         readable: FormatRange,
     },
     /// A section appears before one that it depends on.
-    #[error("section {section:?} of the image comes after {after:?}")]
+    #[error("image section {section:?} is out of order: it follows {after:?}")]
     Order {
         /// The section that appears too late.
         section: Section,
@@ -151,7 +151,7 @@ pub enum ImageError {
     #[error("the image has no header section")]
     NoHeader,
     /// The sections do not match the counts in the header.
-    #[error("the image's header says {expected} {what}, its sections hold {found}")]
+    #[error("the image header declares {expected} {what}, but the sections contain {found}")]
     Count {
         /// The kind of item being counted, such as "files".
         what: &'static str,
@@ -239,7 +239,7 @@ impl ImageSource {
     /// ID from the same page.
     fn used(&self, section: Section) -> Option<u64> {
         let (view, from) = (&self.view, self.from);
-        let number = usize::try_from(from).expect("counts entries");
+        let number = usize::try_from(from).expect("an entry index fits in usize");
         let is_used = match section {
             Section::Header => from == 0,
             Section::Owners => number < view.tree.owners().pairs().len(),
@@ -296,7 +296,7 @@ impl ImagePiece {
             Section::Header => {}
             Section::Owners => {
                 let pairs = self.view.tree.owners().pairs().iter();
-                let from = usize::try_from(self.next).expect("counts owners");
+                let from = usize::try_from(self.next).expect("an owner index fits in usize");
                 for (owner, group) in pairs.skip(from).take(self.left()) {
                     records::put_text(out, owner);
                     records::put_text(out, group);
@@ -335,7 +335,7 @@ impl ImagePiece {
             }
             Section::Storages | Section::Locations => {}
             Section::RetryCache => {
-                let from = usize::try_from(self.next).expect("counts entries");
+                let from = usize::try_from(self.next).expect("an entry index fits in usize");
                 for entry in self.view.retry.from(from).take(self.left()) {
                     records::put_retry(out, entry);
                     self.next += 1;

@@ -67,7 +67,7 @@ impl NamesystemConfig {
         // the tree.
         if caller.user == self.superuser {
             let message = format!(
-                "{} is the superuser, who may not connect from this host (hadoop.remote_superuser)",
+                "superuser {} is not allowed to connect from this host; see hadoop.remote_superuser",
                 caller.user
             );
             return Err(Fault::new(FaultClass::AccessDenied, message));

@@ -108,7 +108,7 @@ impl Page for InodePage {
 
 /// Narrows an index within a page to a `u8`. A page holds at most 64 inodes.
 fn place(at: usize) -> u8 {
-    u8::try_from(at).expect("a page has 64 inodes")
+    u8::try_from(at).expect("a page holds at most 64 inodes")
 }
 
 /// Builds the content field for a record whose content is at index `at` in [`InodePage::overflow`].
@@ -157,7 +157,10 @@ impl Common {
 }
 
 fn flags(replication: u16, is_open: bool) -> u16 {
-    assert!(replication <= REPLICATION_MAX, "replication {replication}");
+    assert!(
+        replication <= REPLICATION_MAX,
+        "replication factor {replication} is too large"
+    );
     replication | if is_open { OPEN } else { 0 }
 }
 
@@ -344,7 +347,7 @@ impl InodePage {
 
     /// Adds an inode. Its slot must be free.
     pub(crate) fn insert(&mut self, slot: u32, inode: Inode, name: &str) {
-        assert!(self.at(slot).is_none(), "inode slot is taken");
+        assert!(self.at(slot).is_none(), "inode slot is already occupied");
         let record = self.new_record(inode);
         self.present |= 1 << slot;
         self.records.insert(rank(self.present, slot), record);
@@ -359,7 +362,7 @@ impl InodePage {
     pub(crate) fn append(&mut self, other: &Self) {
         assert!(
             other.present.trailing_zeros() >= 64 - self.present.leading_zeros(),
-            "inodes come in order"
+            "inodes must be added in ID order"
         );
         for record in &other.records {
             let mut record = *record;
@@ -469,7 +472,10 @@ impl InodePage {
 
     /// Renames an inode.
     pub(crate) fn rename(&mut self, slot: u32, name: &str) {
-        assert!(self.at(slot).is_some(), "renaming an inode that is there");
+        assert!(
+            self.at(slot).is_some(),
+            "cannot rename an inode that does not exist"
+        );
         self.drop_name(slot);
         self.write_name(slot, name.as_bytes());
     }
@@ -564,7 +570,10 @@ impl PageBuilder {
     /// Adds the next inode. The name must be at most 255 bytes long.
     pub(crate) fn push(&mut self, slot: u32, inode: Inode, name: &[u8]) {
         let page = &mut self.page;
-        assert!(page.present >> slot == 0, "inodes come in order");
+        assert!(
+            page.present >> slot == 0,
+            "inodes must be added in ID order"
+        );
         let record = page.new_record(inode);
         page.present |= 1 << slot;
         page.name_lens[slot as usize] =

@@ -77,7 +77,7 @@ impl Leases {
         let holder = lease.holder;
         assert!(
             self.open.insert(inode.0, lease).is_none(),
-            "inode {inode} is open already"
+            "inode {inode} is already open"
         );
         self.count += 1;
         if is_namenode(holder) {
@@ -267,7 +267,10 @@ mod tests {
         leases.renew(TWO, B, Tick::from_ms(500));
         let now = Tick::from_ms(560);
         assert!(!leases.is_expired(ONE, now, 60));
-        assert!(leases.is_expired(TWO, now, 60), "B does not hold it");
+        assert!(
+            leases.is_expired(TWO, now, 60),
+            "B does not hold the lease, so it cannot renew it"
+        );
         assert_eq!(leases.expired(now, 60, 10).0, [TWO]);
         assert_eq!(leases.remove(TWO), Some(A));
         assert_eq!(leases.remove(TWO), None);
@@ -291,7 +294,7 @@ mod tests {
         assert_eq!(leases.expired(now, 60, 1), (Vec::from([TWO]), false));
         let later = Tick::from_ms(600);
         assert_eq!(leases.expired(later, 60, 10).0, [TWO, ONE]);
-        assert_eq!(leases.holders.len(), 0, "A is gone");
+        assert_eq!(leases.holders.len(), 0, "A should have been forgotten");
     }
 
     #[test]

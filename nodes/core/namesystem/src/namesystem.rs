@@ -191,12 +191,12 @@ impl Namesystem {
     pub fn replay(&mut self, now: Tick, txid: TxId, edit: &Edit) {
         assert!(
             self.ha != HaState::Active,
-            "an active NameNode makes its own edits"
+            "an active NameNode must not replay edits"
         );
         assert_eq!(
             txid,
             self.applied().next(),
-            "edits are replayed without gaps"
+            "edits must be replayed without gaps"
         );
         self.state.leases.set_now(now);
         let edit = &*planted_replay(edit);
@@ -386,7 +386,10 @@ impl Namesystem {
     /// Records that all edits up to `txid` are on a majority of JournalNodes, and releases the
     /// replies that were waiting for them.
     pub fn handle_committed(&mut self, txid: TxId) {
-        assert!(txid <= self.applied(), "only applied edits are committed");
+        assert!(
+            txid <= self.applied(),
+            "an edit must be applied before it is committed"
+        );
         self.barrier.commit(txid);
         if let Some(committed_view) = &mut self.committed_view {
             committed_view.committed(txid);
@@ -464,7 +467,10 @@ impl Namesystem {
     }
 
     fn apply_edit(&mut self, edit: Edit) -> TxId {
-        assert!(self.ha == HaState::Active, "only the active makes edits");
+        assert!(
+            self.ha == HaState::Active,
+            "only the active NameNode may write edits"
+        );
         // The edit that ends an upgrade is itself stored in the old version.
         let version = self.state.format.version;
         let txid = self.state.apply(&edit, &mut self.effects);

@@ -281,11 +281,13 @@ impl Namesystem {
             // The client only needs the reply's txid, and the barrier holds the reply until that
             // txid is committed.
             Request::Msync => Ok(Response::Done),
-            Request::GetServiceState => unreachable!("answered before, in every state"),
+            Request::GetServiceState => unreachable!("handled earlier, regardless of the HA state"),
             Request::GetContentSummary { .. }
             | Request::GetQuotaUsage { .. }
             | Request::Delete { .. }
-            | Request::Rename { .. } => unreachable!("calls that may walk are not dispatched"),
+            | Request::Rename { .. } => {
+                unreachable!("calls that may need a walk are handled in begin_call")
+            }
         }
     }
 
@@ -361,7 +363,7 @@ fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
     };
     if named > NAMED_DATANODES_MAX {
         return Err(invalid(format!(
-            "{} may name at most {NAMED_DATANODES_MAX} DataNodes, not {named}",
+            "{} accepts at most {NAMED_DATANODES_MAX} DataNodes, but the request lists {named}",
             request.name()
         )));
     }
@@ -412,7 +414,7 @@ fn refused(message: String) -> Fault {
 
 fn reused_call_id(request: &Request) -> Fault {
     let message = format!(
-        "the id of this {} was already used for a different call",
+        "the call ID of this {} request was already used for a different call",
         request.name()
     );
     Fault::new(FaultClass::BadRequest, message)

@@ -20,7 +20,7 @@ impl Owners {
 
     /// Adds a new pair and returns its number.
     pub(crate) fn add(&mut self, owner: &str, group: &str) -> u32 {
-        let number = u32::try_from(self.pairs.len()).expect("fewer owners than 2^32");
+        let number = u32::try_from(self.pairs.len()).expect("there are fewer than 2^32 owners");
         self.pairs.push((String::from(owner), String::from(group)));
         self.index
             .entry(String::from(owner))

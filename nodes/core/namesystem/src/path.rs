@@ -375,7 +375,7 @@ mod tests {
                 let parent = resolved.parent().map(|parent| parent.id);
                 (resolved.target().map(|target| target.id), parent)
             };
-            let name = to.rsplit('/').next().expect("the last one");
+            let name = to.rsplit('/').next().expect("a path has a last component");
             match (place(from), place(to)) {
                 (_, (None, Some(parent))) if random >> 63 == 0 => {
                     newest = InodeId(newest.0 + 1);
@@ -406,6 +406,6 @@ mod tests {
                 found += usize::from(ids(&tree).len() > 3);
             }
         }
-        assert!(found > 500, "{found} deep paths");
+        assert!(found > 500, "only {found} deep paths were tested");
     }
 }

@@ -278,7 +278,7 @@ impl RetryCache {
     /// Returns the outcome of a call that has already run.
     pub(crate) fn get(&self, client: ClientId, call: CallId) -> Option<&RetryEntry> {
         let number = self.index.get(&client)?.get(call)? - self.base;
-        let number = usize::try_from(number).expect("bounded by the cache's size");
+        let number = usize::try_from(number).expect("the index is bounded by the cache size");
         Some(&self.chunks[number / CHUNK][number % CHUNK])
     }
 

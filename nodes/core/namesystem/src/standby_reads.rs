@@ -111,7 +111,7 @@ impl Namesystem {
         if self.waiting_reads() >= self.config.standby_reads_max || held + bytes > WAITING_BYTES_MAX
         {
             let fault = self.redirect_to_active(format!(
-                "{} reads of {held} bytes wait for edits already (standby_reads_max)",
+                "{} reads ({held} bytes) are already waiting for edits (standby_reads_max)",
                 self.waiting_reads()
             ));
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
@@ -140,7 +140,7 @@ impl Namesystem {
     pub(crate) fn expire_standby_reads(&mut self, now: Tick) {
         while let Some((ticket, seen)) = self.standby_reads.pop_expired(now) {
             let fault = self.redirect_to_active(format!(
-                "the client has seen txid {seen}, {} is applied here",
+                "the client has seen txid {seen}, but this NameNode has only applied {}",
                 self.applied()
             ));
             self.barrier.send(ticket, Answer::Client(Err(fault)));
@@ -152,7 +152,7 @@ impl Namesystem {
         for ((_, ticket), _) in core::mem::take(&mut self.standby_reads).waiting {
             let fault = Fault::new(
                 FaultClass::Retry,
-                format!("{} becomes active; try again", self.config.name),
+                format!("{} is becoming active; try again", self.config.name),
             );
             self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
@@ -181,7 +181,7 @@ impl Namesystem {
         {
             // The block reports may not have reached this NameNode yet (HDFS-13924).
             outcome =
-                Err(self.redirect_to_active(format!("no good replica of {id} is known here")));
+                Err(self.redirect_to_active(format!("it knows of no healthy replica of {id}")));
         }
         let txid = self.applied();
         let answer = outcome.map(|response| Reply { txid, response });
@@ -190,7 +190,7 @@ impl Namesystem {
 
     fn redirect_to_active(&self, why: String) -> Fault {
         let message = format!(
-            "{} is {}: {why}; ask the active NameNode",
+            "{} is {}: {why}; use the active NameNode",
             self.config.name, self.ha
         );
         Fault::new(FaultClass::Standby, message).with_hint(self.active_hint.clone())

@@ -106,7 +106,7 @@ impl Tree {
         self.inodes
             .page(id)
             .and_then(|page| page.name(slot(id)))
-            .expect("children exist")
+            .expect("every directory entry has an inode")
     }
 
     /// Looks up a directory entry by name.
@@ -114,7 +114,7 @@ impl Tree {
         let name_of = |id| {
             let page = self.inodes.page(id);
             let name = page.and_then(|page| page.name_with_prefetch(slot(id)));
-            name.expect("children exist")
+            name.expect("every directory entry has an inode")
         };
         let id = directory.children()?.get(name.as_bytes(), name_of)?;
         self.get(InodeId(id))
@@ -142,7 +142,10 @@ impl Tree {
             .into_iter()
             .flat_map(|(children, place)| children.from(place))
             .skip(skip)
-            .map(|id| self.get(InodeId(id)).expect("children exist"));
+            .map(|id| {
+                self.get(InodeId(id))
+                    .expect("every directory entry has an inode")
+            });
         (left - skip, entries)
     }
 
@@ -155,14 +158,17 @@ impl Tree {
             .children()
             .into_iter()
             .flat_map(Children::iter)
-            .map(|id| self.get(InodeId(id)).expect("children exist"))
+            .map(|id| {
+                self.get(InodeId(id))
+                    .expect("every directory entry has an inode")
+            })
     }
 
     /// Returns an inode's owner and group.
     pub(crate) fn owner(&self, inode: InodeRef<'_>) -> (&str, &str) {
         self.owners
             .get(inode.owner())
-            .expect("owner numbers come from the table")
+            .expect("the owner number is in the table")
     }
 
     /// Returns the number assigned to an (owner, group) pair, adding the pair if it is new.
@@ -218,7 +224,7 @@ impl Tree {
     /// Panics if the parent is not a directory or if the name or ID is already in use, which
     /// indicates an invalid edit.
     pub(crate) fn insert(&mut self, parent: InodeId, id: InodeId, name: &str, mut inode: Inode) {
-        assert!(self.inode(id.0).is_none(), "inode {id} exists already");
+        assert!(self.inode(id.0).is_none(), "inode {id} already exists");
         inode.parent = parent.0;
         self.place(id, name, inode);
         self.link(parent, id, name);
@@ -236,13 +242,15 @@ impl Tree {
         let place = directory.inode.children().map(|children| {
             match children.find(name.as_bytes(), |id| self.name_bytes(id)) {
                 Err(place) => place,
-                Ok((_, other)) => panic!("name {name} of {id} in {parent} is taken by {other}"),
+                Ok((_, other)) => panic!("cannot link inode {id} as {name} in {parent}: the name is already used by {other}"),
             }
         });
         let mut directory = self.get_mut(parent);
         match place {
             Some(place) => {
-                let children = directory.children().expect("a place is among some");
+                let children = directory
+                    .children()
+                    .expect("the position was found in a non-empty directory");
                 children.insert(place, id.0, name.as_bytes());
             }
             None => directory.set_children(Some(Children::one(id.0, name.as_bytes()))),
@@ -257,15 +265,18 @@ impl Tree {
             .unwrap_or_else(|| panic!("inode {id} does not exist"));
         assert!(id != InodeId::ROOT, "the root has no parent");
         let parent = InodeId(entry.inode.parent());
-        let directory = self.get(parent).expect("parents exist");
+        let directory = self.get(parent).expect("the parent exists");
         let (place, found) = directory
             .inode
             .children()
             .and_then(|children| children.find(entry.name, |id| self.name_bytes(id)).ok())
-            .expect("a parent lists its children");
-        assert!(found == id.0, "a parent lists its children");
+            .expect("the parent lists its child");
+        assert!(
+            found == id.0,
+            "the parent's entry refers to a different inode"
+        );
         let list = self.get_mut(parent).children();
-        let list = list.expect("it holds the child");
+        let list = list.expect("the parent contains the child");
         list.remove(place);
         if list.len() == 0 {
             self.get_mut(parent).set_children(None);
@@ -277,7 +288,7 @@ impl Tree {
     pub(crate) fn rename(&mut self, id: InodeId, to_parent: InodeId, to_name: &str) -> InodeId {
         assert!(
             !self.is_within(to_parent, id),
-            "inode {id} cannot move below itself"
+            "cannot move inode {id} into its own subtree"
         );
         let from_parent = self.unlink(id);
         self.inodes
@@ -367,7 +378,7 @@ impl Tree {
                 self.detach(InodeId(path[depth_max / 2]));
                 return false;
             }
-            let inode = self.inode(at).expect("children exist");
+            let inode = self.inode(at).expect("every directory entry has an inode");
             let Some(children) = inode.children() else {
                 self.remove_leaf(at, left, &mut removed);
                 path.pop();
@@ -380,7 +391,7 @@ impl Tree {
             last_ids.extend(children.last_ids());
             let mut gone = 0;
             for id in last_ids.iter().rev() {
-                let child = self.inode(*id).expect("children exist");
+                let child = self.inode(*id).expect("every directory entry has an inode");
                 if child.child_count() > 0 {
                     path.push(*id);
                     break;
@@ -403,8 +414,13 @@ impl Tree {
         left: &mut u64,
         removed: &mut impl FnMut(InodeId, InodeRef<'_>),
     ) {
-        let page = self.inodes.page_mut(id).expect("looked at by the caller");
-        let (inode, _) = page.raw(slot(id)).expect("looked at by the caller");
+        let page = self
+            .inodes
+            .page_mut(id)
+            .expect("the caller checked that the inode exists");
+        let (inode, _) = page
+            .raw(slot(id))
+            .expect("the caller checked that the inode exists");
         let mut blocks = 0;
         match inode.file() {
             None => self.counts.directories -= 1,
@@ -427,7 +443,7 @@ impl Tree {
         }
         let directory = InodeId(directory);
         let children = self.get_mut(directory).children();
-        let children = children.expect("it had as many entries");
+        let children = children.expect("the directory has at least `count` entries");
         children.drop_last(count);
         if children.len() == 0 {
             self.get_mut(directory).set_children(None);

@@ -147,7 +147,7 @@ impl Namesystem {
         self.require_active()?;
         self.require_format(FormatVersion::NEXT, "a note")?;
         if text.len() > hadal_proto::client::NAME_LEN_MAX {
-            let message = format!("a note of {} bytes is too long", text.len());
+            let message = format!("the note is too long ({} bytes)", text.len());
             return Err(Fault::new(
                 hadal_proto::FaultClass::InvalidArgument,
                 message,
@@ -169,15 +169,17 @@ impl Namesystem {
         // The version does not increase if any node was still running old software when the last
         // upgrade was finalized.
         let remedy = match self.state.format.upgrade {
-            Some(_) => "finish the rolling upgrade first (hadal dfsadmin -rollingUpgrade finalize)",
+            Some(_) => {
+                "finalize the rolling upgrade first (hadal dfsadmin -rollingUpgrade finalize)"
+            }
             None => {
-                "once all nodes run the new software, begin a rolling upgrade and finalize it (hadal dfsadmin -rollingUpgrade)"
+                "once all nodes run the new software, start and finalize a rolling upgrade (hadal dfsadmin -rollingUpgrade)"
             }
         };
         Err(Fault::new(
             hadal_proto::FaultClass::Unsupported,
             format!(
-                "{what} needs format version {since}, and the namespace is stored in version {version}: {remedy}"
+                "{what} requires format version {since}, but the namespace uses version {version}: {remedy}"
             ),
         ))
     }

@@ -118,7 +118,9 @@ impl Walker {
                 self.begin(checker, visit)?;
                 continue;
             };
-            let directory = tree.get(at.directory).expect("the tree is the same");
+            let directory = tree
+                .get(at.directory)
+                .expect("the tree does not change during a walk");
             let mut below = None;
             while let Some((id, next)) = directory
                 .inode
@@ -129,10 +131,12 @@ impl Walker {
                 at.next = next;
                 *budget -= 1;
                 if at.sticky {
-                    let child = tree.get(InodeId(id)).expect("children exist");
+                    let child = tree
+                        .get(InodeId(id))
+                        .expect("every directory entry has an inode");
                     checker.sticky(directory, child)?;
                 }
-                let inode = tree.inode(id).expect("children exist");
+                let inode = tree.inode(id).expect("every directory entry has an inode");
                 match inode.file() {
                     Some(file) => {
                         *budget = budget.saturating_sub(file.blocks.len() as u64);
@@ -147,7 +151,7 @@ impl Walker {
             }
             match below {
                 Some(id) => {
-                    let entry = tree.get(id).expect("children exist");
+                    let entry = tree.get(id).expect("every directory entry has an inode");
                     self.enter(checker, entry, true)?;
                 }
                 None if *budget > 0 => {
@@ -173,7 +177,7 @@ impl Walker {
             // from the check.
             if let Some(rights) = self.rights {
                 let parent = InodeId(entry.inode.parent());
-                let parent = tree.get(parent).expect("parents exist");
+                let parent = tree.get(parent).expect("the parent exists");
                 checker.need(parent, rights.access)?;
                 if is_sticky(parent, rights) {
                     checker.sticky(parent, entry)?;

@@ -182,7 +182,7 @@ impl Walks {
             return Ok(());
         }
         let message = format!(
-            "{own} calls of user {user} that look at large directories wait already, of {} in all; try again later",
+            "too many calls on large directories are queued ({own} from user {user}, {} in total); try again later",
             self.waiting.len()
         );
         let fault = Fault::new(FaultClass::Busy, message).with_value(RETRY_AFTER_MS);
@@ -358,7 +358,7 @@ impl Namesystem {
         } = pending;
         if checked.rounds > ROUNDS_MAX {
             let message = format!(
-                "{} keeps changing while its permissions are checked; try again",
+                "{} kept changing while its permissions were being checked; try again",
                 self.state.tree.path_of(checked.top)
             );
             let fault = Fault::new(FaultClass::Busy, message).with_value(RETRY_AFTER_MS);

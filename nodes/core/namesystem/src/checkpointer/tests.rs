@@ -48,7 +48,7 @@ fn simulate(
             }
         }
         let next = policy.poll_timeout().expect("standby");
-        assert!(next > at(now), "polled without end at {now}");
+        assert!(next > at(now), "the policy is busy-looping at {now}");
         now = next.as_ms();
         if now > to {
             return (saved, tried);
@@ -68,7 +68,11 @@ fn edit_count_and_period_trigger_checkpoints() {
         policy.poll_command(at(2 * MINUTE), TxId(1_000_000)),
         Some(CheckpointCommand::Save)
     );
-    assert_eq!(policy.poll_timeout(), None, "one at a time");
+    assert_eq!(
+        policy.poll_timeout(),
+        None,
+        "only one checkpoint may run at a time"
+    );
     policy.handle_saved(at(3 * MINUTE), TxId(1_000_000));
     assert_eq!(
         policy.poll_command(at(3 * MINUTE), TxId(1_000_000)),
@@ -145,7 +149,7 @@ fn a_namenode_that_is_down_causes_no_extra_images() {
     // The standby is not primary until the quiet period ends, so it does not upload the first
     // image.
     assert_eq!(to(0), saved.len() - usize::from(to(0) < saved.len()));
-    assert!(to(1) <= 2 * saved.len() + 8, "{} tries", to(1));
+    assert!(to(1) <= 2 * saved.len() + 8, "{} attempts", to(1));
     let (saved, tried) = simulate(&mut policy, 10 * HOUR, 12 * HOUR, |_| {
         UploadOutcome::Published
     });
@@ -158,7 +162,7 @@ fn one_image_per_period_when_all_others_are_down() {
     let mut policy = policy(2);
     let (saved, tried) = simulate(&mut policy, 0, 10 * HOUR, |_| UploadOutcome::Failed);
     assert!((9..=10).contains(&saved.len()), "{saved:?}");
-    assert!(tried.len() <= 60, "{} tries", tried.len());
+    assert!(tried.len() <= 60, "{} attempts", tried.len());
 }
 
 /// Only one of two standbys uploads. The second takes over once the first has been silent for the
@@ -167,7 +171,10 @@ fn one_image_per_period_when_all_others_are_down() {
 fn one_standby_uploads_until_it_falls_silent() {
     let mut first = policy(2);
     let (_, tried) = simulate(&mut first, 0, 89 * MINUTE, |_| UploadOutcome::Published);
-    assert!(tried.is_empty(), "quiet for 90 minutes");
+    assert!(
+        tried.is_empty(),
+        "no uploads expected during the 90-minute quiet period"
+    );
     let (_, tried) = simulate(&mut first, 89 * MINUTE, 2 * HOUR, |_| {
         UploadOutcome::Published
     });
@@ -207,7 +214,7 @@ fn unwanted_images_are_rejected() {
     assert_eq!(
         policy.check_offer(at(0), TxId(12)),
         Ok(()),
-        "the first is welcome"
+        "the first image must be accepted"
     );
     policy.handle_received(at(HOUR), TxId(12));
     assert_eq!(

@@ -219,7 +219,7 @@ impl ImageLoader {
         self.outstanding = self
             .outstanding
             .checked_sub(1)
-            .expect("something was begun");
+            .expect("a work item is outstanding");
         match done.0? {
             Done::Inodes(done) => self.take_inodes(done),
             Done::Directories(done) => self.take_directories(done),
@@ -240,7 +240,7 @@ impl ImageLoader {
                 let (owner, group) = (input.text()?, input.text()?);
                 let pairs = self.tree.owners().pairs().len();
                 if self.tree.intern(owner, group) as usize != pairs {
-                    return Err(input.malformed("repeated owner"));
+                    return Err(input.malformed("owner (duplicate)"));
                 }
             }
             Section::OpenFiles => {
@@ -263,7 +263,7 @@ impl ImageLoader {
             Section::Storages => {
                 let storage = locations::read_storage(input)?;
                 if self.storages.len() >= locations::STORAGES_MAX {
-                    return Err(input.malformed("number of storages"));
+                    return Err(input.malformed("storage count"));
                 }
                 self.storages.push(storage);
             }
@@ -275,7 +275,7 @@ impl ImageLoader {
     fn end_sections_before(&mut self, section: Section) -> Result<(), ImageError> {
         assert!(
             self.outstanding == 0 || section == self.after,
-            "what is under way of a section is taken before the next begins"
+            "all results for a section must be merged before the next section begins"
         );
         if section > Section::Directories {
             self.end_directory();
@@ -293,7 +293,7 @@ impl ImageLoader {
         if done.first <= self.last_inode {
             return Err(ImageError::Malformed {
                 section: Section::Inodes,
-                what: "inode id",
+                what: "inode ID",
             });
         }
         self.last_inode = done.last;
@@ -316,7 +316,7 @@ impl ImageLoader {
             if run.directory < self.directory {
                 return Err(ImageError::Malformed {
                     section: Section::Directories,
-                    what: "order of directories",
+                    what: "directory order",
                 });
             }
             self.end_directory();
@@ -432,7 +432,10 @@ impl ImageLoader {
                 self.take(work.run())?;
             }
         }
-        assert!(self.outstanding == 0, "what is under way is taken first");
+        assert!(
+            self.outstanding == 0,
+            "all results must be merged before finishing"
+        );
         let header = self.header.take().ok_or(ImageError::NoHeader)?;
         let counts = self.tree.counts;
         let root = self.tree.get(InodeId::ROOT);

@@ -72,7 +72,7 @@ impl<'a> LocationCursor<'a> {
     pub(crate) fn next_block(&mut self, places: &mut Vec<u32>) -> Result<(), ImageError> {
         let count = self.input.number()?;
         if count > LOCATIONS_MAX {
-            return Err(self.input.malformed("number of locations"));
+            return Err(self.input.malformed("location count"));
         }
         places.clear();
         for _ in 0..count {

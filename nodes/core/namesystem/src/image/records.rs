@@ -257,7 +257,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn wide(&mut self) -> Result<u128, ImageError> {
         let bytes = self.take(16)?;
         Ok(u128::from_le_bytes(
-            bytes.try_into().expect("sixteen were taken"),
+            bytes.try_into().expect("the slice is 16 bytes long"),
         ))
     }
 

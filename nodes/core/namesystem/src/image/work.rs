@@ -79,7 +79,7 @@ fn inodes(chunk: &Bytes, owners: usize, last_inode: u64) -> Result<Inodes, Image
         let before = id;
         id = id.saturating_add(step);
         if step == 0 || id > last_inode {
-            return Err(input.malformed("inode id"));
+            return Err(input.malformed("inode ID"));
         }
         if id / PAGE_IDS != before / PAGE_IDS {
             done.end_page(before, &mut page);
@@ -150,7 +150,7 @@ fn directories(chunk: &Bytes, tree: &Tree) -> Result<Directories, ImageError> {
         if directory != at.directory {
             done.end_run(&mut at, tree)?;
             if directory < at.directory {
-                return Err(input.malformed("order of directories"));
+                return Err(input.malformed("directory order"));
             }
             at.directory = directory;
         }

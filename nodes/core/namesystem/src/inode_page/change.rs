@@ -107,7 +107,7 @@ impl FileMut<'_> {
     /// Returns a read-only view of the file.
     pub(crate) fn read(&self) -> FileRef<'_> {
         let inode = self.0.page.inode(self.0.at);
-        inode.file().expect("it is one")
+        inode.file().expect("a FileMut always refers to a file")
     }
 
     /// Sets the replication factor.
@@ -136,7 +136,7 @@ impl FileMut<'_> {
                     .overflow()
                     .map(|overflow| &mut page.overflow[overflow]);
                 let Some(Overflow::Blocks(blocks)) = overflow else {
-                    unreachable!("a long file has blocks elsewhere");
+                    unreachable!("a multi-block file stores its blocks in the overflow list");
                 };
                 blocks.push(block);
                 return;
@@ -158,7 +158,7 @@ impl FileMut<'_> {
             }
             Some(overflow) => {
                 let Overflow::Blocks(blocks) = &mut page.overflow[overflow] else {
-                    unreachable!("a long file has blocks elsewhere");
+                    unreachable!("a multi-block file stores its blocks in the overflow list");
                 };
                 blocks.pop();
                 if let [only] = blocks[..] {

@@ -147,7 +147,7 @@ fn page_matches_model_under_random_operations() {
             model.insert(slot, made);
             continue;
         };
-        let mut inode = page.get_mut(slot).expect("the model has it");
+        let mut inode = page.get_mut(slot).expect("the inode exists in the model");
         match (what, &mut known.content) {
             (0, _) => {
                 assert!(page.remove(slot) && !page.remove(slot));
@@ -196,7 +196,7 @@ fn page_matches_model_under_random_operations() {
                     ..
                 },
             ) => {
-                let mut file = inode.file().expect("the model has a file");
+                let mut file = inode.file().expect("the inode is a file in the model");
                 match what {
                     7..=10 => {
                         file.push_block(block(value));
@@ -321,7 +321,10 @@ fn page_holds_maximum_length_names() {
 fn block_lists_grow_and_shrink() {
     let mut page = InodePage::default();
     page.insert(9, file(BlockList::Empty), "a");
-    let mut list = page.get_mut(9).and_then(InodeMut::file).expect("a file");
+    let mut list = page
+        .get_mut(9)
+        .and_then(InodeMut::file)
+        .expect("the inode is a file");
     for id in 0..4 {
         list.push_block(block(id));
         assert_eq!(list.read().blocks.last(), Some(block(id)));

@@ -144,7 +144,10 @@ impl Namesystem {
                 response
             }
         };
-        debug_assert_eq!(committed.counters.txid, txid, "reads change nothing");
+        debug_assert_eq!(
+            committed.counters.txid, txid,
+            "a read must not modify the state"
+        );
         committed_view.keep(committed);
         self.committed_view = Some(committed_view);
         match response {
@@ -159,7 +162,7 @@ impl Namesystem {
             Fault::new(
                 FaultClass::Busy,
                 format!(
-                    "{} calls wait for the journal, and no more may; try again",
+                    "too many calls ({}) are waiting for the journal; try again",
                     self.barrier.awaiting_commit()
                 ),
             )
@@ -179,7 +182,7 @@ impl Namesystem {
                 return Err(Unanswered::Fault(Fault::new(
                     FaultClass::BadRequest,
                     format!(
-                        "{} needs a client id of its own, not {}",
+                        "{} requires a unique client ID, but {} is reserved",
                         request.name(),
                         context.client()
                     ),
@@ -213,7 +216,7 @@ impl Namesystem {
         {
             assert!(
                 entry.outcome.repeats(retry, &response),
-                "the call table says {retry:?}, but the answer is {response:?}"
+                "the call table specifies {retry:?}, but the response is {response:?}"
             );
         }
         Ok(Reply {
@@ -302,7 +305,7 @@ impl Namesystem {
                 generation_stamp,
                 pipeline,
             } => self.confirm_append(wall_ms, block, generation_stamp, &pipeline),
-            other => unreachable!("{} makes no edit", other.name()),
+            other => unreachable!("{} does not write an edit", other.name()),
         }
     }
 

@@ -20,7 +20,7 @@ impl Namesystem {
         assert_eq!(
             next_txid,
             self.applied().next(),
-            "the journal's tail is applied before the role is taken"
+            "the journal tail must be applied before becoming active"
         );
         self.fail_standby_reads();
         self.ha = HaState::Active;
@@ -64,7 +64,7 @@ impl Namesystem {
                 },
             );
         }
-        let message = format!("{} lost the active role; try again", self.config.name);
+        let message = format!("{} is no longer active; try again", self.config.name);
         let lost = Fault::new(FaultClass::Retry, message);
         for ticket in self.held_recoveries.take_all() {
             self.barrier.send(ticket, Answer::Client(Err(lost.clone())));
@@ -98,7 +98,7 @@ impl Namesystem {
         Fault::new(
             FaultClass::Retry,
             format!(
-                "{} lost the active role before the outcome was known; try again at the new active NameNode",
+                "{} lost the active role before the outcome was known; retry on the new active NameNode",
                 self.config.name
             ),
         )
@@ -123,7 +123,7 @@ impl Namesystem {
         let follows = |state| matches!(state, HaState::Standby | HaState::Observer);
         assert!(
             follows(self.ha) && follows(state),
-            "{} does not become {state} by an order to follow",
+            "cannot switch from {} to {state}: both must be standby or observer",
             self.ha
         );
         self.ha = state;
@@ -148,7 +148,7 @@ impl Namesystem {
             HaState::Standby | HaState::Observer => Err(Fault::new(
                 FaultClass::Standby,
                 format!(
-                    "Operation category READ or WRITE is not supported in state {} of {}; ask the active NameNode{}{}{}",
+                    "Operation category READ or WRITE is not supported in state {} of {}; use the active NameNode{}{}{}",
                     self.ha,
                     self.config.name,
                     if self.active_hint.is_empty() { "" } else { ", " },

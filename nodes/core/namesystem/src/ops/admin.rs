@@ -70,7 +70,7 @@ impl Namesystem {
                 limit,
             } => self.get_blocks(datanode, after, min_bytes, limit),
             Request::FindBlock { block } => self.find_block(block),
-            Request::NamespaceDigest => unreachable!("begun by the only caller"),
+            Request::NamespaceDigest => unreachable!("handle_admin starts the digest itself"),
             Request::SaveNamespace
             | Request::RefreshNodes
             | Request::RefreshUserToGroupsMappings
@@ -88,7 +88,7 @@ impl Namesystem {
             | Request::ShutdownDatanode { .. }
             | Request::EvictWriters => Err(Fault::new(
                 FaultClass::Unsupported,
-                format!("{} is not for a NameNode", request.name()),
+                format!("{} is not supported on a NameNode", request.name()),
             )),
         }
     }
@@ -96,7 +96,7 @@ impl Namesystem {
     fn set_balancer_bandwidth(&mut self, bytes_per_s: u64) -> Result<Response, Fault> {
         self.require_active()?;
         if bytes_per_s == 0 {
-            let message = "the balancing bandwidth is 0 bytes per second: give at least 1";
+            let message = "the balancer bandwidth must be at least 1 byte per second";
             return Err(Fault::new(FaultClass::InvalidArgument, message));
         }
         self.blocks.set_balancer_bandwidth(bytes_per_s);
@@ -116,7 +116,7 @@ impl Namesystem {
             .blocks
             .movable_blocks(datanode, after, min_bytes, limit as usize);
         let page = page.ok_or_else(|| {
-            let message = format!("no live DataNode has the identity {datanode}");
+            let message = format!("no live DataNode has the UUID {datanode}");
             Fault::new(FaultClass::NotFound, message)
         })?;
         Ok(Response::Blocks { page })
@@ -126,7 +126,7 @@ impl Namesystem {
     fn find_block(&self, block: BlockId) -> Result<Response, Fault> {
         self.require_active()?;
         let stored = self.blocks.stored(block).ok_or_else(|| {
-            let message = format!("no file has the block {block}");
+            let message = format!("block {block} does not belong to any file");
             Fault::new(FaultClass::NotFound, message)
         })?;
         Ok(Response::BlockOf {
@@ -147,7 +147,7 @@ impl Namesystem {
                     _ => ", open for write",
                 };
                 node.held_up.push(format!(
-                    "{path} ({}: {} of {} replicas on DataNodes that stay{open})",
+                    "{path} ({}: {} of {} replicas on remaining DataNodes{open})",
                     stored.block, held.staying, held.needed
                 ));
             }

@@ -23,8 +23,15 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         let inode = self.check_append(context, path)?;
         self.recover_for(context, path, inode, Opening::Append)?;
-        let entry = self.state.tree.get(inode).expect("resolved just now");
-        let file = entry.inode.file().expect("checked to be a file");
+        let entry = self
+            .state
+            .tree
+            .get(inode)
+            .expect("the path was just resolved");
+        let file = entry
+            .inode
+            .file()
+            .expect("the inode was checked to be a file");
         let (last, block_size) = (file.blocks.last(), file.block_size);
         if let Some(last) = last {
             self.check_append_to(path, last)?;
@@ -90,8 +97,9 @@ impl Namesystem {
             return Err(Fault::new(
                 FaultClass::NotReplicatedYet,
                 format!(
-                    "append: lastBlock={last} of src={path} is not sufficiently replicated yet: {live} of {wanted} \
-                     replicas are reported; try again when its DataNodes are back"
+                    "append: lastBlock={last} of src={path} is not sufficiently replicated yet: \
+                     {live} of {wanted} replicas have been reported; try again once its \
+                     DataNodes are available"
                 ),
             ));
         }
@@ -101,8 +109,12 @@ impl Namesystem {
     /// Builds the response to an append after the file has been opened. `reopened` is 0 if the last
     /// block stayed closed.
     fn appended(&self, inode: InodeId, reopened: BlockId, writer_host: Option<IpAddr>) -> Response {
-        let entry = self.state.tree.get(inode).expect("looked at by the caller");
-        let file = entry.inode.file().expect("only files are appended to");
+        let entry = self
+            .state
+            .tree
+            .get(inode)
+            .expect("the caller checked that the inode exists");
+        let file = entry.inode.file().expect("only files can be appended to");
         let last = file.blocks.last();
         let reopened = last
             .filter(|last| last.id == reopened && !self.blocks.is_complete(last.id))
@@ -138,7 +150,7 @@ impl Namesystem {
         Err(Fault::new(
             FaultClass::LeaseExpired,
             format!(
-                "the file this call opened for append before (inode {inode}) is no longer open"
+                "the file that this call originally opened for append (inode {inode}) is no longer open"
             ),
         ))
     }

@@ -49,7 +49,7 @@ impl Namesystem {
         for name in [owner, group] {
             if name.len() > NAME_LEN_MAX {
                 return Err(invalid(format!(
-                    "owner or group name of {} bytes, limit {NAME_LEN_MAX}",
+                    "the owner or group name is {} bytes long, but the limit is {NAME_LEN_MAX}",
                     name.len()
                 )));
             }
@@ -57,7 +57,7 @@ impl Namesystem {
         let inode = self.owned(context, path)?;
         self.checker(context.caller).chown(owner, group)?;
         let tree = &self.state.tree;
-        let entry = tree.get(inode).expect("resolved just now");
+        let entry = tree.get(inode).expect("the path was just resolved");
         let (old_owner, old_group) = tree.owner(entry.inode);
         let now = |new: &str, old: &str| if new.is_empty() { old } else { new }.to_string();
         let op = EditOp::SetOwner {
@@ -79,7 +79,7 @@ impl Namesystem {
         for time_ms in [modified_ms, accessed_ms].into_iter().flatten() {
             if time_ms > U48::MAX {
                 return Err(invalid(format!(
-                    "time {time_ms} ms is beyond the year 10000"
+                    "timestamp {time_ms} ms is beyond the year 10000"
                 )));
             }
         }
@@ -103,7 +103,12 @@ impl Namesystem {
     /// is recent enough.
     pub(crate) fn record_access(&mut self, wall_ms: u64, inode: InodeId) {
         let precision_ms = self.config.access_time_precision_ms;
-        let file = self.state.tree.get(inode).expect("opened just now").inode;
+        let file = self
+            .state
+            .tree
+            .get(inode)
+            .expect("the file was just opened")
+            .inode;
         let is_due = precision_ms > 0 && wall_ms.saturating_sub(file.accessed_ms()) > precision_ms;
         if is_due && !self.blocks.in_safe_mode() {
             let op = EditOp::SetTimes {

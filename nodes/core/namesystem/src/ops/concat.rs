@@ -58,7 +58,10 @@ impl Namesystem {
         let checker = self.checker(context.caller);
         let resolved = checker.resolve_for(target, Intent::Write, Access::target(WRITE))?;
         let joined = resolved.require_file()?;
-        let into = joined.inode.file().expect("required to be a file");
+        let into = joined
+            .inode
+            .file()
+            .expect("the inode was checked to be a file");
         if into.is_open {
             return Err(illegal(format!(
                 "concat: target file {target} is under construction"
@@ -99,7 +102,9 @@ impl Namesystem {
     ) -> Result<(InodeId, usize), Fault> {
         let (tree, checker) = (&self.state.tree, self.checker(context.caller));
         let joined = resolved.last();
-        let directory = resolved.parent().expect("a file is in a directory");
+        let directory = resolved
+            .parent()
+            .expect("a file always has a parent directory");
         let Some(entry) = sibling_file(tree, resolved, source) else {
             // The call is going to fail, so it is fine to do a full lookup to find the right error.
             let elsewhere = checker.resolve_for(source, Intent::Write, Access::target(READ))?;
@@ -116,7 +121,10 @@ impl Namesystem {
             checker.sticky(directory, entry)?;
             checker.need(directory, WRITE)?;
         }
-        let file = entry.inode.file().expect("required to be a file");
+        let file = entry
+            .inode
+            .file()
+            .expect("the inode was checked to be a file");
         if entry.id == joined.id {
             return Err(illegal(format!(
                 "concat: the src file {source} is the same with the target file {resolved}"
@@ -127,7 +135,10 @@ impl Namesystem {
                 "concat: source file {source} is invalid or empty or underConstruction"
             )));
         }
-        let into = joined.inode.file().expect("required to be a file");
+        let into = joined
+            .inode
+            .file()
+            .expect("the inode was checked to be a file");
         let (theirs, ours) = (file.block_size, into.block_size);
         if theirs > ours {
             return Err(illegal(format!(

@@ -81,7 +81,7 @@ impl Namesystem {
         // Build the response from the edit, just as for a retried call, so that the two responses
         // are identical.
         let Some(Outcome::Created(file)) = outcome_of(&edit) else {
-            unreachable!("a create by a client has this outcome");
+            unreachable!("a client's create edit always has a Created outcome");
         };
         self.edit(context, edit.op);
         let block = if new.first_block {

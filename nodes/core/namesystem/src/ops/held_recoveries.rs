@@ -25,7 +25,7 @@ pub(crate) struct HeldRecoveries(BTreeMap<InodeId, (u64, Tick)>);
 impl HeldRecoveries {
     fn hold(&mut self, now: Tick, inode: InodeId, ticket: u64) {
         let earlier = self.0.insert(inode, (ticket, now.after_ms(HOLD_MS)));
-        debug_assert!(earlier.is_none(), "a block enters recovery once");
+        debug_assert!(earlier.is_none(), "a block can enter recovery only once");
     }
 
     fn take(&mut self, inode: InodeId) -> Option<u64> {

@@ -47,7 +47,7 @@ impl Namesystem {
         let issued = self.state.counters.generation_stamp;
         if generation_stamp <= block.generation_stamp || generation_stamp > issued {
             return Err(invalid(format!(
-                "cannot append to {block} under stamp {generation_stamp}: it must be newer, and at most {issued}"
+                "cannot append to {block} with generation stamp {generation_stamp}: it must be newer than the block's and at most {issued}"
             )));
         }
         let renewed = Block {
@@ -60,7 +60,7 @@ impl Namesystem {
         }
         let inode = self.check_reopened(block)?;
         if self.state.leases.kept_stamp(inode) != Some(block.generation_stamp) {
-            return Err(invalid(format!("no append to {block} has begun")));
+            return Err(invalid(format!("no append to {block} is in progress")));
         }
         // The Go client does not forward storage IDs, so take the members from the append edit.
         let mut members = self.state.leases.pipeline(inode).to_vec();

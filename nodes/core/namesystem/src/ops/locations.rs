@@ -34,7 +34,10 @@ impl Namesystem {
         checker.traverse(&resolved, Intent::Read)?;
         let entry = resolved.require_file()?;
         checker.check(&resolved, Access::target(READ))?;
-        let file = entry.inode.file().expect("required just now");
+        let file = entry
+            .inode
+            .file()
+            .expect("the inode was checked to be a file");
         let mut locations = self.locate_range(entry.id, file, range, limit as usize, reader_host);
         // In safe mode, a block without locations may just not have been reported yet. A standby
         // redirects the reader to the active NameNode instead.

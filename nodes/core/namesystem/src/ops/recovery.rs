@@ -48,7 +48,7 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         if files.len() > RENEWED_FILES_MAX {
             return Err(super::invalid(format!(
-                "a call renews at most {RENEWED_FILES_MAX} leases, not {}",
+                "cannot renew more than {RENEWED_FILES_MAX} leases in one call (got {})",
                 files.len()
             )));
         }
@@ -137,7 +137,7 @@ impl Namesystem {
             return refuse(
                 FaultClass::AlreadyBeingCreated,
                 &format!(
-                    "{holder} is already the current lease holder. Close that stream, or, if its writer is gone, recover the lease (recoverLease)."
+                    "{holder} is already the current lease holder. Close the existing stream, or call recoverLease if the stream was lost."
                 ),
             );
         }
@@ -146,7 +146,7 @@ impl Namesystem {
             return refuse(
                 FaultClass::AlreadyBeingCreated,
                 &format!(
-                    "this file lease is currently owned by {holder}. If that writer is gone, recover the lease (recoverLease), or wait until it expires."
+                    "this file lease is currently owned by {holder}. If that writer has died, call recoverLease or wait for the lease to expire."
                 ),
             );
         }
@@ -209,8 +209,12 @@ impl Namesystem {
             self.lease_monitor.remove(inode);
             return Ok(true);
         };
-        let entry = self.state.tree.get(inode).expect("open files exist");
-        let file = entry.inode.file().expect("only files are open");
+        let entry = self
+            .state
+            .tree
+            .get(inode)
+            .expect("an open file exists in the tree");
+        let file = entry.inode.file().expect("only files can be open");
         let Some(last) = file.blocks.last() else {
             self.close(wall_ms, inode, holder, None);
             return Ok(true);
@@ -288,7 +292,7 @@ impl Namesystem {
         let truncate_to = (holder == TRUNCATE_HOLDER).then_some(last.length);
         self.blocks
             .start_recovery(now, txid, last.id, recovery_id, truncate_to)
-            .expect("checked just now");
+            .expect("check_start just succeeded");
         self.lease_monitor.back_off(now, inode);
         self.event(Event::LeaseRecoveryStarted {
             inode,

@@ -166,7 +166,10 @@ fn rename_edit(
     parent: Entry<'_>,
     target: &Resolved<'_>,
 ) -> Result<EditOp, Fault> {
-    debug_assert!(parent.inode.is_dir(), "traversal checked that");
+    debug_assert!(
+        parent.inode.is_dir(),
+        "traversal checked that the parent is a directory"
+    );
     target.check_new_name(target.components.len() - 1)?;
     Ok(EditOp::Rename {
         inode: moved.id,

@@ -34,7 +34,7 @@ impl Namesystem {
             }
             return Err(Fault::new(
                 FaultClass::NotFound,
-                format!("{block} is not known to this NameNode; its file may be deleted"),
+                format!("{block} is not known to this NameNode; its file may have been deleted"),
             ));
         };
         let inode = stored.inode;
@@ -47,7 +47,7 @@ impl Namesystem {
                 Ok(())
             } else {
                 Err(stale(format!(
-                    "{block} belongs to a closed file (inode {inode}); recovery {recovery_id} is too late"
+                    "{block} belongs to a closed file (inode {inode}); the result of recovery {recovery_id} arrived too late"
                 )))
             };
         };
@@ -64,7 +64,7 @@ impl Namesystem {
             return Err(Fault::new(
                 FaultClass::InvalidArgument,
                 format!(
-                    "recovery {recovery_id} of {block} cannot end with length {length} of block size {block_size}"
+                    "recovery {recovery_id} of {block} has an invalid result (length {length}, block size {block_size})"
                 ),
             ));
         }
@@ -77,7 +77,7 @@ impl Namesystem {
             return Err(Fault::new(
                 FaultClass::InvalidArgument,
                 format!(
-                    "recovery {recovery_id} of {block} ended with length {length}; its file is truncated to {} bytes of it",
+                    "recovery {recovery_id} of {block} ended with length {length}, but the block is being truncated to {} bytes",
                     known.length
                 ),
             ));

@@ -27,8 +27,15 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         let inode = self.check_truncate(context, path)?;
         let length_now = |namesystem: &Self| {
-            let entry = namesystem.state.tree.get(inode).expect("resolved just now");
-            let file = entry.inode.file().expect("checked to be a file");
+            let entry = namesystem
+                .state
+                .tree
+                .get(inode)
+                .expect("the path was just resolved");
+            let file = entry
+                .inode
+                .file()
+                .expect("the inode was checked to be a file");
             file.blocks.length()
         };
         // Repeating the same truncate while its recovery is running is not an error.
@@ -45,8 +52,15 @@ impl Namesystem {
                 "Cannot truncate to a larger file size. Current size: {old}, truncate size: {length}."
             )));
         }
-        let entry = self.state.tree.get(inode).expect("resolved just now");
-        let file = entry.inode.file().expect("checked to be a file");
+        let entry = self
+            .state
+            .tree
+            .get(inode)
+            .expect("the path was just resolved");
+        let file = entry
+            .inode
+            .file()
+            .expect("the inode was checked to be a file");
         let stamp = self.state.counters.generation_stamp.next();
         let recovering = truncated_block(file.blocks, length).map(|block| Block {
             generation_stamp: stamp,

@@ -123,7 +123,7 @@ impl Namesystem {
             .state
             .leases
             .holder(inode)
-            .expect("open files have one");
+            .expect("an open file has a lease holder");
         if holder != context.client() {
             return Err(expired(&format!(
                 "Client (={}) is not the lease owner (={holder})",
@@ -391,7 +391,7 @@ impl Namesystem {
             return Err(Fault::new(
                 FaultClass::NotFound,
                 format!(
-                    "{block}, allocated to this call before, is no longer the last block of {path} (inode {inode})"
+                    "{block}, which this call originally allocated, is no longer the last block of {path} (inode {inode})"
                 ),
             ));
         };
@@ -464,7 +464,7 @@ impl Namesystem {
             }
             (Some(reported), known) => {
                 return Err(refused(format!(
-                    "Cannot complete {path}: {reported} is not its last block, which is {}",
+                    "Cannot complete {path}: the client reported {reported}, but the last block is {}",
                     display_block(known)
                 )));
             }
@@ -617,7 +617,7 @@ impl Namesystem {
             || new.length > open.block_size
         {
             return Err(refused(format!(
-                "Update {last} of {path} to {new}: the stamp must be newer and handed out (at most {issued}), the length between {} and the block size {}",
+                "Update {last} of {path} to {new}: the generation stamp must be newer and already issued (at most {issued}), and the length must be between {} and the block size {}",
                 last.length, open.block_size
             )));
         }

@@ -22,7 +22,7 @@ fn appended(response: Response) -> (Option<LocatedBlock>, Option<Block>, FileSta
             last,
             status,
         } => (reopened, last, *status),
-        other => panic!("not an append's answer: {other:?}"),
+        other => panic!("expected an append response, got {other:?}"),
     }
 }
 

@@ -13,7 +13,10 @@ use hadal_types::{CallId, ClientId, HaState, TxId};
 fn replies_wait_for_the_edits_they_could_have_seen() {
     let mut world = World::new();
     let early = world.send(&root(), 1, 1, info("/"));
-    assert!(world.answer(early).is_some(), "nothing is uncommitted");
+    assert!(
+        world.answer(early).is_some(),
+        "all edits are committed, so the read must not wait"
+    );
 
     world.auto_commit = false;
     let before = world.ns.applied();
@@ -23,9 +26,15 @@ fn replies_wait_for_the_edits_they_could_have_seen() {
     let again = world.send(&root(), 1, 2, mkdirs("/a"));
     let state = world.send(&root(), 3, 1, Request::GetServiceState);
     for ticket in [made, read, failed, again] {
-        assert!(world.answer(ticket).is_none(), "ticket {ticket} left early");
+        assert!(
+            world.answer(ticket).is_none(),
+            "the reply to ticket {ticket} was sent too early"
+        );
     }
-    assert!(world.answer(state).is_some(), "who is active is no secret");
+    assert!(
+        world.answer(state).is_some(),
+        "service state queries must bypass the barrier"
+    );
     assert_eq!(world.journal.last().unwrap().0, world.ns.applied());
     world.ns.handle_committed(before);
     world.pump();
@@ -91,7 +100,11 @@ fn changes_continue_while_the_journal_syncs() {
     let tickets: Vec<u64> = (0..100)
         .map(|n| {
             let ticket = world.send(&root(), 5, n, mkdirs(&format!("/{n}")));
-            assert_eq!(world.journal.len(), edits + n as usize + 1, "its edit left");
+            assert_eq!(
+                world.journal.len(),
+                edits + n as usize + 1,
+                "the edit must be emitted immediately"
+            );
             ticket
         })
         .collect();
@@ -134,7 +147,7 @@ fn burst_of_edits_forms_one_batch() {
     }
     let Some(hadal_namesystem::Output::Edits { first: at, records }) = world.ns.poll_output()
     else {
-        panic!("edits come first");
+        panic!("expected edits as the first output");
     };
     assert_eq!((at, records.len()), (first, 50));
     assert_eq!(world.ns.poll_output(), None);
@@ -146,7 +159,10 @@ fn burst_of_edits_forms_one_batch() {
 fn stepping_down_fails_waiting_calls_and_says_whether_to_reload() {
     let mut world = World::new();
     world.mkdirs("/a");
-    assert!(!world.ns.become_standby(world.now), "all is committed");
+    assert!(
+        !world.ns.become_standby(world.now),
+        "all edits are committed, so no reload is needed"
+    );
     assert_eq!(world.ns.state(), HaState::Standby);
     let mut world = World::standby(world.ns);
     world.activate(2);
@@ -202,7 +218,10 @@ fn driver_held_replies_carry_the_txid_to_wait_for() {
     let (now, wall_ms) = (world.now, world.wall_ms);
     let request = admin::Request::RollEdits;
     world.ns.handle_admin(now, wall_ms, 9, request);
-    assert!(world.ns.waits_for_commits(), "an operator waits here");
+    assert!(
+        world.ns.waits_for_commits(),
+        "the admin reply must wait at the barrier"
+    );
     assert!(world.ns.become_standby(world.now));
     world.pump();
     assert!(world.events.contains(&Event::RepliesFailed { count: 2 }));

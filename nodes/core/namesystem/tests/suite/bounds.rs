@@ -49,7 +49,7 @@ fn overly_deep_file_is_listed_by_inode_id_until_moved_back() {
         path: "/deep".into(),
     });
     let Response::OpenFiles { files, .. } = listed else {
-        panic!("no open files: {listed:?}");
+        panic!("expected a list of open files, got {listed:?}");
     };
     assert_eq!(files[0].path, inode_path(file));
     let (class, message) = world.fails(info(&inode_path(file)));

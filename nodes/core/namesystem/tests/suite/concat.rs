@@ -30,7 +30,11 @@ fn concat_moves_the_blocks() {
     });
     let before = world.journal.len();
     assert_eq!(world.ok(concat("/d/a", &["/d/c", "/d/b"])), Response::Done);
-    assert_eq!(world.journal.len(), before + 1, "one edit");
+    assert_eq!(
+        world.journal.len(),
+        before + 1,
+        "concat must write exactly one edit"
+    );
     assert_eq!(world.names("/d"), ["a"]);
     let located = locate(&mut world, "/d/a", 0, u64::MAX);
     let ids: Vec<BlockId> = located.blocks.iter().map(|found| found.block.id).collect();

@@ -48,7 +48,7 @@ impl Node {
         world.pump();
         match world.answers.remove(&ticket) {
             Some(Answer::Datanode(answer)) => answer,
-            other => panic!("not answered: {other:?}"),
+            other => panic!("expected a DataNode reply, got {other:?}"),
         }
     }
 
@@ -210,7 +210,7 @@ pub(crate) fn complete(path: &str, inode: InodeId, last: Option<Block>) -> Reque
 pub(crate) fn added(response: Response) -> LocatedBlock {
     match response {
         Response::LocatedBlock { block: Some(block) } => block,
-        other => panic!("not a block: {other:?}"),
+        other => panic!("expected a block, got {other:?}"),
     }
 }
 
@@ -230,7 +230,7 @@ pub(crate) fn new_stamp(
         Response::NewStamp {
             generation_stamp, ..
         } => generation_stamp,
-        other => panic!("not a stamp: {other:?}"),
+        other => panic!("expected a generation stamp, got {other:?}"),
     }
 }
 
@@ -268,7 +268,7 @@ pub(crate) fn locate(world: &mut World, path: &str, offset: u64, length: u64) ->
     });
     match response {
         Response::Locations { locations } => locations,
-        other => panic!("not locations: {other:?}"),
+        other => panic!("expected block locations, got {other:?}"),
     }
 }
 
@@ -294,7 +294,7 @@ pub(crate) fn open_replicated(world: &mut World, path: &str) -> InodeId {
     };
     match world.ok(request) {
         Response::Created { status, .. } => status.inode,
-        other => panic!("not a new file: {other:?}"),
+        other => panic!("expected a create response, got {other:?}"),
     }
 }
 
@@ -368,6 +368,14 @@ pub(crate) fn truncate(path: &str, length: u64) -> Request {
 /// Checks that replaying the journal and loading an image both reproduce the namespace.
 pub(crate) fn assert_replays(world: &World) {
     let digest = world.ns.view().digest();
-    assert_eq!(world.replayed().view().digest(), digest, "by replay");
-    assert_eq!(reload(&world.ns).view().digest(), digest, "by image");
+    assert_eq!(
+        world.replayed().view().digest(),
+        digest,
+        "digest differs after replay"
+    );
+    assert_eq!(
+        reload(&world.ns).view().digest(),
+        digest,
+        "digest differs after loading an image"
+    );
 }

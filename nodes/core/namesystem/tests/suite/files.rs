@@ -48,7 +48,7 @@ fn generation_stamps_always_increase() {
     let hand_out = |world: &mut World, client, path: &str, last: GenerationStamp| {
         let mut call_ok = |request| world.call_as(&root(), client, request).expect("answered");
         let Response::Created { status, .. } = call_ok(create(path)) else {
-            panic!("create answers a status");
+            panic!("expected a create response");
         };
         let block = added(call_ok(add(path, status.inode, None))).block;
         assert!(block.generation_stamp > last, "{path}");

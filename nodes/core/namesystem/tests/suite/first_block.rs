@@ -13,7 +13,7 @@ use hadal_types::{Block, BlockState, ClientId, FormatRange, TxId};
 fn created(response: Response) -> (FileStatus, Option<LocatedBlock>) {
     match response {
         Response::Created { status, block } => (*status, block),
-        other => panic!("not a new file: {other:?}"),
+        other => panic!("expected a create response, got {other:?}"),
     }
 }
 
@@ -43,12 +43,15 @@ fn create_returns_the_first_block_on_request() {
     let (now, wall_ms) = (world.now, world.wall_ms);
     world.ns.handle_client(now, wall_ms, &root(), 1 << 30, call);
     let Some(Output::Edits { first, records }) = world.ns.poll_output() else {
-        panic!("edits come first");
+        panic!("expected edits as the first output");
     };
     assert_eq!(first, before.next());
     let edits: Vec<hadal_proto::edit::Edit> = records
         .into_iter()
-        .map(|record| hadal_proto::decode_versioned(record, FormatRange::KNOWN).expect("an edit"))
+        .map(|record| {
+            hadal_proto::decode_versioned(record, FormatRange::KNOWN)
+                .expect("the record is a valid edit")
+        })
         .collect();
     assert!(
         matches!(
@@ -73,9 +76,13 @@ fn create_returns_the_first_block_on_request() {
     let reply = world.answer(1 << 30).expect("committed").expect("created");
     assert_eq!(reply.txid, at);
     let (status, block) = created(reply.response);
-    let block = block.expect("asked for");
+    let block = block.expect("the first block was requested");
     assert_eq!((block.offset, block.block.length), (0, 0));
-    assert_eq!(block.locations.len(), 1, "as many as the file has copies");
+    assert_eq!(
+        block.locations.len(),
+        1,
+        "expected one location per replica"
+    );
 
     // AddBlock with a different call ID returns the same block.
     assert_eq!(
@@ -87,7 +94,7 @@ fn create_returns_the_first_block_on_request() {
     assert_eq!(
         world.ok(complete("/f", status.inode, Some(last))),
         YES,
-        "written and closed without an AddBlock"
+        "the file must close without a new block"
     );
     assert_eq!(world.stat("/f").expect("there").length, BLOCK);
 
@@ -115,11 +122,11 @@ fn without_datanodes_the_file_is_created_without_a_block() {
 fn empty_file_has_no_blocks_after_close() {
     let (mut world, _nodes) = cluster();
     let (status, block) = created(world.ok(create_with_block("/f")));
-    let block = block.expect("asked for").block;
+    let block = block.expect("the first block was requested").block;
     assert_eq!(
         world.ok(complete("/f", status.inode, None)),
         Response::Flag { value: false },
-        "a block that nobody has is in the way of the close"
+        "a block with no replicas must prevent the close"
     );
     assert_eq!(world.ok(abandon("/f", &status, block)), Response::Done);
     assert_eq!(world.ok(complete("/f", status.inode, None)), YES);
@@ -135,7 +142,7 @@ fn overwriting_a_file_with_an_unwritten_block_removes_it() {
     let (_, first) = created(world.ok(create_with_block("/f")));
     let mut again = create_with_block("/f");
     let Request::Create { overwrite, .. } = &mut again else {
-        unreachable!("made so above");
+        unreachable!("create_with_block builds a Create request");
     };
     *overwrite = true;
     let (_, second) = created(world.ok(again));
@@ -159,10 +166,13 @@ fn retried_create_returns_the_same_block() {
     let first = send_create(&mut world, 1);
     let applied = world.ns.applied();
     let again = send_create(&mut world, 1);
-    assert_eq!(again, first, "targets included");
+    assert_eq!(
+        again, first,
+        "the retry must return the same response, including targets"
+    );
     assert_eq!(world.ns.applied(), applied);
     let (_, block) = created(first.response);
-    let block = block.expect("asked for").block;
+    let block = block.expect("the first block was requested").block;
     for ns in [world.replayed(), crate::support::reload(&world.ns)] {
         let mut next = World::standby(ns);
         next.activate(2);
@@ -170,16 +180,16 @@ fn retried_create_returns_the_same_block() {
         // block in order to abandon it.
         let early = created(send_create(&mut next, 1).response)
             .1
-            .expect("the file's only block");
+            .expect("the retry returns the file's only block");
         assert_eq!((early.block, early.locations.len()), (block, 0));
         let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
         let applied = next.ns.applied();
         let reply = send_create(&mut next, 1);
         assert_eq!((reply.txid, next.ns.applied()), (first.txid, applied));
         let (status, again) = created(reply.response);
-        let again = again.expect("the file's only block");
+        let again = again.expect("the retry returns the file's only block");
         assert_eq!(again.block, block);
-        assert_eq!(again.locations.len(), 1, "the journaled pipeline");
+        assert_eq!(again.locations.len(), 1, "expected the journaled pipeline");
         // The write completes after the failover.
         let last = of_length(block, 10);
         received(&mut next, &mut nodes, last);
@@ -195,7 +205,7 @@ fn retried_create_returns_the_same_block() {
     assert_eq!(
         send_create(&mut empty, 1),
         without,
-        "once executed, once answered"
+        "the retry must return the original response"
     );
     assert_eq!(empty.ns.applied(), applied);
 }
@@ -209,11 +219,17 @@ fn retried_create_returns_no_block_after_a_takeover() {
         let reply = world.answer(ticket).expect("answered").expect("created");
         created(reply.response).1
     };
-    let block = send_create(&mut world).expect("asked for").block;
+    let block = send_create(&mut world)
+        .expect("the first block was requested")
+        .block;
     world.pass(2_000);
     nodes.iter().for_each(|node| drop(node.beat(&mut world)));
     world.send(&root(), 8, 1, Request::RecoverLease { path: "/f".into() });
     assert_eq!(send_create(&mut world), None);
-    let stored = world.ns.blocks().stored(block.id).expect("still there");
+    let stored = world
+        .ns
+        .blocks()
+        .stored(block.id)
+        .expect("the block still exists");
     assert_ne!(stored.state, BlockState::Complete);
 }

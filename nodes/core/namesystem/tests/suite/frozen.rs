@@ -43,7 +43,7 @@ const IMAGE: [(Section, &str); 8] = [
 ];
 
 fn bytes_of(hex: &str) -> Bytes {
-    let digit = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("two digits");
+    let digit = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("the input is valid hex");
     (0..hex.len()).step_by(2).map(digit).collect()
 }
 
@@ -58,8 +58,15 @@ fn version_1_image_round_trips() {
     assert_eq!(ns.blocks().unconfirmed(), 1);
     let written: Chunks = ImageSource::new(ns.view()).collect();
     assert_eq!(written, chunks[..written.len()]);
-    assert_eq!(written.len(), 6, "all but the side sections");
-    let upgrade = ns.upgrade_status().upgrade.expect("it is open");
+    assert_eq!(
+        written.len(),
+        6,
+        "expected every section except the side sections"
+    );
+    let upgrade = ns
+        .upgrade_status()
+        .upgrade
+        .expect("the image has an upgrade in progress");
     assert_eq!(
         (upgrade.txid, upgrade.last_block),
         (TxId(8), BlockId((1 << 30) + 1))
@@ -69,7 +76,7 @@ fn version_1_image_round_trips() {
         World::standby(ns)
     };
     world.activate(9);
-    let file = world.stat("/a/f").expect("it is there");
+    let file = world.stat("/a/f").expect("the image contains /a/f");
     assert_eq!(
         (file.length, &*file.owner, file.permission),
         (77, "alice", 0o644)

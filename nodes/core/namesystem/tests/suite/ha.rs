@@ -24,7 +24,10 @@ fn a_namenode_becomes_active_again_on_the_same_tree() {
     one.open("/a/b/open");
     one.ok(delete("/a", true));
     one.mkdirs("/kept");
-    assert!(!one.ns.become_standby(one.now), "all is committed");
+    assert!(
+        !one.ns.become_standby(one.now),
+        "all edits are committed, so no reload is needed"
+    );
     one.pump();
     let mut other = World::standby(one.replayed());
     other.journal = one.journal.clone();
@@ -109,7 +112,10 @@ fn no_write_takes_effect_while_standby() {
                     calls.insert(ticket, (call, changes));
                     if !active {
                         assert_eq!((world.ns.applied(), world.journal.len()), before);
-                        assert!(world.answers.contains_key(&ticket), "at once");
+                        assert!(
+                            world.answers.contains_key(&ticket),
+                            "a standby must reply immediately"
+                        );
                     }
                 }
             }
@@ -117,7 +123,9 @@ fn no_write_takes_effect_while_standby() {
                 let Answer::Client(outcome) = answer else {
                     continue;
                 };
-                let (call, changes) = calls.remove(&ticket).expect("asked, and answered once");
+                let (call, changes) = calls
+                    .remove(&ticket)
+                    .expect("each call gets exactly one reply");
                 match outcome {
                     Ok(_) if changes => acknowledged.push(CallId(call)),
                     Ok(_) => {}
@@ -131,13 +139,13 @@ fn no_write_takes_effect_while_standby() {
         }
         assert!(
             acknowledged.len() > 200 && refused > 100 && dropped > 20 && reloaded > 5,
-            "{} acknowledged, {refused} refused, {dropped} dropped, {reloaded} reloads",
+            "{} acknowledged, {refused} rejected, {dropped} dropped, {reloaded} reloads",
             acknowledged.len()
         );
         let edits = world.journal.iter();
         let journaled: BTreeSet<_> = edits.map(|(_, edit)| edit.call).collect();
         for call in &acknowledged {
-            assert!(journaled.contains(call), "seed {seed}: {call:?} is lost");
+            assert!(journaled.contains(call), "seed {seed}: {call:?} was lost");
         }
         assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
     }
@@ -191,7 +199,7 @@ impl Caller {
         let ticket = world.send(&root(), 7, call, request.clone());
         let outcome = world.answer(ticket).expect("answered");
         let reply = outcome.unwrap_or_else(|fault| panic!("{kind}: {fault}"));
-        assert!(world.ns.applied() > before, "{kind} makes an edit");
+        assert!(world.ns.applied() > before, "{kind} must write an edit");
         let first = (reply.txid, without_locations(&reply.response));
         let applied = world.ns.applied();
         assert_eq!(Self::retry(world, call, &request), Ok(first.clone()));
@@ -199,7 +207,7 @@ impl Caller {
 
         let replayed = world.replayed();
         let caches = [&replayed, &world.ns].map(|ns| ns.view().retry_digest());
-        assert_eq!(caches[0], caches[1], "{kind}: retry cache");
+        assert_eq!(caches[0], caches[1], "{kind}: the retry caches differ");
         let mut next = World::standby(replayed);
         next.activate(2);
         let mut there: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
@@ -208,7 +216,11 @@ impl Caller {
         }
         let applied = next.ns.applied();
         let again = Self::retry(&mut next, call, &request);
-        assert_eq!(again, Ok(first), "{kind} at the new active");
+        assert_eq!(
+            again,
+            Ok(first),
+            "{kind}: the new active returned a different response"
+        );
         assert_eq!(next.ns.applied(), applied, "{kind} ran twice");
         reply.response
     }
@@ -239,7 +251,7 @@ fn every_mutating_call_runs_once() {
     };
     client.once("mkdirs", mkdirs("/d/e"));
     let Response::Created { status, .. } = client.once("create", create("/d/f")) else {
-        panic!("a new file")
+        panic!("expected a create response")
     };
     client.once("create with block", create_with_block("/d/g0"));
     let (path, inode) = ("/d/f", status.inode);
@@ -264,7 +276,7 @@ fn every_mutating_call_runs_once() {
         },
     )
     else {
-        panic!("a stamp")
+        panic!("expected a generation stamp")
     };
     let new = restamped(block, generation_stamp, 10);
     client.once(
@@ -355,9 +367,9 @@ fn restamped(block: Block, generation_stamp: GenerationStamp, length: u64) -> Bl
 fn loaded(world: &World, chunks: &[(hadal_namesystem::Section, bytes::Bytes)]) -> Namesystem {
     let mut loader = ImageLoader::new(world.ns.config());
     for (section, chunk) in chunks {
-        loader.feed(*section, chunk).expect("an image");
+        loader.feed(*section, chunk).expect("the image is valid");
     }
-    let loaded = loader.finish().expect("an image");
+    let loaded = loader.finish().expect("the image is valid");
     let blocks = hadal_blocks::BlockConfig::default();
     let mut ns = Namesystem::load(world.ns.config().clone(), blocks, 1, loaded);
     ns.start(Tick::from_ms(1));
@@ -382,10 +394,10 @@ fn rolls_and_images_between_writes_lose_nothing() {
                         .handle_admin(world.now, world.wall_ms, 1 << 50, roll);
                     world.pump();
                     world.answers.remove(&(1 << 50)).expect("rolled");
-                    let next = *world.rolls.last().expect("a new segment");
+                    let next = *world.rolls.last().expect("the roll started a new segment");
                     assert!(next > before && next <= world.ns.applied());
                     let begins = world.journal.iter().find(|(txid, _)| *txid == next);
-                    let (_, edit) = begins.expect("its first edit");
+                    let (_, edit) = begins.expect("the segment's first edit is in the journal");
                     assert!(
                         matches!(edit.op, EditOp::StartSegment { .. }),
                         "{:?}",

@@ -139,7 +139,11 @@ fn invalid_name_fails_on_create_and_is_missing_otherwise() {
 #[test]
 fn a_path_through_a_file_fails_in_three_ways() {
     let mut world = tree();
-    assert_eq!(world.stat("/g/x"), None, "the superuser finds nothing");
+    assert_eq!(
+        world.stat("/g/x"),
+        None,
+        "the superuser must see the path as missing"
+    );
     let read = world.call_as(&bob(), 2, info("/g/x")).unwrap_err();
     assert_eq!(read.exception, Some(JavaException::AccessControl));
     let created = world.call(mkdirs("/g/x")).unwrap_err();
@@ -200,7 +204,10 @@ fn original_rename_moves_into_directories_and_returns_false_on_failure() {
         assert_eq!(answer == YES, ends_at.is_some(), "{from} to {to}");
         let now = world.stat(ends_at.unwrap_or(from));
         assert_eq!(now.map(|it| it.inode), moved.map(|it| it.inode));
-        assert!(world.ns.applied() <= before.next(), "at most one edit");
+        assert!(
+            world.ns.applied() <= before.next(),
+            "a move must write at most one edit"
+        );
     }
 }
 
@@ -311,7 +318,10 @@ fn open_file_range_returns_only_overlapping_blocks() {
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK; 3]);
     world.ok(crate::datanode::append("/f", true));
     let finished = locate(&mut world, "/f", 0, 1).tail.unwrap();
-    assert!(!finished.under_construction, "the append reopened no block");
+    assert!(
+        !finished.under_construction,
+        "the append must not reopen a block"
+    );
     let open = added(world.ok(add("/f", inode, blocks.last().copied()))).block;
     for (offset, length, expected) in [
         (0, 0, &blocks[..1]),
@@ -367,7 +377,7 @@ fn a_batched_listing_pages_through_its_paths_and_reports_each_error() {
             next: cursor,
         } = world.ok(request)
         else {
-            panic!("not a batched listing");
+            panic!("expected a batched listing");
         };
         for (listing, index) in listings.into_iter().zip(first..) {
             match listing {

@@ -137,12 +137,18 @@ fn only_listed_files_are_renewed() {
     let refused = theirs(&mut world, "/kept").unwrap_err();
     assert_eq!(refused.class, AlreadyBeingCreated);
     let refused = theirs(&mut world, "/dropped").unwrap_err();
-    assert_eq!(refused.class, AlreadyExists, "its lease had expired");
+    assert_eq!(
+        refused.class, AlreadyExists,
+        "the lease should have expired"
+    );
     let stranger = world.call_as(&root(), 2, renew(&[kept]));
     assert!(stranger.is_ok());
     world.pass(61_000);
     let refused = theirs(&mut world, "/kept").unwrap_err();
-    assert_eq!(refused.class, AlreadyExists, "a stranger renews nothing");
+    assert_eq!(
+        refused.class, AlreadyExists,
+        "another client must not be able to renew the lease"
+    );
     let many = vec![kept; RENEWED_FILES_MAX + 1];
     assert!(world.call(renew(&many)).is_err());
 }
@@ -169,7 +175,9 @@ fn cached_outcome_is_private_to_its_user() {
     let call = 77_000;
     for (caller, is_answered) in [(root(), true), (Caller::user("alice", &[]), false)] {
         let ticket = world.send(&caller, 1, call, create("/f"));
-        let outcome = world.answer(ticket).expect("committed at once");
+        let outcome = world
+            .answer(ticket)
+            .expect("the edit is committed immediately");
         assert_eq!(outcome.is_ok(), is_answered, "{outcome:?}");
     }
 }

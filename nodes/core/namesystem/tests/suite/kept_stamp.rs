@@ -29,7 +29,7 @@ fn begin(world: &mut World, node: &Node, block: Block) -> Result<Block, Fault> {
             generation_stamp,
             ..block
         }),
-        other => panic!("not a stamp: {other:?}"),
+        other => panic!("expected a generation stamp, got {other:?}"),
     }
 }
 
@@ -56,7 +56,11 @@ fn writer_closes_the_file_with_its_kept_stamp() {
 
     let close = || complete("/f", inode, Some(of_length(kept, 300)));
     nodes[2].reports(&mut world, ChangeKind::Received, kept);
-    assert_ne!(world.ok(close()), YES, "the stale replica does not count");
+    assert_ne!(
+        world.ok(close()),
+        YES,
+        "a stale replica must not allow the file to close"
+    );
     received(&mut world, &mut nodes[..2], of_length(new, 300));
     assert_eq!(world.ok(close()), YES);
     let closed = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
@@ -140,7 +144,13 @@ fn append_includes_datanodes_with_reports_in_flight() {
     received(&mut world, &mut nodes[..1], block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
     let Response::Appended { reopened, .. } = world.ok(append("/f", false)) else {
-        panic!("not an append's answer");
+        panic!("expected an append response");
     };
-    assert_eq!(reopened.expect("a partial block").locations.len(), 3);
+    assert_eq!(
+        reopened
+            .expect("the partial block was reopened")
+            .locations
+            .len(),
+        3
+    );
 }

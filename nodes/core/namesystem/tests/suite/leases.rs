@@ -44,7 +44,11 @@ fn another_client_takes_a_file_over_after_the_soft_limit() {
     world.pass(59_000);
     assert_eq!(theirs(&mut world).class, AlreadyBeingCreated, "renewed");
     world.pass(2_000);
-    assert_eq!(theirs(&mut world).class, AlreadyExists, "closed, but there");
+    assert_eq!(
+        theirs(&mut world).class,
+        AlreadyExists,
+        "the file should be closed but still exist"
+    );
     assert!(!world.stat("/f").unwrap().under_construction);
     let taken = world.call_as(&root(), 2, overwrite("/f"));
     assert!(taken.is_ok());
@@ -91,14 +95,20 @@ fn mass_expiry_yields_to_other_calls() {
     world.pass(3_599_000);
     let mut most = 0;
     while world.stat("/f1999").unwrap().under_construction {
-        let due = world.ns.poll_timeout().expect("the monitor has a timer");
+        let due = world
+            .ns
+            .poll_timeout()
+            .expect("the lease monitor has a timer");
         world.now = world.now.max(due);
         let edits = world.journal.len();
         world.ns.handle_timeout(world.now, world.wall_ms);
         world.pump();
         most = most.max(world.journal.len() - edits);
     }
-    assert!(most < FILES / 10, "{most} files were closed in one turn");
+    assert!(
+        most < FILES / 10,
+        "{most} files were closed in a single run"
+    );
     let closed = |file: usize| !world.stat(&format!("/f{file}")).unwrap().under_construction;
     assert!((0..FILES).all(closed));
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
@@ -234,7 +244,10 @@ fn an_unwritten_block_is_dropped_right_after_a_restart() {
         let (mut world, block) = restarted_after_add_block(from_image);
         let nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
         let ticket = world.send(&root(), 9, 1, Request::RecoverLease { path: "/f".into() });
-        assert!(world.answer(ticket).is_none(), "it waits for the DataNodes");
+        assert!(
+            world.answer(ticket).is_none(),
+            "the call must wait for the DataNodes"
+        );
         let (primary, work) = recoveries(&mut world, &nodes).remove(0);
         assert_eq!((work.locations.len(), work.awaits_others), (3, false));
         let result = FromNode::CommitBlockSynchronization {
@@ -288,7 +301,10 @@ fn recovery_does_not_wait_for_other_members_if_one_has_kept_running() {
     node.reports(&mut world, ChangeKind::Receiving, block);
     assert_eq!(recover_lease(&mut world), NO);
     let (_, work) = recoveries(&mut world, &[node]).remove(0);
-    assert!(work.awaits_others, "it may have restarted since its report");
+    assert!(
+        work.awaits_others,
+        "the DataNode may have restarted since its report"
+    );
 }
 
 /// The only DataNodes that could have synced data were down when the NameNode started. The file
@@ -361,7 +377,10 @@ fn lease_recovery_goes_through_block_recovery() {
     let recover = || Request::RecoverLease { path: "/f".into() };
     world.auto_commit = false;
     let ticket = world.send(&root(), 2, 1, recover());
-    assert!(world.answer(ticket).is_none(), "behind the barrier");
+    assert!(
+        world.answer(ticket).is_none(),
+        "the reply must wait at the barrier"
+    );
     let work = |commands: Vec<Command>| {
         commands
             .into_iter()
@@ -370,11 +389,14 @@ fn lease_recovery_goes_through_block_recovery() {
                 _ => None,
             })
     };
-    assert!(work(nodes[by].beat(&mut world)).is_none(), "not committed");
+    assert!(
+        work(nodes[by].beat(&mut world)).is_none(),
+        "recovery must not start before its edit is committed"
+    );
     world.auto_commit = true;
     world.pump();
     assert_eq!(world.answer(ticket).unwrap().unwrap().response, NO);
-    let work = work(nodes[by].beat(&mut world)).expect("an order to recover");
+    let work = work(nodes[by].beat(&mut world)).expect("the DataNode received a recovery command");
     assert_eq!(work[0].block.id, found.block.id);
     let recovery_id = work[0].recovery_id;
     assert!(recovery_id > found.block.generation_stamp);
@@ -387,7 +409,7 @@ fn lease_recovery_goes_through_block_recovery() {
         after: InodeId(0),
         path: String::new(),
     }) else {
-        panic!("open files");
+        panic!("expected a list of open files");
     };
     assert_eq!(files[0].holder, NAMENODE_HOLDER);
     let stamp = world.ns.applied();

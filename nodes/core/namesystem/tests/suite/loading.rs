@@ -30,8 +30,8 @@ fn load_on_threads(chunks: &Chunks) -> Result<Loaded, ImageError> {
         most: usize,
     ) -> Result<(), ImageError> {
         while all.len() > most {
-            let done = all.pop_front().expect("some are under way");
-            loader.take(done.join().expect("no panic"))?;
+            let done = all.pop_front().expect("a work item is in flight");
+            loader.take(done.join().expect("the worker did not panic"))?;
         }
         Ok(())
     }
@@ -64,7 +64,7 @@ fn sort_on_threads(ns: &mut Namesystem) {
         .map(|sorting| std::thread::spawn(move || sorting.run()))
         .collect();
     for thread in threads.into_iter().rev() {
-        ns.handle_sorted(thread.join().expect("no panic"));
+        ns.handle_sorted(thread.join().expect("the worker did not panic"));
     }
 }
 
@@ -197,7 +197,7 @@ fn parallel_load_matches_sequential_load() {
     let chunks = image(&old, &known);
     for section in [Section::Inodes, Section::Directories, Section::Locations] {
         let of = chunks.iter().filter(|(of, _)| *of == section).count();
-        assert!(of > 3, "{section:?} is in {of} chunks");
+        assert!(of > 3, "{section:?} spans only {of} chunks");
     }
     let made = |loaded: Loaded| Namesystem::load(config(), BlockConfig::default(), 1, loaded);
     let mut one = made(load(&chunks).unwrap());
@@ -212,7 +212,10 @@ fn parallel_load_matches_sequential_load() {
         assert_eq!(ns.view().retry_digest(), old.view().retry_digest());
         assert_eq!(ns.memory_estimate().inodes, old.memory_estimate().inodes);
         assert_eq!(ns.blocks().unconfirmed(), places as u64);
-        assert!(ns.blocks().digests_hold(), "sums are those of the lists");
+        assert!(
+            ns.blocks().digests_hold(),
+            "the digests must match the replica lists"
+        );
         assert!(ImageSource::new(ns.view()).eq(ImageSource::new(old.view())));
     }
     assert_eq!(one.blocks().stats(), many.blocks().stats());
@@ -270,7 +273,7 @@ fn parallel_load_reports_the_same_corruption_errors() {
             assert_eq!(
                 section,
                 Section::RetryCache,
-                "replayed edits have no caller"
+                "only the retry cache may be empty, since the replayed edits have no caller"
             );
             continue;
         };
@@ -294,7 +297,10 @@ fn parallel_load_reports_the_same_corruption_errors() {
             );
             refused += u32::from(one.is_err());
         }
-        assert!(refused >= 2, "{section:?} was refused {refused} times");
+        assert!(
+            refused >= 2,
+            "corruption in {section:?} was detected only {refused} times"
+        );
     }
     // Try a missing chunk and a duplicated chunk.
     for at in 0..chunks.len() {

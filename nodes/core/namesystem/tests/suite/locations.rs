@@ -92,7 +92,11 @@ fn saved_locations_are_used_once_digests_confirm_them() {
             .locations
             .len()
     };
-    assert_eq!(known(&mut world), 0, "given to a reader");
+    assert_eq!(
+        known(&mut world),
+        0,
+        "an unconfirmed location was returned to a reader"
+    );
     for (id, confirmed) in (1..=3).zip(1..) {
         let root = root_of(id, &world, &blocks);
         let node = Node::silent(id);
@@ -150,14 +154,20 @@ fn corrupt_locations_are_rejected_or_harmless() {
         assert!(refused > 0 || *section == Section::Storages);
         let mut cut = chunks.clone();
         cut[at].1 = chunk.slice(..chunk.len() - 1);
-        assert!(load(&cut).is_err(), "{section:?} is cut");
+        assert!(
+            load(&cut).is_err(),
+            "truncated {section:?} section was accepted"
+        );
     }
     let mut without = chunks.clone();
     without.remove(chunks.len() - 2);
-    assert!(load(&without).is_err(), "places of no storage");
+    assert!(
+        load(&without).is_err(),
+        "locations without a storage table were accepted"
+    );
     let mut twice = chunks.clone();
     twice.extend(chunks.last().cloned());
-    assert!(load(&twice).is_err(), "files twice");
+    assert!(load(&twice).is_err(), "duplicate files were accepted");
 }
 
 /// A saved location is dropped if the DataNode reports deleting the replica before it sends its

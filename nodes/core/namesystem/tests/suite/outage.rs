@@ -36,21 +36,21 @@ fn read_as(world: &mut World, caller: &Caller, request: Request) -> Option<Resul
 
 fn read(world: &mut World, request: Request) -> Reply {
     read_as(world, &root(), request)
-        .expect("a read")
+        .expect("reads are served during an outage")
         .expect("allowed")
 }
 
 fn located(reply: Reply) -> LocatedBlocks {
     match reply.response {
         Response::Locations { locations } => locations,
-        other => panic!("not locations: {other:?}"),
+        other => panic!("expected block locations, got {other:?}"),
     }
 }
 
 fn exists(reply: &Reply) -> bool {
     match &reply.response {
         Response::FileInfo { status } => status.is_some(),
-        other => panic!("not a status: {other:?}"),
+        other => panic!("expected a file status, got {other:?}"),
     }
 }
 
@@ -111,14 +111,19 @@ fn reads_show_the_committed_edits_and_nothing_else() {
             for request in requests {
                 let shown = format!("seed {seed} at {committed}: {request:?}");
                 let theirs = expected.call(request.clone());
-                let ours = read_as(&mut world, &root(), request).expect("a read");
+                let ours = read_as(&mut world, &root(), request)
+                    .expect("reads are served during an outage");
                 if let Ok(reply) = &ours {
                     assert_eq!(reply.txid, committed, "{shown}");
                 }
                 let ours = ours.map(|reply| reply.response);
                 assert_eq!(ours, theirs, "{shown}");
             }
-            assert_eq!(world.ns.view().digest(), digest, "a read changed something");
+            assert_eq!(
+                world.ns.view().digest(),
+                digest,
+                "a read modified the namespace"
+            );
         }
         assert!(behind > 5, "seed {seed}: {behind}");
     }
@@ -161,7 +166,8 @@ fn reads_use_committed_permissions() {
         groups: Vec::new(),
         superuser: false,
     };
-    let outcome = read_as(&mut world, &stranger, list("/private", "", 0)).expect("a read");
+    let outcome = read_as(&mut world, &stranger, list("/private", "", 0))
+        .expect("reads are served during an outage");
     assert_eq!(outcome.unwrap_err().class, FaultClass::AccessDenied);
 }
 
@@ -186,11 +192,15 @@ fn file_with_an_uncommitted_delete_keeps_its_locations() {
     let reply = read(&mut world, locations("/f"));
     assert_eq!(located(reply), before);
     for node in &nodes {
-        assert!(node.beat(&mut world).is_empty(), "deleted too early");
+        assert!(
+            node.beat(&mut world).is_empty(),
+            "a replica was deleted too early"
+        );
     }
     let applied = world.ns.applied();
     world.ns.handle_committed(applied);
-    let gone = read_as(&mut world, &root(), locations("/f")).expect("a read");
+    let gone =
+        read_as(&mut world, &root(), locations("/f")).expect("reads are served during an outage");
     assert_eq!(gone.unwrap_err().class, FaultClass::NotFound);
     assert_eq!(nodes[0].beat(&mut world).len(), 1);
 }
@@ -209,7 +219,11 @@ fn calls_that_need_the_journal_are_not_served() {
     assert_eq!(renewed, Response::Done);
     world.pass(3_000_000);
     let closed = world.ok(Request::IsFileClosed { path: "/f".into() });
-    assert_eq!(closed, crate::datanode::NO, "the lease was renewed");
+    assert_eq!(
+        closed,
+        crate::datanode::NO,
+        "the renewal should have kept the file open"
+    );
     let state = read(&mut world, Request::GetServiceState).response;
     assert!(matches!(
         state,

@@ -264,7 +264,7 @@ fn permissions_agree_with_the_reference() {
     }
     assert!(
         refusals > 5_000,
-        "only {refusals} of {checks} were refusals"
+        "only {refusals} of {checks} checks were denied"
     );
 }
 
@@ -279,7 +279,7 @@ fn check(
     match outcome {
         Ok(()) => assert!(
             allowed,
-            "seed {seed}: {what} {path} by {} went through",
+            "seed {seed}: {what} {path} by {} should have been denied",
             who.user
         ),
         Err(fault) => {
@@ -335,7 +335,7 @@ fn removal_agrees_with_the_reference() {
         }
         assert!(model.ancestor(&path) == up);
     }
-    assert!(yes > 50 && no > 50, "{yes} allowed, {no} refused");
+    assert!(yes > 50 && no > 50, "{yes} allowed, {no} denied");
 }
 
 /// Scripts and users rely on these exact messages.

@@ -42,7 +42,7 @@ fn next_commands(world: &mut World, nodes: &[Node]) -> (u64, Vec<(usize, Recover
             return (step * 2_000, commands);
         }
     }
-    panic!("no recovery is ordered");
+    panic!("no recovery command was sent");
 }
 
 /// If the primary DataNode never responds, another one takes over after the timeout with a higher
@@ -57,27 +57,39 @@ fn a_lost_recovery_is_retried_with_another_primary() {
     assert_eq!(first.len(), 1);
     let edits = world.journal.len();
     for _ in 0..5 {
-        assert_eq!(world.ok(recover()), NO, "asking again starts nothing");
+        assert_eq!(
+            world.ok(recover()),
+            NO,
+            "a repeated request must not start another recovery"
+        );
         assert!(recoveries(&mut world, &nodes).is_empty());
     }
-    assert_eq!(world.journal.len(), edits, "and costs no stamp");
+    assert_eq!(
+        world.journal.len(),
+        edits,
+        "a repeated request must not allocate a generation stamp"
+    );
     let mut primaries = BTreeSet::from([first[0].0]);
     let mut last = first[0].clone();
     for _ in 0..2 {
         let (took, commands) = next_commands(&mut world, &nodes);
         assert!(
             took >= 20_000,
-            "after the time-out of the one before: {took}"
+            "retried after {took} ms, before the previous attempt timed out"
         );
         assert_eq!(commands.len(), 1);
         assert!(
             commands[0].1.recovery_id > last.1.recovery_id,
-            "recovery ids rise"
+            "recovery IDs must increase"
         );
         last = commands[0].clone();
         primaries.insert(last.0);
     }
-    assert_eq!(primaries.len(), 3, "each DataNode was primary once");
+    assert_eq!(
+        primaries.len(),
+        3,
+        "each DataNode should have been primary once"
+    );
     let late = nodes[first[0].0].ask(&mut world, synchronized(&first[0].1, 10));
     assert_eq!(late.unwrap_err().class, StaleReplica);
     assert!(world.stat("/f").unwrap().under_construction);
@@ -114,7 +126,9 @@ fn a_dead_primary_does_not_keep_the_file_open() {
         }
     }
     assert!((4..12).contains(&others.len()), "{}", others.len());
-    let last = others.last().expect("looked at just now");
+    let last = others
+        .last()
+        .expect("the list was just checked to be non-empty");
     assert!(last.recovery_id > first.recovery_id);
     let parts: Vec<_> = last.locations.iter().map(|node| node.datanode.0).collect();
     assert!(!parts.contains(&(dead as u128 + 1)), "{parts:?}");
@@ -138,7 +152,10 @@ fn recovery_that_finds_no_data_leaves_an_empty_file() {
         delete: true,
     };
     assert!(nodes[by].ask(&mut world, nothing()).is_ok());
-    assert!(nodes[by].ask(&mut world, nothing()).is_ok(), "said again");
+    assert!(
+        nodes[by].ask(&mut world, nothing()).is_ok(),
+        "a repeated result must be accepted"
+    );
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (0, false));
     assert!(world.ns.blocks().stored(block.id).is_none());
@@ -218,7 +235,11 @@ fn recovery_without_replicas_writes_no_edits() {
     assert_eq!(world.ok(recover()), NO);
     let edits = world.journal.len();
     world.pass(10_000_000);
-    assert_eq!(world.journal.len(), edits, "no stamp for nothing");
+    assert_eq!(
+        world.journal.len(),
+        edits,
+        "a hopeless attempt must not allocate a generation stamp"
+    );
     assert!(world.stat("/f").unwrap().under_construction);
     let fault = world.call_as(&root(), 2, crate::datanode::append("/f", false));
     let fault = fault.unwrap_err();
@@ -312,7 +333,10 @@ fn old_writer_is_rejected_once_recovery_starts() {
     let inode = world.stat("/f").unwrap().inode;
     for _ in 0..359 {
         world.pass(10_000);
-        assert!(recoveries(&mut world, &nodes).is_empty(), "too early");
+        assert!(
+            recoveries(&mut world, &nodes).is_empty(),
+            "recovery started too early"
+        );
     }
     let (_, commands) = next_commands(&mut world, &nodes);
     let (by, work) = &commands[0];
@@ -354,7 +378,7 @@ fn committed_block_without_finalized_replicas_is_recovered() {
     let state = |world: &World| world.ns.blocks().stored(block.id).unwrap().state;
     assert_eq!(state(&world), BlockState::Committed);
     let fault = world.ok(recover());
-    assert_eq!(fault, NO, "its replicas may be on their way");
+    assert_eq!(fault, NO, "the replica reports may still be in flight");
     assert!(recoveries(&mut world, &nodes).is_empty());
     let (took, commands) = next_commands(&mut world, &nodes);
     assert!(took >= 10_000, "{took}");

@@ -29,7 +29,7 @@ fn replay_reproduces_the_namespace() {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
         let done = play(&mut world, &mut rng, 400);
-        assert!(done > 60, "seed {seed}: only {done} calls did anything");
+        assert!(done > 60, "seed {seed}: only {done} calls succeeded");
         let standby = world.replayed();
         assert_eq!(standby.applied(), world.ns.applied());
         let (ours, theirs) = (world.ns.view(), standby.view());
@@ -140,7 +140,7 @@ fn large_directories_round_trip_through_an_image() {
         (Section::Directories, 8),
     ] {
         let of = chunks.iter().filter(|(s, _)| *s == section).count();
-        assert!(of >= least, "{section:?} is in {of} chunks");
+        assert!(of >= least, "{section:?} spans only {of} chunks");
     }
     // Writing the sections one at a time produces the same bytes.
     let parts: Vec<_> = Section::ALL
@@ -183,7 +183,10 @@ fn corrupt_image_is_rejected() {
     for missing in 0..chunks.len() {
         let mut fewer = chunks.clone();
         let (section, _) = fewer.remove(missing);
-        assert!(load(&fewer).is_err(), "without {section:?}");
+        assert!(
+            load(&fewer).is_err(),
+            "an image without {section:?} was accepted"
+        );
     }
     let mut swapped = chunks.clone();
     swapped.swap(2, 3);
@@ -192,7 +195,10 @@ fn corrupt_image_is_rejected() {
         for length in 0..chunk.len() {
             let mut cut = chunks.clone();
             cut[at].1 = chunk.slice(..length);
-            assert!(load(&cut).is_err(), "{section:?} cut at {length}");
+            assert!(
+                load(&cut).is_err(),
+                "{section:?} truncated to {length} bytes was accepted"
+            );
         }
         for byte in 0..chunk.len() {
             for flip in [1u8, 0x80] {
@@ -318,11 +324,17 @@ fn outcomes_expire_after_ten_minutes() {
     edits_for(&mut world, 598);
     let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
     assert!(world.answer(ticket).unwrap().is_ok());
-    assert!(world.stat("/a").is_none(), "answered from the cache");
+    assert!(
+        world.stat("/a").is_none(),
+        "the retry should have been served from the cache"
+    );
     edits_for(&mut world, 4);
     let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
     assert!(world.answer(ticket).unwrap().is_ok());
-    assert!(world.stat("/a").is_some(), "run as a new call");
+    assert!(
+        world.stat("/a").is_some(),
+        "the retry should have run as a new call"
+    );
 }
 
 /// Writes one edit per second for the given duration.

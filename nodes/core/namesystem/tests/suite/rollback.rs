@@ -23,8 +23,11 @@ fn prepare(world: &mut World) -> (OpenUpgrade, View) {
         Some(Answer::Admin(Ok(admin::Response::RollingUpgrade { status }))) => status.upgrade,
         other => panic!("{other:?}"),
     };
-    let view = world.ns.take_rollback_view().expect("it just began");
-    (upgrade.expect("it just began"), view)
+    let view = world
+        .ns
+        .take_rollback_view()
+        .expect("the upgrade just started");
+    (upgrade.expect("the upgrade just started"), view)
 }
 
 /// Appends to a file, and returns the reopened block and the file's last block.
@@ -73,9 +76,9 @@ fn rollback_restores_the_namespace_without_reusing_ids() {
 
     let mut loader = ImageLoader::new(&config());
     for (section, chunk) in ImageSource::new(view) {
-        loader.feed(section, &chunk).expect("an image");
+        loader.feed(section, &chunk).expect("the image is valid");
     }
-    let image = loader.finish().expect("an image");
+    let image = loader.finish().expect("the image is valid");
     let mut ns = Namesystem::load(config(), BlockConfig::default(), 1, image);
     ns.start(Tick::from_ms(1));
     assert_eq!(ns.applied(), upgrade.txid);
@@ -94,7 +97,7 @@ fn rollback_restores_the_namespace_without_reusing_ids() {
             panic!("{answer:?}");
         };
         let [back] = rolled_back[..] else {
-            panic!("one was: {rolled_back:?}");
+            panic!("expected exactly one rollback, got {rolled_back:?}");
         };
         assert_eq!((back.upgrade, back.last_stamp), (upgrade.txid, stamp));
         assert!(back.given_up_stamp > new[0].generation_stamp);

@@ -30,7 +30,11 @@ fn mkdirs_creates_parents_only_on_request() {
         (status.permission, &status.owner[..], &status.group[..]),
         (0o755, "hdfs", "supergroup")
     );
-    assert_eq!(world.ok(mkdirs("/x/y")), YES, "there already");
+    assert_eq!(
+        world.ok(mkdirs("/x/y")),
+        YES,
+        "mkdirs must succeed for an existing directory"
+    );
     assert_eq!(world.ok(mkdirs("/")), YES);
     let single = |path: &str| Request::Mkdirs {
         path: path.into(),
@@ -117,7 +121,7 @@ fn mkdirs_adds_owner_write_and_execute_to_parents() {
 fn create_returns_the_new_file_status() {
     let mut world = tree();
     let Response::Created { status, .. } = world.ok(create("/new/dir/file")) else {
-        panic!("a status");
+        panic!("expected a create response");
     };
     assert!(status.under_construction && !status.is_dir);
     assert_eq!((status.length, status.replication), (0, 1));
@@ -330,7 +334,7 @@ fn content_summary_counts_the_whole_subtree() {
     let Response::ContentSummary { summary } =
         world.ok(Request::GetContentSummary { path: "/".into() })
     else {
-        panic!("a summary");
+        panic!("expected a content summary");
     };
     assert_eq!((summary.directories, summary.files), (4, 2));
     assert_eq!(summary.quota, Some(i64::MAX as u64));
@@ -448,6 +452,9 @@ fn defaults_and_memory_are_reported() {
         panic!("statistics");
     };
     let about = stats.tree_bytes as f64 / memory.tree_bytes as f64;
-    assert!((0.9..1.1).contains(&about), "{about} of the bytes counted");
+    assert!(
+        (0.9..1.1).contains(&about),
+        "the estimate is {about} times the exact size"
+    );
     assert!(stats.blocks == 0 || stats.map_bytes / stats.blocks < 100);
 }

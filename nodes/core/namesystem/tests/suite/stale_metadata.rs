@@ -94,7 +94,7 @@ fn nothing_is_changed_or_deleted_until_an_operator_decides() {
         ] {
             assert!(message.contains(words), "{message}");
         }
-        assert!(world.stat("/old").is_some(), "reads go on");
+        assert!(world.stat("/old").is_some(), "reads must keep working");
         let (on, message) = safe_mode(&mut world, SafeModeAction::Leave);
         assert!(on && message.contains("forceExit"), "{message}");
         // Other NameNodes load an image and take over with higher epochs than any DataNode has
@@ -135,7 +135,10 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
     assert!(next.id > invented.id && next.generation_stamp > invented.generation_stamp);
     world.pass(60_000);
     node.beat(&mut world);
-    assert!(node.deleted.borrow().is_empty(), "it may be of use");
+    assert!(
+        node.deleted.borrow().is_empty(),
+        "the replica must be kept in case it is needed"
+    );
     // A replica created while the DataNode restarts does not block clients either.
     let later = Block {
         id: BlockId(next.id.0 + 5_000),
@@ -216,7 +219,10 @@ fn force_exit_accepts_stale_metadata_and_keeps_newer_replicas_for_a_while() {
     node.beat(&mut next);
     node.reports(&mut next, ChangeKind::Received, new);
     node.beat(&mut next);
-    assert!(node.deleted.borrow().contains(&new.id), "but not for ever");
+    assert!(
+        node.deleted.borrow().contains(&new.id),
+        "the replica must be deleted after the retention period"
+    );
 }
 
 #[test]
@@ -236,7 +242,10 @@ fn deposed_namenode_that_sees_newer_state_returns_retriable_errors() {
     // on to the next NameNode.
     let ticket = world.send(&root(), 1, 1, mkdirs("/a"));
     assert!(world.answer(ticket).is_none());
-    assert!(world.ns.become_standby(world.now), "to be loaded again");
+    assert!(
+        world.ns.become_standby(world.now),
+        "the namespace must require a reload"
+    );
     world.pump();
     let fault = world.answer(ticket).unwrap().unwrap_err();
     assert_eq!(fault.class, FaultClass::Retry);
@@ -260,7 +269,11 @@ fn restoring_the_newest_metadata_only_needs_a_higher_epoch() {
     assert_eq!(world.ns.known_epoch(), Epoch(7));
     let txid = world.ns.applied();
     node.beat(&mut world);
-    assert_eq!(world.ns.applied(), txid, "it is told once");
+    assert_eq!(
+        world.ns.applied(),
+        txid,
+        "the newer epoch must be journaled only once"
+    );
     let mut next = World::standby(reload(&world.ns));
     next.activate(8);
     assert!(!next.ns.needs_higher_epoch());
@@ -299,7 +312,7 @@ fn safe_mode_counts_blocks_only_after_catching_up() {
     ns.begin(world.now);
     assert!(
         ns.in_safe_mode(),
-        "no block is known, but edits are to come"
+        "safe mode must stay on until all edits are replayed"
     );
     for (txid, edit) in &world.journal {
         ns.replay(world.now, *txid, edit);
@@ -307,7 +320,10 @@ fn safe_mode_counts_blocks_only_after_catching_up() {
     ns.handle_caught_up(world.now);
     let mut other = World::standby(ns);
     other.pass(60_000);
-    assert!(other.ns.in_safe_mode(), "nobody reported the ten blocks");
+    assert!(
+        other.ns.in_safe_mode(),
+        "none of the ten blocks has been reported"
+    );
     let fault = other.call(Request::GetFileInfo { path: "/".into() });
     let fault = fault.unwrap_err();
     assert_eq!(fault.class, FaultClass::Standby);

@@ -74,12 +74,12 @@ fn exists(outcome: &Result<Reply, Fault>) -> bool {
             response: Response::FileInfo { status },
             ..
         }) => status.is_some(),
-        other => panic!("not a status: {other:?}"),
+        other => panic!("expected a file status, got {other:?}"),
     }
 }
 
 fn redirected(outcome: Result<Reply, Fault>) -> Fault {
-    let fault = outcome.expect_err("the active is asked");
+    let fault = outcome.expect_err("expected a redirect to the active");
     assert_eq!(fault.class, FaultClass::Standby, "{fault:?}");
     assert_eq!(fault.hint, "nn1");
     fault
@@ -99,13 +99,19 @@ fn read_from_lagging_follower() -> Option<TxId> {
     let ticket = pair.send(&root(), seen, true, info("/old"));
     pair.tail(TxId(seen.0 - 1));
     if let Some(early) = pair.follower.answer(ticket) {
-        return Some(early.expect("an answer").txid);
+        return Some(early.expect("the read succeeds").txid);
     }
     assert_eq!(pair.follower.ns.waiting_reads(), 1);
     pair.tail_all();
-    let answer = pair.follower.answer(ticket).expect("now it is there");
-    assert!(!exists(&answer), "deleted before the client's last call");
-    assert_eq!(answer.expect("an answer").txid, seen);
+    let answer = pair
+        .follower
+        .answer(ticket)
+        .expect("the read is served once the follower catches up");
+    assert!(
+        !exists(&answer),
+        "the client has already seen this path deleted"
+    );
+    assert_eq!(answer.expect("the read succeeds").txid, seen);
     assert_eq!(pair.follower.ns.waiting_reads(), 0);
     None
 }
@@ -129,12 +135,21 @@ fn client_with_no_seen_txid_reads_immediately() {
     world.mkdirs("/a");
     let mut pair = Pair::new(world, config());
     pair.tail_all();
-    let answer = pair.read(TxId(0), info("/a")).expect("at once");
+    let answer = pair
+        .read(TxId(0), info("/a"))
+        .expect("the reply is immediate");
     assert!(exists(&answer));
-    let missing = pair.read(TxId(0), info("/b")).expect("at once");
+    let missing = pair
+        .read(TxId(0), info("/b"))
+        .expect("the reply is immediate");
     assert!(!exists(&missing));
-    let fault = pair.read(TxId(0), locations("/b")).expect("at once");
-    assert_eq!(fault.expect_err("no file").class, FaultClass::NotFound);
+    let fault = pair
+        .read(TxId(0), locations("/b"))
+        .expect("the reply is immediate");
+    assert_eq!(
+        fault.expect_err("the file does not exist").class,
+        FaultClass::NotFound
+    );
 }
 
 /// After an msync on the active NameNode, a read sees every change that was acknowledged to any
@@ -145,7 +160,10 @@ fn msync_returns_a_txid_covering_all_acknowledged_edits() {
     world.auto_commit = false;
     let made = world.send(&root(), 1, 1, mkdirs("/by-another"));
     let synced = world.send(&root(), 2, 1, Request::Msync);
-    assert!(world.answer(synced).is_none(), "nothing is committed yet");
+    assert!(
+        world.answer(synced).is_none(),
+        "msync must wait for the commit"
+    );
     world.ns.handle_committed(world.ns.applied());
     world.pump();
     let made = world.answer(made).expect("committed").expect("made");
@@ -165,7 +183,11 @@ fn other_clients_and_calls_are_redirected_immediately() {
     let mut pair = Pair::new(world, config());
     pair.tail_all();
     let ticket = pair.send(&root(), TxId(0), false, info("/a"));
-    redirected(pair.follower.answer(ticket).expect("at once"));
+    redirected(
+        pair.follower
+            .answer(ticket)
+            .expect("the reply is immediate"),
+    );
     for request in [
         Request::Msync,
         mkdirs("/b"),
@@ -173,7 +195,7 @@ fn other_clients_and_calls_are_redirected_immediately() {
         renew(&[InodeId(2)]),
         Request::GetFsStats,
     ] {
-        redirected(pair.read(TxId(0), request).expect("at once"));
+        redirected(pair.read(TxId(0), request).expect("the reply is immediate"));
     }
     assert_eq!(pair.active.ns.applied(), pair.follower.ns.applied());
 }
@@ -190,18 +212,20 @@ fn read_that_times_out_is_redirected_to_the_active() {
     };
     let mut pair = Pair::new(world, few);
     let ticket = pair.send(&root(), seen, true, info("/a"));
-    let full = pair.read(seen, info("/a")).expect("one too many");
+    let full = pair
+        .read(seen, info("/a"))
+        .expect("a read over the limit is rejected immediately");
     redirected(full);
     let until = pair
         .follower
         .ns
         .poll_timeout()
-        .expect("it does not wait for ever");
+        .expect("a waiting read has a deadline");
     assert!(until <= pair.follower.now.after_ms(500));
     let wall_ms = pair.follower.wall_ms;
     pair.follower.ns.handle_timeout(until, wall_ms);
     pair.follower.pump();
-    let fault = redirected(pair.follower.answer(ticket).expect("given up"));
+    let fault = redirected(pair.follower.answer(ticket).expect("the read timed out"));
     assert!(fault.message.contains(&format!("txid {seen}")), "{fault}");
     // The edits arrive after the read has timed out, which is harmless.
     pair.tail_all();
@@ -222,10 +246,17 @@ fn waiting_reads_are_bounded_by_bytes_too() {
             pair.send(&root(), seen, true, info(&large));
         }
         assert_eq!(pair.follower.ns.waiting_reads(), 9);
-        redirected(pair.read(seen, info(&large)).expect("one too many"));
+        redirected(
+            pair.read(seen, info(&large))
+                .expect("a read over the limit is rejected immediately"),
+        );
         pair.send(&root(), seen, true, info("/a"));
         assert_eq!(pair.follower.ns.waiting_reads(), 10);
-        let until = pair.follower.ns.poll_timeout().expect("they wait");
+        let until = pair
+            .follower
+            .ns
+            .poll_timeout()
+            .expect("a waiting read has a deadline");
         let wall_ms = pair.follower.wall_ms;
         pair.follower.ns.handle_timeout(until, wall_ms);
         pair.follower.pump();
@@ -258,18 +289,30 @@ fn blocks_without_a_known_replica_are_located_by_the_active() {
     let mut pair = Pair::new(world, config());
     pair.tail_all();
     // The DataNode that stores the open block has not registered with the follower.
-    redirected(pair.read(TxId(0), locations("/f")).expect("at once"));
+    redirected(
+        pair.read(TxId(0), locations("/f"))
+            .expect("the reply is immediate"),
+    );
     let block = of_length(block, 10);
     node.reports(&mut pair.active, ChangeKind::Received, block);
     pair.active.ok(complete("/f", inode, Some(block)));
     pair.tail_all();
-    redirected(pair.read(TxId(0), locations("/f")).expect("at once"));
-    assert!(exists(&pair.read(TxId(0), info("/f")).expect("at once")));
+    redirected(
+        pair.read(TxId(0), locations("/f"))
+            .expect("the reply is immediate"),
+    );
+    assert!(exists(
+        &pair
+            .read(TxId(0), info("/f"))
+            .expect("the reply is immediate")
+    ));
     let mut here = Node::register(1, &mut pair.follower);
     here.reports(&mut pair.follower, ChangeKind::Received, block);
-    let answer = pair.read(TxId(0), locations("/f")).expect("at once");
+    let answer = pair
+        .read(TxId(0), locations("/f"))
+        .expect("the reply is immediate");
     let Response::Locations { locations } = answer.expect("located").response else {
-        panic!("not locations");
+        panic!("expected block locations");
     };
     assert_eq!(locations.blocks[0].locations.len(), 1);
 }
@@ -284,12 +327,16 @@ fn an_observer_reads_and_becomes_standby_again() {
     pair.follower.ns.follow_as(now, HaState::Observer);
     assert_eq!(pair.follower.ns.state(), HaState::Observer);
     pair.tail_all();
-    assert!(exists(&pair.read(TxId(0), info("/a")).expect("at once")));
+    assert!(exists(
+        &pair
+            .read(TxId(0), info("/a"))
+            .expect("the reply is immediate")
+    ));
     let ticket = pair.send(&root(), TxId(0), false, Request::GetServiceState);
     let state = pair
         .follower
         .answer(ticket)
-        .expect("at once")
+        .expect("the reply is immediate")
         .expect("told");
     assert_eq!(
         state.response,

@@ -125,9 +125,9 @@ impl World {
                             let txid = TxId(first.0 + at as u64);
                             let expected =
                                 self.journal.last().map_or(txid, |(last, _)| last.next());
-                            assert_eq!(txid, expected, "edits leave without gaps");
+                            assert_eq!(txid, expected, "edits must be emitted without gaps");
                             let edit = hadal_proto::decode_versioned(record, FormatRange::KNOWN)
-                                .expect("an edit");
+                                .expect("the record is a valid edit");
                             self.journal.push((txid, edit));
                         }
                     }
@@ -202,7 +202,7 @@ impl World {
     pub(crate) fn answer(&mut self, ticket: u64) -> Option<Result<Reply, Fault>> {
         self.answers.remove(&ticket).map(|answer| match answer {
             Answer::Client(outcome) => outcome,
-            other => panic!("not a client's answer: {other:?}"),
+            other => panic!("expected a client reply, got {other:?}"),
         })
     }
 
@@ -215,7 +215,7 @@ impl World {
     ) -> Result<Response, Fault> {
         self.calls += 1;
         let ticket = self.send(caller, client, self.calls, request);
-        let outcome = self.answer(ticket).expect("committed at once");
+        let outcome = self.answer(ticket).expect("the call commits immediately");
         outcome.map(|reply| reply.response)
     }
 
@@ -230,7 +230,7 @@ impl World {
     }
 
     pub(crate) fn fails(&mut self, request: Request) -> (FaultClass, String) {
-        let fault = self.call(request).expect_err("must fail");
+        let fault = self.call(request).expect_err("the call should have failed");
         (fault.class, fault.message)
     }
 
@@ -253,7 +253,7 @@ impl World {
     /// Creates a file and leaves it open for client 1.
     pub(crate) fn open(&mut self, path: &str) -> InodeId {
         let Response::Created { status, .. } = self.ok(create(path)) else {
-            panic!("create answers a status");
+            panic!("expected a create response");
         };
         status.inode
     }
@@ -261,7 +261,7 @@ impl World {
     pub(crate) fn stat(&mut self, path: &str) -> Option<FileStatus> {
         match self.ok(info(path)) {
             Response::FileInfo { status } => status,
-            other => panic!("not a status: {other:?}"),
+            other => panic!("expected a file status, got {other:?}"),
         }
     }
 
@@ -269,7 +269,7 @@ impl World {
     pub(crate) fn listing(&mut self, request: Request) -> Listing {
         match self.ok(request) {
             Response::Listing { listing: Some(it) } => it,
-            other => panic!("not a listing: {other:?}"),
+            other => panic!("expected a listing, got {other:?}"),
         }
     }
 
@@ -304,9 +304,9 @@ impl World {
 pub(crate) fn reload(ns: &Namesystem) -> Namesystem {
     let mut loader = ImageLoader::new(ns.config());
     for (section, chunk) in ImageSource::new(ns.view()) {
-        loader.feed(section, &chunk).expect("an image");
+        loader.feed(section, &chunk).expect("the image is valid");
     }
-    let loaded = loader.finish().expect("an image");
+    let loaded = loader.finish().expect("the image is valid");
     assert_eq!(loaded.txid(), ns.applied());
     let mut other = Namesystem::load(ns.config().clone(), BlockConfig::default(), 1, loaded);
     other.start(Tick::from_ms(1));

@@ -23,12 +23,14 @@ fn closed(world: &mut World, path: &str) -> bool {
 /// Completes the single pending recovery and makes the DataNodes report the result.
 fn recover(world: &mut World, nodes: &mut [Node]) -> Block {
     let work = recoveries(world, nodes);
-    assert_eq!(work.len(), 1, "one recovery is ordered");
+    assert_eq!(work.len(), 1, "expected exactly one recovery command");
     finish_recovery(world, nodes, work[0].0, &work[0].1)
 }
 
 fn finish_recovery(world: &mut World, nodes: &mut [Node], by: usize, work: &RecoveryWork) -> Block {
-    let length = work.truncate_to.expect("a truncate says the length");
+    let length = work
+        .truncate_to
+        .expect("a truncate recovery specifies the length");
     let done = nodes[by].ask(world, synchronized(work, length));
     assert!(done.is_ok(), "{done:?}");
     let block = Block {
@@ -57,14 +59,18 @@ fn truncate_leaves_exactly_the_requested_length() {
         let at_once = cut == total || cut.is_multiple_of(BLOCK);
         assert_eq!(answer, Response::Flag { value: at_once }, "{cut}");
         let edits = world.journal.len() - before;
-        assert_eq!(edits, usize::from(cut != total), "{cut}: one edit");
+        assert_eq!(
+            edits,
+            usize::from(cut != total),
+            "{cut}: wrong number of edits"
+        );
         assert_eq!(closed(&mut world, "/f"), at_once);
         assert_eq!(world.stat("/f").unwrap().length, cut);
         assert_replays(&world);
         if !at_once {
             let block = recover(&mut world, &mut nodes);
             let old = blocks[(cut / BLOCK) as usize];
-            assert_eq!(block.id, old.id, "in place");
+            assert_eq!(block.id, old.id, "the block must be truncated in place");
             assert!(block.generation_stamp > old.generation_stamp);
             assert!(closed(&mut world, "/f"));
         }
@@ -81,7 +87,7 @@ fn truncate_leaves_exactly_the_requested_length() {
         let Response::ContentSummary { summary } =
             world.ok(Request::GetContentSummary { path: "/f".into() })
         else {
-            panic!("a summary");
+            panic!("expected a content summary");
         };
         assert_eq!((summary.length, summary.space_consumed), (cut, 3 * cut));
         assert_replays(&world);
@@ -172,7 +178,7 @@ fn file_being_truncated_rejects_other_changes() {
         after: InodeId(0),
         path: String::new(),
     }) else {
-        panic!("open files");
+        panic!("expected a list of open files");
     };
     assert_eq!(files[0].holder, TRUNCATE_HOLDER);
     recover(&mut world, &mut nodes);
@@ -334,7 +340,7 @@ fn replay_shows_the_length_as_of_each_edit() {
     assert_eq!(
         lengths,
         [BLOCK + 100, BLOCK + 10, BLOCK + 10, BLOCK, 7],
-        "of inode {inode}"
+        "lengths of inode {inode}"
     );
 }
 
@@ -380,7 +386,7 @@ fn append_some(world: &mut World, nodes: &mut [Node], bytes: u64) -> u64 {
         status,
     } = world.ok(append("/f", false))
     else {
-        panic!("an append's answer");
+        panic!("expected an append response");
     };
     let inode = status.inode;
     let mut left = bytes;
@@ -419,7 +425,7 @@ fn only_a_block_that_is_being_written_consumes_its_full_size() {
         let Response::ContentSummary { summary } =
             world.ok(Request::GetContentSummary { path: "/f".into() })
         else {
-            panic!("a summary");
+            panic!("expected a content summary");
         };
         assert_eq!(summary.space_consumed, 3 * consumed);
     }

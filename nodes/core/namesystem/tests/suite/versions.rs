@@ -13,7 +13,7 @@ fn admin_call(world: &mut World, request: Request) -> Result<Response, Fault> {
     world.pump();
     match world.answers.remove(&77) {
         Some(Answer::Admin(outcome)) => outcome,
-        other => panic!("not an operator's answer: {other:?}"),
+        other => panic!("expected an admin reply, got {other:?}"),
     }
 }
 
@@ -37,17 +37,18 @@ fn next_version_edits_require_a_finalized_upgrade() {
     world.mkdirs("/before");
     assert_eq!(upgrade(&mut world, UpgradeAction::Query).upgrade, None);
     let open = upgrade(&mut world, UpgradeAction::Prepare).upgrade;
-    assert_eq!(open.expect("it began").txid, world.ns.applied());
+    assert_eq!(open.expect("the upgrade started").txid, world.ns.applied());
     let view = world
         .ns
         .take_rollback_view()
-        .expect("the state to go back to");
+        .expect("a rollback view was captured");
     assert_eq!(view.txid(), world.ns.applied());
     // Preparing a second time changes nothing.
     assert_eq!(upgrade(&mut world, UpgradeAction::Prepare).upgrade, open);
     assert!(world.ns.take_rollback_view().is_none());
 
-    let refused = admin_call(&mut world, note("a")).expect_err("it needs a newer edit");
+    let refused =
+        admin_call(&mut world, note("a")).expect_err("notes require the next format version");
     assert_eq!(refused.class, FaultClass::Unsupported);
     assert!(refused.message.contains("finalize"), "{refused:?}");
     assert_eq!(reload(&world.ns).upgrade_status().upgrade, open);
@@ -73,10 +74,15 @@ fn upgrade_finalizes_to_the_newest_version_all_nodes_support() {
     world.ns.limit_format(FormatVersion::OLDEST);
     let ended = upgrade(&mut world, UpgradeAction::Finalize);
     assert_eq!(ended.format, FormatVersion::OLDEST);
-    let refused = admin_call(&mut world, note("a")).expect_err("the old version remains");
+    let refused =
+        admin_call(&mut world, note("a")).expect_err("the namespace still has the old version");
     assert_eq!(refused.class, FaultClass::Unsupported);
     // Once the old node is replaced, another upgrade raises the version.
-    assert!(refused.message.contains("begin a rolling upgrade"));
+    assert!(
+        refused
+            .message
+            .contains("start and finalize a rolling upgrade")
+    );
     upgrade(&mut world, UpgradeAction::Prepare);
     world.ns.limit_format(FormatVersion::NEXT);
     let ended = upgrade(&mut world, UpgradeAction::Finalize);

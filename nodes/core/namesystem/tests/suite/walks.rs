@@ -52,7 +52,7 @@ fn directories(outcome: Option<Result<Reply, Fault>>) -> u64 {
         Response::ContentSummary {
             summary: ContentSummary { directories, .. },
         } => directories,
-        other => panic!("no summary: {other:?}"),
+        other => panic!("expected a content summary, got {other:?}"),
     }
 }
 
@@ -143,14 +143,17 @@ fn deleted_directory_is_reclaimed_in_identical_batches_everywhere() {
     let mut world = world();
     world.ok(create("/big/3/below/open"));
     let Some(open) = world.stat("/big/3/below/open") else {
-        panic!("just created");
+        panic!("the file was just created");
     };
     let before = inodes(&world);
     world.ok(delete("/big", true));
     assert!(world.stat("/big").is_none());
     assert_eq!(world.names("/"), [""; 0]);
     let left = inodes(&world);
-    assert!(left > 1, "it cannot be removed at once");
+    assert!(
+        left > 1,
+        "the directory should be too large to remove at once"
+    );
     // The writer of an open file in the directory gets an error.
     let (class, _) = world.fails(Request::Complete {
         path: "/big/3/below/open".into(),
@@ -176,7 +179,11 @@ fn deleted_directory_is_reclaimed_in_identical_batches_everywhere() {
     world.pass(1_000);
     other.activate(2);
     other.pass(1_000);
-    assert_eq!((inodes(&world), inodes(&other)), (3, 3), "of {before}");
+    assert_eq!(
+        (inodes(&world), inodes(&other)),
+        (3, 3),
+        "started with {before} inodes"
+    );
     let kinds = world.journal.iter().map(|(_, edit)| &edit.op);
     let pieces = kinds.filter(|op| matches!(op, EditOp::Reclaim { .. }));
     assert!(pieces.count() as u64 >= DIRECTORIES / most);
@@ -197,7 +204,7 @@ fn each_user_runs_one_walk_at_a_time() {
         let ticket = world.send(&bob(), 3, call, count("/big"));
         world.answer(ticket)
     });
-    let fault = refused.expect("not all can wait").unwrap_err();
+    let fault = refused.expect("the queue is bounded").unwrap_err();
     assert!(fault.class == FaultClass::Busy && fault.message.contains("bob"));
     world.end_walks();
     for ticket in bobs.into_iter().chain([anns]) {
