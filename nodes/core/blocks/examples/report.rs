@@ -18,9 +18,9 @@ use std::time::Instant;
 const NODES: u128 = 3;
 
 fn main() {
-    let count: u64 = std::env::args()
-        .nth(1)
-        .map_or(1_000_000, |text| text.parse().expect("a number of blocks"));
+    let count: u64 = std::env::args().nth(1).map_or(1_000_000, |text| {
+        text.parse().expect("the block count must be a number")
+    });
     let info = NamespaceInfo {
         namespace_id: 1,
         cluster_id: ClusterId("CID".into()),
@@ -96,10 +96,10 @@ fn main() {
     repeated(&mut manager, 0, &all, "nothing changed");
     let last = NODES - 1;
     let seconds = report(&mut manager, last, 1, &tenth);
-    print("first report, a tenth", entries(&tenth), seconds);
-    repeated(&mut manager, last, &tenth, "nothing changed, a tenth");
+    print("first report (10%)", entries(&tenth), seconds);
+    repeated(&mut manager, last, &tenth, "nothing changed (10%)");
     let seconds = report(&mut manager, last, 2, &all);
-    print("nine tenths new", count, seconds);
+    print("90% new", count, seconds);
     let stats = manager.stats();
     assert_eq!((stats.safe, stats.complete), (count, count));
     println!(
@@ -107,7 +107,9 @@ fn main() {
         manager.map_bytes() as f64 / count as f64
     );
     let (steps, longest) = expire_datanodes(&mut manager);
-    println!("{NODES} DataNodes die in {steps} steps, the longest takes {longest:.1} ms");
+    println!(
+        "removed {NODES} dead DataNodes in {steps} steps; the longest step took {longest:.1} ms"
+    );
 }
 
 /// Times out all DataNodes. Returns the number of steps needed to remove their replicas, and the
@@ -139,7 +141,7 @@ fn call(manager: &mut BlockManager, node: u128, request: Request) {
     let origin = ([10, 0, 0, 1], 9866).into();
     manager
         .handle_request(Tick(0), &name, origin, request, TxId(1))
-        .expect("the request is good");
+        .expect("the request is valid");
 }
 
 fn entries(packed: &bytes::Bytes) -> u64 {

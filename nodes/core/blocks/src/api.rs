@@ -56,7 +56,7 @@ pub enum RecoveryError {
     /// Every DataNode that may hold a replica is down or has a failed storage. Flushed data may
     /// exist only on those nodes, so recovery waits for one of them to return.
     #[error(
-        "no live DataNode holds a replica of {block}, but these may: {names}. Start one of them, or add those that are gone for good to the exclude list"
+        "no live DataNode holds a replica of {block}, but these may: {names}. Start one of them, or add any that are permanently lost to the exclude list"
     )]
     Away {
         /// The block to recover.
@@ -65,16 +65,16 @@ pub enum RecoveryError {
         names: String,
     },
     /// The operator has written off every DataNode that may hold a replica.
-    #[error("all DataNodes that may hold a replica of {0} are gone for good")]
+    #[error("all DataNodes that may hold a replica of {0} are permanently lost")]
     GivenUp(BlockId),
     /// A pipeline member may still register, and the other members may have lost flushed data
     /// because they have restarted or have not reported a replica.
     #[error(
-        "a DataNode that may hold more of {0} than the others has not registered yet; try again later"
+        "a DataNode that may hold a longer replica of {0} has not registered yet; try again later"
     )]
     AwaitsOthers(BlockId),
     /// Another recovery of the block is in progress and has not timed out.
-    #[error("recovery {running} of {block} is under way; try again later")]
+    #[error("recovery {running} of {block} is in progress; try again later")]
     Running {
         /// The block being recovered.
         block: BlockId,

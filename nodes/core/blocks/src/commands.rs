@@ -296,10 +296,14 @@ mod tests {
         assert_eq!(
             both.iter().map(|c| c.sequence).collect::<Vec<_>>(),
             [1, 2],
-            "the first is repeated"
+            "the first command is resent"
         );
         outbox.acknowledge(Epoch(3), 2);
-        assert_eq!(outbox.take(TxId(7)).len(), 2, "another epoch's count");
+        assert_eq!(
+            outbox.take(TxId(7)).len(),
+            2,
+            "an acknowledgment from another epoch is ignored"
+        );
         outbox.acknowledge(Epoch(4), 1);
         assert_eq!(outbox.take(TxId(7))[0].sequence, 2);
         outbox.acknowledge(Epoch(4), 2);
@@ -355,7 +359,10 @@ mod tests {
         deletions.resend_all();
         assert_eq!(deletions.take(now.after_ms(101), TxId(3), 100, 1).len(), 1);
         assert_eq!(deletions.len(), 2);
-        assert!(!deletions.revoke(2), "the DataNode may know of it");
+        assert!(
+            !deletions.revoke(2),
+            "the DataNode may have received the deletion"
+        );
         deletions.add(4, block(4), 0, TxId(4));
         assert!(deletions.revoke(4) && !deletions.revoke(4));
     }

@@ -69,7 +69,7 @@ impl BlockManager {
                     return Err(Fault::new(
                         FaultClass::Standby,
                         format!(
-                            "bad blocks are reported to the active NameNode; this one is {}",
+                            "bad blocks must be reported to the active NameNode, but this one is {}",
                             self.role
                         ),
                     ));
@@ -102,7 +102,7 @@ impl BlockManager {
             | Request::BeginAppend { .. }
             | Request::ConfirmAppend { .. } => Err(Fault::new(
                 FaultClass::Unsupported,
-                format!("{} is answered by the namesystem", request.name()),
+                format!("{} is handled by the namesystem", request.name()),
             )),
         }
     }
@@ -276,7 +276,7 @@ impl BlockManager {
         if name != from {
             return Err(Fault::new(
                 FaultClass::Forbidden,
-                format!("{from} may not speak for datanode {name}"),
+                format!("{from} is not allowed to act on behalf of datanode {name}"),
             ));
         }
         Ok(node)
@@ -463,8 +463,9 @@ fn no_room(name: &str) -> Fault {
     Fault::new(
         FaultClass::BadRequest,
         format!(
-            "a storage of datanode {name} cannot be entered: {STORAGES_MAX} were since this namenode started, and it \
-             knows no more; restart it, and it forgets those that are gone"
+            "cannot add a storage for datanode {name}: this namenode has reached its limit of \
+             {STORAGES_MAX} storages since startup; restart it to clear the storages that no \
+             longer exist"
         ),
     )
 }

@@ -39,7 +39,7 @@ impl BlockManager {
         if self.nodes.node(node).register_again {
             return Err(Fault::new(
                 FaultClass::UnregisteredNode,
-                format!("reports of datanode {from} were dropped; register again"),
+                format!("reports from datanode {from} were dropped; register again"),
             ));
         }
         check(&report.round)?;
@@ -128,7 +128,10 @@ impl BlockManager {
                 })
             }
             (_, Some(session)) if session.report_id == report.report_id => Ok(session),
-            _ => Err(self.retry_fault(storage, "a round of an unknown digest report".into())),
+            _ => Err(self.retry_fault(
+                storage,
+                "this round belongs to an unknown digest report".into(),
+            )),
         }
     }
 
@@ -392,6 +395,6 @@ fn check(round: &DigestRound) -> Result<(), Fault> {
     }
     Err(Fault::new(
         FaultClass::BadRequest,
-        format!("{} is no round of a digest report", round.name()),
+        format!("malformed {} round in a digest report", round.name()),
     ))
 }

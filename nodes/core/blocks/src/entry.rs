@@ -168,7 +168,10 @@ impl Entry {
     /// inline replica slots. The slots are free because an entry has no replicas until it is sorted
     /// into the table.
     pub(crate) fn set_image_indices(&mut self, image_indices: &[u32]) {
-        assert!(self.count == 0, "places are of entries without replicas");
+        assert!(
+            self.count == 0,
+            "an entry with replicas cannot store remembered locations"
+        );
         for at in 0..INLINE {
             self.set_replica(at, image_indices.get(at).copied().unwrap_or(NO_IMAGE_INDEX));
         }
@@ -210,7 +213,7 @@ impl Entry {
         let [a, b, c, d] = storage.to_le_bytes();
         assert!(
             d == 0,
-            "storage {storage} does not fit the three bytes of an entry"
+            "storage index {storage} does not fit in three bytes"
         );
         self.replicas[at] = [a, b, c];
     }

@@ -228,7 +228,10 @@ impl BlockManager {
     /// Panics if no partition was taken out.
     pub fn handle_sorted(&mut self, sorted: Sorted) {
         let partition = *sorted.partition;
-        self.away = self.away.checked_sub(1).expect("it was taken");
+        self.away = self
+            .away
+            .checked_sub(1)
+            .expect("a partition was taken out for sorting");
         self.totals.add(partition.counters);
         let index = partition.index;
         self.partitions[index] = partition;

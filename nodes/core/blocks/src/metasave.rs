@@ -61,7 +61,7 @@ impl BlockManager {
             0 => self.title(section, &mut text),
             at => self.blocks_in(section, &self.partitions[at - 1], &path_of, &mut text),
         };
-        written.expect("memory takes any text");
+        written.expect("writing to a String cannot fail");
         Some(text)
     }
 

@@ -33,8 +33,8 @@ impl Reason {
             Self::NoRoom => "no room for a whole block",
             Self::NoVolume => "no working volume",
             Self::Excluded => "excluded by the client",
-            Self::Decommission => "decommissioned or about to be",
-            Self::Maintenance => "in maintenance or about to be",
+            Self::Decommission => "decommissioning or decommissioned",
+            Self::Maintenance => "in or entering maintenance",
             Self::Dead => "dead",
         }
     }
@@ -95,7 +95,7 @@ impl Display for NotEnoughTargets {
         } else {
             write!(
                 f,
-                "gets no other DataNode for its last block besides the {found} that write it."
+                "could not get another DataNode for its last block in addition to the {found} already in the pipeline."
             )?;
         }
         write!(
@@ -175,7 +175,7 @@ impl BlockManager {
             }
             group.named.push(match roomiest {
                 Some(volume) if reason == Reason::NoRoom => alloc::format!(
-                    "{} ({} free on its emptiest volume, {} of it promised to other writes)",
+                    "{} ({} free on its emptiest volume, of which {} is reserved for other writes)",
                     node.name,
                     Size(volume.report.remaining),
                     Size(volume.scheduled.min(volume.report.remaining))

@@ -128,7 +128,7 @@ impl BlockManager {
         if name != from {
             return Err(Fault::new(
                 FaultClass::Forbidden,
-                format!("the certificate of {from} does not allow to register as datanode {name}"),
+                format!("the certificate for {from} does not allow registering as datanode {name}"),
             ));
         }
         let address = registration.address;
@@ -146,7 +146,7 @@ impl BlockManager {
             return Err(Fault::new(
                 FaultClass::IncorrectVersion,
                 format!(
-                    "the namespace is stored in format version {}, and datanode {name} speaks {formats}: upgrade its software",
+                    "the namespace is stored in format version {}, but datanode {name} supports {formats}: upgrade its software",
                     self.upgrades.format
                 ),
             ));
@@ -183,8 +183,9 @@ impl BlockManager {
             Some((what, ours, theirs)) => Err(Fault::new(
                 FaultClass::IdentityMismatch,
                 format!(
-                    "{what} mismatch: this NameNode serves {what} {ours} but datanode {name} was connected to {what} \
-                     {theirs}; give it storage of its own or point it at its own NameNodes"
+                    "{what} mismatch: this NameNode serves {what} {ours} but datanode {name} was \
+                     connected to {what} {theirs}; give the datanode separate storage, or point \
+                     it at its original NameNodes"
                 ),
             )),
         }
@@ -227,8 +228,8 @@ impl BlockManager {
             return Err(Fault::new(
                 FaultClass::IdentityMismatch,
                 format!(
-                    "datanode {name} has the identity {} of live datanode {}: its storage is a copy; stop one, or format the \
-                     storage of the other",
+                    "datanode {name} has the same identity {} as live datanode {}, so its \
+                     storage is a copy; stop one of them, or format its storage",
                     registration.uuid, known.name
                 ),
             ));
@@ -245,7 +246,7 @@ impl BlockManager {
             return Err(Fault::new(
                 FaultClass::Retry,
                 format!(
-                    "datanode {name} was at {} a moment ago; it is served at {address} once it has been silent there for {} ms",
+                    "datanode {name} was recently seen at {}; it can register from {address} once the old address has been silent for {} ms",
                     known.address, self.config.stale_interval_ms
                 ),
             ));
@@ -253,8 +254,8 @@ impl BlockManager {
         Err(Fault::new(
             FaultClass::IdentityMismatch,
             format!(
-                "datanode {name} at {address} is a clone of the live one at {}; stop one, or give the other an id, a \
-                 certificate and empty directories of its own",
+                "datanode {name} at {address} is a clone of the live datanode at {}; stop one of \
+                 them, or give it its own ID, certificate and empty directories",
                 known.address
             ),
         ))
@@ -270,7 +271,7 @@ impl BlockManager {
             Some(known) => Err(Fault::new(
                 FaultClass::UnregisteredNode,
                 format!(
-                    "datanode {from} registered from {}, and calls from {origin}; register again",
+                    "datanode {from} registered from {} but is calling from {origin}; register again",
                     known.origin
                 ),
             )),
@@ -288,7 +289,7 @@ impl BlockManager {
             return Err(Fault::new(
                 FaultClass::Retry,
                 format!(
-                    "the replicas that datanode {name} had before are still being removed from the block map; register again"
+                    "the previous replicas of datanode {name} are still being removed from the block map; register again"
                 ),
             ));
         }

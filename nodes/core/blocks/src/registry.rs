@@ -386,7 +386,7 @@ impl Registry {
         let storage = self.storages.len();
         assert!(
             self.has_room(),
-            "a NameNode knows {STORAGES_MAX} storages at most"
+            "a NameNode supports at most {STORAGES_MAX} storages"
         );
         let storage = storage as u32;
         let owner = self.node(node).uuid;

@@ -452,9 +452,13 @@ mod tests {
             length: 5,
         };
         // A block created after the image has no remembered locations.
-        remembered.note_change(mix(BlockId(2_000)), || unreachable!("not looked at"));
+        remembered.note_change(mix(BlockId(2_000)), || {
+            unreachable!("the block should not be read")
+        });
         remembered.note_change(mix(BlockId(7)), || Some(block));
-        remembered.note_change(mix(BlockId(7)), || unreachable!("noted already"));
+        remembered.note_change(mix(BlockId(7)), || {
+            unreachable!("the change is already recorded")
+        });
         let changed: Vec<_> = remembered.changed_in(&keys).collect();
         assert_eq!(changed, [(mix(BlockId(7)), Some(block))]);
         assert_eq!(remembered.changed_in(&[]).count(), 0);

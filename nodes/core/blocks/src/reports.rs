@@ -165,7 +165,7 @@ impl BlockManager {
             return Err(self.retry_fault(
                 storage,
                 format!(
-                    "part {} of {} came where part {} of {} was expected",
+                    "received part {} of {}, but expected part {} of {}",
                     report.part, report.parts, session.next_part, session.parts
                 ),
             ));
@@ -178,7 +178,7 @@ impl BlockManager {
             return Err(self.retry_fault(
                 storage,
                 format!(
-                    "more changed since incremental report {} than is remembered",
+                    "too many changes have arrived since incremental report {}",
                     session.includes
                 ),
             ));
@@ -211,7 +211,7 @@ impl BlockManager {
             return Err(self.retry_fault(
                 storage,
                 format!(
-                    "part {} of an unknown report; start with part 0",
+                    "part {} belongs to an unknown report, which must start with part 0",
                     report.part
                 ),
             ));
@@ -242,21 +242,25 @@ impl BlockManager {
     /// Returns the fault that tells a DataNode to regenerate its report, because changes were lost
     /// or arrived while the report was in flight.
     pub(crate) fn sequence_fault(&self, storage: u32, includes: u64, applied: u64) -> Fault {
-        let what = format!("it includes incremental report {includes} while {applied} is applied");
+        let what = format!(
+            "it includes incremental report {includes}, but the last one applied is {applied}"
+        );
         self.retry_fault(storage, what)
     }
 
     /// Acquires a report slot for this storage and starts recording incremental changes.
     pub(crate) fn admit_report(&mut self, storage: u32) -> Result<(), Fault> {
         if self.is_departing(storage) {
-            let why = "what it had before is still being removed";
+            let why = "its previous replicas are still being removed";
             return Err(self.retry_fault(storage, why.into()));
         }
         let (slots, length) = (self.config.report_slots, self.config.report_slot_ms);
         if !self.admission.grant(self.now, storage, slots, length) {
             return Err(Fault::new(
                 FaultClass::Busy,
-                format!("{slots} block reports are being processed; ask for a slot again"),
+                format!(
+                    "{slots} block reports are already being processed; request a slot again later"
+                ),
             )
             .with_value(self.config.heartbeat_interval_ms));
         }
@@ -396,7 +400,7 @@ fn check_part(report: &BlockReport) -> Result<(), Fault> {
     Err(Fault::new(
         FaultClass::BadRequest,
         format!(
-            "part {} of {} with {bytes} bytes is no part of a block report",
+            "malformed block report: part {} of {} with {bytes} bytes",
             report.part, report.parts
         ),
     ))

@@ -152,7 +152,7 @@ impl SafeMode {
         }
         match self.phase {
             Phase::Loading => {
-                text += "Edits are still being read from the journal: blocks are counted from the newest committed one on."
+                text += "Edits are still being read from the journal. Blocks will be counted once the latest committed edit has been applied."
             }
             Phase::Startup { reached: Some(at) } => {
                 let end = at.after_ms(config.safe_mode_extension_ms);
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(safe.deadline(&config), Some(t(30_010)));
         assert!(
             !safe.check(t(30_010), progress(998, 1000, 2), &config),
-            "fell back"
+            "dropped below the threshold again"
         );
         assert!(safe.check(t(30_010), progress(999, 1000, 2), &config));
         assert!(!safe.is_on());

@@ -108,7 +108,7 @@ impl BlockManager {
             for (node, us) in round_trips.into_iter().filter(|(_, us)| *us > highest) {
                 let (us, median) = (ms(us), ms(median));
                 let reason = format!(
-                    "network: the quickest round trip to another datanode takes {us} ms, the median is {median} ms"
+                    "network: the fastest round trip to another datanode is {us} ms, compared with a median of {median} ms"
                 );
                 slow.entry(node).or_default().push(reason);
             }
@@ -132,7 +132,7 @@ impl BlockManager {
                 let (us, median) = (ms(sync_us(at)), ms(median));
                 let uuid = self.nodes.storage(at).uuid;
                 let reason = format!(
-                    "disk: {uuid} takes {us} ms to close a replica, the median is {median} ms"
+                    "disk: {uuid} takes {us} ms to close a replica, compared with a median of {median} ms"
                 );
                 slow.entry(node).or_default().push(reason);
             }
@@ -150,7 +150,7 @@ mod tests {
         assert_eq!(
             median_and_threshold(alloc::vec![1, 900], 10),
             None,
-            "too few"
+            "too few values"
         );
         assert_eq!(
             median_and_threshold(alloc::vec![100, 900, 110], 10),
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(
             median_and_threshold(alloc::vec![1, 1, 9], 10),
             Some((1, 10)),
-            "all quick"
+            "all values are below the floor"
         );
         // The values are widely spread, so none is an outlier. Their distances from 400 are 300,
         // 200, 0, 1100 and 1600.

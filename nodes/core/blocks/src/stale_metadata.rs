@@ -229,10 +229,11 @@ impl BlockManager {
             _ => "",
         };
         format!(
-            "{STALE_METADATA}, as by a restore from a backup: DataNodes know newer ones. {more}{} replicas are \
-             newer than this namespace; the newest epoch is {}, mine is {}; the newest committed txid is {}, mine is {}. \
-             Nothing is changed and no replica is deleted. Bring the newer metadata back, or give them up for good with \
-             \"hadal dfsadmin -safemode forceExit\".",
+            "{STALE_METADATA}: DataNodes have seen newer metadata. This can happen after restoring \
+             from a backup. {more}{} replicas are newer than this namespace. The newest epoch is \
+             {}, and this NameNode has {}. The newest committed txid is {}, and this NameNode \
+             has {}. No changes will be made and no replicas will be deleted. Restore the newer \
+             metadata, or discard it permanently with \"hadal dfsadmin -safemode forceExit\".",
             self.newer.count(),
             newest.epoch,
             self.newer.epoch,

@@ -89,11 +89,11 @@ impl BlockManager {
                 .iter()
                 .map(|(block, inode)| format!("{block} (inode {inode})"))
                 .collect();
-            examples = format!("Not reported, for example: {}. ", list.join(", "));
+            examples = format!("Unreported blocks include: {}. ", list.join(", "));
         }
         let silent = self.unreported();
         if silent > 0 {
-            examples += &format!("{silent} storages of live datanodes have not reported yet. ");
+            examples += &format!("{silent} storages on live datanodes have not reported yet. ");
         }
         let dead = self.dead_nodes();
         if !dead.is_empty() {

@@ -61,7 +61,9 @@ impl BlockTable {
         if self.staged.is_empty() {
             self.staged.push(Piece::default());
         }
-        self.staged.last_mut().expect("there is one")
+        self.staged
+            .last_mut()
+            .expect("at least one piece is staged")
     }
 
     pub(crate) fn is_staged(&self) -> bool {

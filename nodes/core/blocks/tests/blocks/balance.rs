@@ -13,7 +13,7 @@ fn movable(w: &World, dn: usize, min_bytes: u64, limit: usize) -> Vec<(Block, Ve
     let (mut all, mut after) = (Vec::new(), None);
     loop {
         let page = w.m.movable_blocks(w.dns[dn].uuid, after, min_bytes, limit);
-        let page = page.expect("it is alive");
+        let page = page.expect("the DataNode is alive");
         assert!(page.blocks.len() <= limit);
         for held in &page.blocks {
             let names = held.holders.iter();
@@ -23,7 +23,7 @@ fn movable(w: &World, dn: usize, min_bytes: u64, limit: usize) -> Vec<(Block, Ve
         let Some(next) = page.next else { return all };
         assert!(
             after < Some(next),
-            "the page after {after:?} gets no further"
+            "the page after {after:?} made no progress"
         );
         after = Some(next);
     }
@@ -40,7 +40,7 @@ fn only_exactly_replicated_blocks_are_movable() {
     w.received(1, over); // over-replicated
     let found = movable(&w, 0, 1, 3);
     let ids: BTreeSet<BlockId> = found.iter().map(|(block, _)| block.id).collect();
-    assert_eq!((found.len(), &ids), (7, &good), "each once");
+    assert_eq!((found.len(), &ids), (7, &good), "each block is listed once");
     for (_, holders) in &found {
         let holders: BTreeSet<&str> = holders.iter().map(|name| &**name).collect();
         assert_eq!(holders, BTreeSet::from(["dn0", "dn1"]));

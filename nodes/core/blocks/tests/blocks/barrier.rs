@@ -97,7 +97,11 @@ fn commands_are_numbered_per_epoch_and_resent_until_executed() {
     assert_eq!(w.heartbeat(0), []);
     w.m.become_active(w.now, Epoch(9));
     w.run_due();
-    assert_eq!(w.heartbeat(0), [], "deletions of the old term are dropped");
+    assert_eq!(
+        w.heartbeat(0),
+        [],
+        "deletions from the old epoch are dropped"
+    );
     w.dns[0].acknowledged = Epoch(9);
     let commands = w.heartbeat(0);
     assert_eq!(
@@ -147,7 +151,7 @@ fn deletion_is_resent_until_confirmed() {
     assert_eq!(
         w.deletions(0),
         [b],
-        "the DataNode restarted and may have forgotten"
+        "the DataNode restarted and may have forgotten the command"
     );
     w.deleted(0, b);
     assert_eq!(w.m.stats().pending_deletion, 0);
@@ -162,7 +166,7 @@ fn deletion_is_resent_until_confirmed() {
     assert_eq!(
         w.m.stats().pending_deletion,
         0,
-        "a report without it says so too"
+        "a report that omits the replica also confirms the deletion"
     );
 }
 

@@ -138,9 +138,9 @@ fn stale_after_30_s_dead_after_10_min_30_s() {
     w.run_due();
     let stats = w.m.stats();
     assert_eq!((stats.stale_datanodes, stats.live_datanodes), (1, 2));
-    assert_eq!(w.locations(b.id), ["dn0", "dn1"], "stale ones still count");
+    assert_eq!(w.locations(b.id), ["dn0", "dn1"], "stale nodes still count");
     let first = w.m.locate(b.id, None).unwrap().locations[0].name.clone();
-    assert_eq!(first, "dn1", "stale ones come last");
+    assert_eq!(first, "dn1", "stale nodes come last");
     while w.m.stats().dead_datanodes == 0 {
         w.round_of(1);
     }
@@ -235,7 +235,11 @@ fn a_dead_datanode_comes_back_with_its_replicas() {
         assert_eq!(w.locations(b.id), ["dn1"]);
         w.register(0);
         w.heartbeat(0);
-        assert_eq!(w.locations(b.id), ["dn1"], "not before it reports");
+        assert_eq!(
+            w.locations(b.id),
+            ["dn1"],
+            "replicas do not count until they are reported"
+        );
         w.report(0, &[b]);
         assert_eq!(w.locations(b.id), ["dn0", "dn1"]);
     }
@@ -254,7 +258,11 @@ fn dead_datanode_replicas_are_removed_incrementally() {
         w.heartbeat(1);
         w.m.handle_timeout(w.now);
     }
-    assert_eq!(w.locations(blocks[0].id), ["dn1"], "nobody reads from it");
+    assert_eq!(
+        w.locations(blocks[0].id),
+        ["dn1"],
+        "readers are not sent to the dead node"
+    );
     let missed = |w: &World| w.m.stats().under_replicated;
     assert!((1..5_000).contains(&missed(&w)), "{}", missed(&w));
     let registration = w.registration(0);
@@ -277,7 +285,11 @@ fn failed_volume_replicas_are_removed_incrementally() {
     w.fail_volume(0);
     let missed = |w: &World| w.m.stats().under_replicated;
     assert!((1..5_000).contains(&missed(&w)), "{}", missed(&w));
-    assert_eq!(w.locations(blocks[0].id), ["dn1"], "nobody reads from it");
+    assert_eq!(
+        w.locations(blocks[0].id),
+        ["dn1"],
+        "readers are not sent to the failed volume"
+    );
     // These reports were in flight when the volume failed.
     blocks[..100].iter().for_each(|late| w.received(0, *late));
     while w.m.poll_timeout().is_some_and(|due| due <= w.now) {

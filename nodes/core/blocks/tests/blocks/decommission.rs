@@ -30,16 +30,19 @@ fn a_datanode_is_decommissioned_once_its_blocks_are_elsewhere() {
     let stats = w.m.stats();
     assert_eq!((stats.under_replicated, stats.missing), (21, 0));
     w.round();
-    assert_eq!(w.state(0), "decommissioning", "nothing is copied yet");
+    assert_eq!(w.state(0), "decommissioning", "nothing has been copied yet");
     let made = w.copies(30);
-    assert_eq!(made, 21, "one of each");
+    assert_eq!(made, 21, "one transfer per block");
     assert_eq!(w.state(0), "decommissioned");
     assert_eq!(w.m.stats().under_replicated, 0);
     for b in &blocks {
-        assert_eq!(w.live(b.id), 4, "its own replica is kept");
+        assert_eq!(w.live(b.id), 4, "the decommissioned node keeps its replica");
         let located = w.m.locate(b.id, Some([10, 0, 0, 0].into())).unwrap();
         assert_eq!(located.locations.len(), 4);
-        assert_eq!(located.locations[3].name, "dn0", "asked last");
+        assert_eq!(
+            located.locations[3].name, "dn0",
+            "the decommissioned node is tried last"
+        );
     }
     assert!(w.locations(single.id).contains(&"dn0".to_string()));
     let mut events = std::iter::from_fn(|| w.m.poll_event());
@@ -115,7 +118,7 @@ fn decommissioning_stalls_if_too_few_datanodes_remain() {
     w.set_replication(b.id, 2);
     w.copies(5);
     assert_eq!(w.state(2), "decommissioned");
-    assert_eq!(w.live(b.id), 3, "the one that leaves is not in excess");
+    assert_eq!(w.live(b.id), 3, "the decommissioned replica is not excess");
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn answer(disk: &Disk, ask: Option<&DigestRequest>) -> DigestRound {
                 finalized: World::packed(&listed),
             }
         }
-        Some(DigestRequest::Full) => panic!("no round"),
+        Some(DigestRequest::Full) => panic!("a full report is not a digest round"),
     }
 }
 
@@ -382,7 +382,7 @@ impl Twins {
         let blocks = self.blocks.len() as u64;
         let [one, two] = self.both(|w| map(w, blocks));
         for (one, two) in one.iter().zip(&two) {
-            assert_eq!(one, two, "after a report of dn{dn}: {cost:?}");
+            assert_eq!(one, two, "after a report from dn{dn}: {cost:?}");
         }
         for w in &self.worlds {
             assert!(w.m.digests_hold(), "digests differ from the map");
@@ -474,7 +474,7 @@ fn lost_changes_are_found_by_leaf() {
     assert_eq!(
         digest(&mut w, 0, &disk).rounds,
         ["Root"],
-        "known as corrupt"
+        "the replica is already known to be corrupt"
     );
 }
 
@@ -489,7 +489,11 @@ fn pending_deletions_agree_and_unknown_replicas_do_not() {
     w.deleted(0, gone);
     disk.remove(&4);
     let cost = digest(&mut w, 0, &disk);
-    assert_eq!(cost.rounds.last(), Some(&"Replicas"), "4 was not told");
+    assert_eq!(
+        cost.rounds.last(),
+        Some(&"Replicas"),
+        "the deletion of block 4 was not reported"
+    );
     assert_eq!(w.m.stats().pending_deletion, 0);
     // An old disk brings back a replica of a block that was deleted long ago.
     disk.insert(gone.id.0, (gone, ReplicaState::Finalized));
@@ -533,7 +537,7 @@ fn digest_report_clears_content_stale_only_in_the_new_epoch() {
     assert_eq!(
         w.m.stats().content_stale_storages,
         1,
-        "still follows the old"
+        "the DataNode still follows the old active"
     );
     w.dns[0].acknowledged = Epoch(9);
     digest(&mut w, 0, &disk);
@@ -603,7 +607,7 @@ fn out_of_order_or_malformed_rounds_are_rejected() {
             digests: zeros.clone()
         }),
         FaultClass::Retry,
-        "no root before"
+        "the root round must come first"
     );
     for bad in [
         DigestRound::Nodes {

@@ -26,7 +26,10 @@ fn next_transfer(w: &mut World) -> Option<(usize, TransferWork)> {
         for action in w.execute(dn) {
             if let Action::Transfer { work } = action {
                 for work in work {
-                    assert!(found.replace((dn, work)).is_none(), "one at a time");
+                    assert!(
+                        found.replace((dn, work)).is_none(),
+                        "at most one transfer per round"
+                    );
                 }
             }
         }
@@ -60,18 +63,18 @@ fn failed_source_is_tried_last() {
     let (mut w, b) = one_corrupt(config());
     let mut sources = Vec::new();
     for _ in 0..4 {
-        let (source, work) = next_transfer(&mut w).expect("a copy is ordered");
+        let (source, work) = next_transfer(&mut w).expect("a transfer is scheduled");
         assert_eq!(work.targets[0].name, "dn5");
         sources.push(source);
         failed(&mut w, source, b, DatanodeUuid(0));
     }
     let mut all = sources.clone();
     all.sort_unstable();
-    assert_eq!(all, [1, 2, 3, 4], "each once");
-    let (again, _) = next_transfer(&mut w).expect("a copy is ordered");
+    assert_eq!(all, [1, 2, 3, 4], "each source is tried once");
+    let (again, _) = next_transfer(&mut w).expect("a transfer is scheduled");
     assert_eq!(
         again, sources[0],
-        "all failed: the one that failed longest ago"
+        "once all sources have failed, the oldest failure is retried"
     );
     w.received(5, b);
     assert!(next_transfer(&mut w).is_none());
@@ -93,7 +96,7 @@ fn timed_out_source_is_tried_last() {
         }
     }
     sources.sort_unstable();
-    assert_eq!(sources, [1, 2, 3, 4], "each once");
+    assert_eq!(sources, [1, 2, 3, 4], "each source is tried once");
 }
 
 /// Two of three replicas are corrupt. A reader finds the first, and the source of the resulting
@@ -105,7 +108,7 @@ fn a_corrupt_replica_is_found_when_it_is_copied() {
     let b = w.stored_on(3, &[0, 1, 2]);
     let corrupt = bad(&w, b, 0);
     w.m.report_bad_blocks(w.now, &[corrupt]);
-    let (source, _) = next_transfer(&mut w).expect("a copy is ordered");
+    let (source, _) = next_transfer(&mut w).expect("a transfer is scheduled");
     let found = bad(&w, b, source);
     let request = Request::ReportBadBlocks {
         blocks: vec![found],
@@ -114,7 +117,7 @@ fn a_corrupt_replica_is_found_when_it_is_copied() {
     failed(&mut w, source, b, DatanodeUuid(0));
     assert_eq!(w.m.stats().pending_replication, 0);
     let good = 3 - source;
-    let (source, work) = next_transfer(&mut w).expect("another source");
+    let (source, work) = next_transfer(&mut w).expect("another source is chosen");
     assert_eq!((source, work.targets.len()), (good, 1));
     w.received(3, b);
     assert_eq!(w.live(b.id), 2);
@@ -126,14 +129,14 @@ fn a_corrupt_replica_is_found_when_it_is_copied() {
         .copied()
         .filter(|dn| w.deletions(*dn) == [b])
         .collect();
-    assert_eq!(deleting.len(), 1, "not more than is needed");
+    assert_eq!(deleting.len(), 1, "only one corrupt replica is deleted");
     w.deleted(deleting[0], b);
-    let (_, work) = next_transfer(&mut w).expect("the third");
+    let (_, work) = next_transfer(&mut w).expect("the third replica is scheduled");
     assert_eq!(work.targets[0].name, format!("dn{}", deleting[0]));
     w.received(deleting[0], b);
     assert_eq!(w.live(b.id), 3);
     let last = corrupt_on[0] + corrupt_on[1] - deleting[0];
-    assert_eq!(w.deletions(last), [b], "three good ones are there");
+    assert_eq!(w.deletions(last), [b], "there are now three good replicas");
     w.deleted(last, b);
     assert_eq!((w.live(b.id), w.m.stats().corrupt), (3, 0));
 }
@@ -148,7 +151,7 @@ fn a_corrupt_replica_makes_room_on_the_last_datanode() {
     w.m.report_bad_blocks(w.now, &[corrupt]);
     assert_eq!(w.deletions(0), [b]);
     w.deleted(0, b);
-    let (_, work) = next_transfer(&mut w).expect("a copy is ordered");
+    let (_, work) = next_transfer(&mut w).expect("a transfer is scheduled");
     assert_eq!(work.targets[0].name, "dn0");
     w.received(0, b);
     assert_eq!((w.live(b.id), w.m.stats().corrupt), (3, 0));
@@ -162,7 +165,7 @@ fn a_corrupt_replica_makes_room_when_the_last_free_datanode_dies() {
     let b = w.stored_on(3, &[0, 1, 2]);
     let corrupt = bad(&w, b, 0);
     w.m.report_bad_blocks(w.now, &[corrupt]);
-    assert!(w.deletions(0).is_empty(), "dn3 is free to take the copy");
+    assert!(w.deletions(0).is_empty(), "dn3 is available as a target");
     let heartbeat = |w: &mut World| {
         w.advance(3_000);
         for dn in 0..3 {
@@ -187,16 +190,16 @@ fn failed_target_is_avoided() {
     let b = w.stored_on(2, &[0]);
     let mut refused = Vec::new();
     for _ in 0..3 {
-        let (source, work) = next_transfer(&mut w).expect("a copy is ordered");
+        let (source, work) = next_transfer(&mut w).expect("a transfer is scheduled");
         assert_eq!(source, 0);
         refused.push(work.targets[0].name.clone());
         failed(&mut w, source, b, work.targets[0].datanode);
     }
     refused.sort();
-    assert_eq!(refused, ["dn1", "dn2", "dn3"], "each once");
+    assert_eq!(refused, ["dn1", "dn2", "dn3"], "each target is tried once");
     assert!(
         next_transfer(&mut w).is_some(),
-        "better one of them than none"
+        "a failed target is better than none"
     );
 }
 
@@ -205,7 +208,7 @@ fn failed_target_is_avoided() {
 #[test]
 fn only_the_source_can_report_a_failed_transfer() {
     let (mut w, b) = one_corrupt(config());
-    let (source, _) = next_transfer(&mut w).expect("a copy is ordered");
+    let (source, _) = next_transfer(&mut w).expect("a transfer is scheduled");
     let other = (1..5).find(|dn| *dn != source).unwrap();
     failed(&mut w, other, b, DatanodeUuid(0));
     assert_eq!(w.m.stats().pending_replication, 1);

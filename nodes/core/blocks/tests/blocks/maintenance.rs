@@ -38,7 +38,11 @@ fn stopping_a_datanode_in_maintenance_triggers_no_replication() {
     let single = w.stored_on(1, &[0]);
     maintain(&mut w, &[("dn0", None)]);
     assert_eq!(w.state(0), "entering maintenance");
-    assert_eq!(w.m.stats().under_replicated, 1, "the lonely one");
+    assert_eq!(
+        w.m.stats().under_replicated,
+        1,
+        "only the single-replica block is under-replicated"
+    );
     w.round();
     let held = w.m.held_up(w.dns[0].uuid);
     assert_eq!(
@@ -63,7 +67,11 @@ fn stopping_a_datanode_in_maintenance_triggers_no_replication() {
     assert_eq!(w.copies(5), 0);
     let stats = w.m.stats();
     assert_eq!((stats.under_replicated, stats.missing), (0, 0));
-    assert_eq!(w.locations(b.id).len(), 2, "nobody is sent to a dead one");
+    assert_eq!(
+        w.locations(b.id).len(),
+        2,
+        "readers are not sent to a dead node"
+    );
     w.register(0);
     w.report(0, &[b, single]);
     maintain(&mut w, &[]);
@@ -80,7 +88,7 @@ fn replicates_only_up_to_the_maintenance_minimum() {
     let b = w.stored_on(2, &[0, 1]);
     maintain(&mut w, &[("dn0", None), ("dn1", None)]);
     assert_eq!(w.m.stats().under_replicated, 1);
-    assert_eq!(w.copies(10), 1, "one, not two");
+    assert_eq!(w.copies(10), 1, "one new replica is enough");
     assert_eq!(
         (w.state(0), w.state(1)),
         ("in maintenance".into(), "in maintenance".into())

@@ -165,7 +165,7 @@ fn placement_error_explains_why_each_datanode_was_skipped() {
         exclude: &[w.dns[3].uuid, w.dns[4].uuid],
         ..request(1, host(1))
     })
-    .expect("dn1 has room for one");
+    .expect("dn1 has room for one block");
     w.advance(31_000);
     w.run_due();
     w.exclude(&["dn3"]);
@@ -177,9 +177,9 @@ fn placement_error_explains_why_each_datanode_was_skipped() {
         error,
         "could only be written to 0 of the 1 minReplication nodes. There are 4 datanode(s) running and 1 node(s) are \
          excluded in this operation. Left out for a block of 1.0 MB: no room for a whole block: \
-         dn0 (524288 bytes free on its emptiest volume, 0 bytes of it promised to other writes), \
-         dn1 (1.5 MB free on its emptiest volume, 1.0 MB of it promised to other writes); \
-         excluded by the client: dn4; decommissioned or about to be: dn3; dead: dn2, dn5"
+         dn0 (524288 bytes free on its emptiest volume, of which 0 bytes is reserved for other writes), \
+         dn1 (1.5 MB free on its emptiest volume, of which 1.0 MB is reserved for other writes); \
+         excluded by the client: dn4; decommissioning or decommissioned: dn3; dead: dn2, dn5"
     );
 }
 
@@ -209,8 +209,9 @@ fn failed_pipeline_replacement_has_its_own_error_message() {
     let error = w.m.choose_targets(&request).unwrap_err().to_string();
     assert_eq!(
         error,
-        "gets no other DataNode for its last block besides the 2 that write it. There are 3 datanode(s) running and 1 \
-         node(s) are excluded in this operation. Left out for a block of 1.0 MB: excluded by the client: dn2"
+        "could not get another DataNode for its last block in addition to the 2 already in the \
+         pipeline. There are 3 datanode(s) running and 1 node(s) are excluded in this operation. \
+         Left out for a block of 1.0 MB: excluded by the client: dn2"
     );
 }
 
@@ -223,7 +224,7 @@ fn replacement_accounts_for_racks_of_existing_nodes() {
         request.existing = &existing;
         let targets = w.m.choose_targets(&request).unwrap();
         assert_eq!(targets.len(), 1);
-        assert_eq!(targets[0].rack, "/b", "two on /a already");
+        assert_eq!(targets[0].rack, "/b", "/a already has two replicas");
     }
 }
 
@@ -242,7 +243,7 @@ fn readers_get_the_nearest_replica_first() {
         assert_eq!(names(host(0))[0], "dn1", "rack");
         seconds.insert(names(host(0))[1].clone());
     }
-    assert_eq!(seconds.len(), 2, "the rest at random");
+    assert_eq!(seconds.len(), 2, "the remaining order is random");
 }
 
 #[test]

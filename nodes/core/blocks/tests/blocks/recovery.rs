@@ -59,7 +59,7 @@ fn live_primary_receives_all_candidate_replicas() {
             expected: id,
             got: other
         }),
-        "the result of another attempt"
+        "the result of another attempt is rejected"
     );
     // Apply the result: edits set the new generation stamp and length and close the block.
     let done = block(open.id.0, id.0, 33);
@@ -118,7 +118,10 @@ fn recovery_does_not_wait_for_a_dead_primary() {
             w.heartbeat(dn);
         });
         w.run_due();
-        assert!(w.m.check_start(w.now, open.id).is_err(), "it may be slow");
+        assert!(
+            w.m.check_start(w.now, open.id).is_err(),
+            "the primary may just be slow"
+        );
     }
     w.advance(340_000);
     w.heartbeat(1 - dead);
@@ -169,7 +172,7 @@ fn after_a_failover_restarted_replicas_wait_for_better_ones() {
     w.report_with(1, &[], vec![replica(open, ReplicaState::Rwr, 9)]);
     assert_eq!(start(&mut w, open.id), refused);
     w.report_with(2, &[], vec![replica(open, ReplicaState::Rwr, 9)]);
-    start(&mut w, open.id).expect("these are all there are");
+    start(&mut w, open.id).expect("all replicas have been reported");
 
     // Once the writer has committed the block, a replica with that length and generation stamp has
     // all the data.
@@ -186,7 +189,7 @@ fn after_a_failover_restarted_replicas_wait_for_better_ones() {
     assert_eq!(start(&mut w, open.id), refused);
     w.advance(20_000);
     w.heartbeat(0);
-    start(&mut w, open.id).expect("whoever did not come counts as dead");
+    start(&mut w, open.id).expect("DataNodes that never registered are now considered dead");
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn work(w: &mut World, has: &mut [Vec<Block>]) -> (usize, usize) {
                 match action {
                     Action::Transfer { work } => {
                         for item in work {
-                            assert!(has[dn].contains(&item.block), "source has it");
+                            assert!(has[dn].contains(&item.block), "the source has the block");
                             for target in item.targets {
                                 let to: usize = target.name[2..].parse().unwrap();
                                 assert!(!has[to].contains(&item.block), "copied twice");
@@ -227,7 +227,7 @@ fn excess_replica_is_deleted_from_fullest_node_on_shared_rack() {
     assert_eq!(
         w.deletions(0),
         [b],
-        "the lone one on /b stays, however full"
+        "the only replica on /b is kept, even though its node is the fullest"
     );
     assert_eq!(w.m.racks_of(b.id).len(), 2);
 }
@@ -268,7 +268,7 @@ fn corrupt_replicas_are_deleted_after_enough_good_ones_exist() {
     let events = core::iter::from_fn(|| w.m.poll_event());
     let corruptions =
         events.filter(|event| matches!(event, BlockEvent::Corrupt { name, .. } if name == "dn1"));
-    assert_eq!(corruptions.count(), 1, "told once");
+    assert_eq!(corruptions.count(), 1, "the corruption is logged once");
     assert_eq!(w.locations(b.id), ["dn0"]);
     assert_eq!((w.m.stats().corrupt, w.m.stats().under_replicated), (1, 1));
     assert_eq!(w.m.corrupt(9)[0].block, b);
@@ -276,14 +276,14 @@ fn corrupt_replicas_are_deleted_after_enough_good_ones_exist() {
     assert_eq!(
         w.locations(b.id),
         ["dn0"],
-        "listing it does not make it good"
+        "reporting a corrupt replica again does not make it good"
     );
     let mut has = vec![vec![b], vec![b], vec![]];
     assert_eq!(work(&mut w, &mut has), (1, 1));
     assert_eq!(
         has,
         [vec![b], vec![], vec![b]],
-        "not copied where the bad one is"
+        "the node with the corrupt replica is not a target"
     );
     assert_eq!((w.m.stats().corrupt, w.live(b.id)), (0, 2));
 }
@@ -445,8 +445,15 @@ fn scan_after_promotion_queues_under_replicated_blocks() {
     }
     assert_eq!(w.m.stats().under_replicated, 0);
     w.m.become_active(w.now, Epoch(4));
-    assert_eq!(w.m.stats().under_replicated, 200, "counted at once");
-    assert!(w.m.under_replicated(500).len() < 200, "queued in steps");
+    assert_eq!(
+        w.m.stats().under_replicated,
+        200,
+        "blocks are counted immediately"
+    );
+    assert!(
+        w.m.under_replicated(500).len() < 200,
+        "blocks are queued incrementally"
+    );
     w.run_due();
     assert_eq!(w.m.under_replicated(500).len(), lacking.len());
 }
@@ -457,7 +464,11 @@ fn removing_a_block_during_transfer_frees_its_source() {
     for _ in 0..30 {
         let b = w.stored_on(2, &[0]);
         w.round();
-        assert_eq!(w.transfers(0).len(), 1, "never out of transfers");
+        assert_eq!(
+            w.transfers(0).len(),
+            1,
+            "the source never runs out of transfer capacity"
+        );
         w.remove(&[b.id]);
         w.execute(0);
     }

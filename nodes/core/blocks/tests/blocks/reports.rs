@@ -219,7 +219,7 @@ fn duplicate_report_is_ignored_and_aborted_report_is_redone() {
     assert_eq!(
         w.live(blocks[3].id),
         0,
-        "an old copy of the call changes nothing"
+        "a duplicate of an old report changes nothing"
     );
     // The first part arrives, the rest is lost, and the DataNode starts over.
     w.register(0);
@@ -256,12 +256,16 @@ fn incremental_reports_are_acknowledged_once_and_in_order() {
         send(&mut w, 1, ChangeKind::Deleted, a),
         (1, nothing.clone())
     );
-    assert_eq!(w.live(a.id), 1, "a repeated one is not applied");
+    assert_eq!(w.live(a.id), 1, "a duplicate report is not applied");
     assert_eq!(
         send(&mut w, 3, ChangeKind::Received, b),
         (1, vec![Action::Register])
     );
-    assert_eq!(w.live(b.id), 0, "after a gap it is not either");
+    assert_eq!(
+        w.live(b.id),
+        0,
+        "a report that follows a gap is not applied"
+    );
     assert_eq!(send(&mut w, 2, ChangeKind::Received, b), (2, nothing));
     assert_eq!(w.live(b.id), 1);
 }
@@ -369,7 +373,7 @@ fn an_append_reported_before_its_edits_corrupts_nothing() {
         assert_eq!(
             w.m.stats().queued_reports,
             2,
-            "what the report says again waits once"
+            "a replica repeated by the full report is queued only once"
         );
         let txid = w.next_txid();
         w.m.reopened(txid, b);
@@ -441,7 +445,7 @@ fn a_datanode_that_fills_the_queue_must_register_again() {
     assert!(w.m.stats().queued_reports <= 11);
     let actions: Vec<Action> = w.heartbeat(0).into_iter().map(|c| c.action).collect();
     assert_eq!(actions, [Action::Register]);
-    assert_eq!(w.heartbeat(1), [], "the other keeps its place");
+    assert_eq!(w.heartbeat(1), [], "the other DataNode is unaffected");
     w.register(0);
     assert_eq!(w.m.stats().queued_reports, 1);
     assert_eq!(w.heartbeat(0), []);

@@ -99,7 +99,10 @@ fn one_small_call_confirms_a_storage_after_a_restart() {
         }
         assert_eq!((w.safe(), w.m.unconfirmed()), ((0, 4_000), 12_000));
         assert!(w.m.in_safe_mode());
-        assert!(w.locations(blocks[9].0.id).is_empty(), "given to a reader");
+        assert!(
+            w.locations(blocks[9].0.id).is_empty(),
+            "an unconfirmed location was returned to a reader"
+        );
         assert_eq!(w.m.stats().unreported_storages, 5);
         for (dn, disk) in disks.iter().enumerate() {
             let cost = digest(&mut w, dn, disk);

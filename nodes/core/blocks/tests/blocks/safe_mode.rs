@@ -239,7 +239,10 @@ fn a_namenode_is_not_ready_before_every_storage_has_reported() {
     w.heartbeat(0);
     assert!(!w.m.ready_to_become_active());
     w.report(0, &blocks);
-    assert!(!w.m.ready_to_become_active(), "the second storage did not");
+    assert!(
+        !w.m.ready_to_become_active(),
+        "the second storage has not reported"
+    );
     w.dns[0].storages.swap(0, 1);
     w.report(0, &[]);
     assert!(w.m.ready_to_become_active());

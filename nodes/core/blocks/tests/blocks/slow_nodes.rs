@@ -25,7 +25,7 @@ fn to(dn: usize, ms: u32) -> RoundTrip {
 #[test]
 fn slow_network_is_detected_from_peer_measurements() {
     let mut w = World::active(config(), &["/a"; 4]);
-    assert!(slow(&mut w).is_empty(), "nothing is known");
+    assert!(slow(&mut w).is_empty(), "there are no measurements yet");
     w.dns[0].round_trips = vec![to(1, 1), to(2, 80), to(3, 2)];
     w.dns[1].round_trips = vec![to(2, 90), to(9, 900)];
     w.dns[3].round_trips = vec![to(2, 70)];
@@ -44,7 +44,7 @@ fn slow_network_is_detected_from_peer_measurements() {
 fn slow_disk_is_detected() {
     let mut w = World::active(config(), &["/a"; 3]);
     (w.dns[0].sync_us, w.dns[1].sync_us) = (9_000, 400_000);
-    assert!(slow(&mut w).is_empty(), "two disks cannot be compared");
+    assert!(slow(&mut w).is_empty(), "two disks are too few to compare");
     w.dns[2].sync_us = 11_000;
     let found = slow(&mut w);
     assert_eq!(found.len(), 1, "{found:?}");

@@ -22,7 +22,7 @@ fn an_rbw_replica_of_a_closed_block_is_late_not_corrupt() {
     w.report_with(0, &[], vec![rbw(ReplicaState::Rbw)]);
     assert_eq!(w.m.stats().corrupt, 0);
     w.report_with(0, &[], vec![rbw(ReplicaState::Rwr)]);
-    assert_eq!(w.m.stats().corrupt, 1, "one that lost its end is of no use");
+    assert_eq!(w.m.stats().corrupt, 1, "a truncated replica is unusable");
     w.received(0, b);
     assert_eq!((w.m.stats().corrupt, w.live(b.id)), (0, 1));
 }
@@ -45,12 +45,12 @@ fn mismatched_replicas_are_corrupt_and_deleted_once_enough_are_good() {
     assert_eq!(
         w.deletions(2),
         [stale],
-        "an older version goes once a newer is safe"
+        "a stale replica is deleted once a newer one is safe"
     );
     assert_eq!(
         w.deletions(3),
         [],
-        "the other once there are enough good ones"
+        "the short replica is kept until there are enough good ones"
     );
     w.received(1, b);
     assert_eq!(w.deletions(3), [short]);
@@ -83,7 +83,10 @@ fn block_stays_committed_until_it_has_minimum_replication() {
     );
     assert!(!w.m.is_min_replicated(open.id));
     w.received(1, block(open.id.0, open.generation_stamp.0 - 1, 64));
-    assert!(!w.m.is_complete(open.id), "another stamp does not count");
+    assert!(
+        !w.m.is_complete(open.id),
+        "a replica with a different generation stamp does not count"
+    );
     while w.m.poll_event().is_some() {}
     w.received(1, done);
     assert!(w.m.is_complete(open.id) && w.m.is_min_replicated(open.id));
@@ -161,7 +164,7 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
         let txid = w.next_txid();
         w.m.completed(txid, done);
         assert_eq!(w.deletions(2), [old], "{state}");
-        assert_eq!(w.deletions(1), [], "its report is on its way");
+        assert_eq!(w.deletions(1), [], "dn1's report is still in flight");
         w.received(1, done);
         w.deleted(2, old);
         assert_eq!(w.copies(2), 1);
@@ -184,10 +187,18 @@ fn a_replica_moved_to_another_storage_of_its_datanode_counts_once() {
         StorageUuid(4321)
     );
     w.deleted(0, b);
-    assert_eq!(w.live(b.id), 1, "the old one went");
+    assert_eq!(
+        w.live(b.id),
+        1,
+        "only the replica on the old storage was deleted"
+    );
     w.dns[0].storages = vec![StorageUuid(77)];
     w.report(0, &[b]);
-    assert_eq!(w.live(b.id), 1, "in a full report too");
+    assert_eq!(
+        w.live(b.id),
+        1,
+        "a move seen in a full report also counts once"
+    );
     assert_eq!(
         w.m.locate(b.id, None).unwrap().locations[0].storage,
         StorageUuid(77)

@@ -33,7 +33,7 @@ fn a_replica_is_corrupt_only_if_its_datanode_says_so() {
     assert_eq!(w.execute(0), verify);
     assert_eq!(w.execute(1), verify);
     assert_eq!(w.execute(2), []);
-    assert_eq!(w.execute(0), [], "once is enough");
+    assert_eq!(w.execute(0), [], "the command is sent only once");
     // Of the two suspects, only dn1's replica turns out to be corrupt.
     let request = Request::ReportBadBlocks {
         blocks: vec![bad(&w, b, 1)],

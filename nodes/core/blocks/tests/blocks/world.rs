@@ -200,7 +200,7 @@ impl World {
     /// Sends a heartbeat and returns the commands without executing them.
     pub(crate) fn heartbeat(&mut self, dn: usize) -> Vec<Command> {
         let Response::Heartbeat { commands, .. } = self.heartbeat_response(dn) else {
-            panic!("no heartbeat response");
+            panic!("expected a heartbeat response");
         };
         commands
     }
@@ -441,7 +441,7 @@ impl World {
                 _ => return,
             }
         }
-        panic!("never settles");
+        panic!("the block manager never became idle");
     }
 
     /// Sends a heartbeat from every DataNode, then runs one replication round.
