@@ -381,7 +381,11 @@ mod tests {
         let racks = [(1, "/a"), (2, "/b"), (3, "/b"), (4, "/a")];
         let mut dispatch = dispatch(&racks, &[(1, 3, 1000)], 10);
         assert_eq!(dispatch.poll_source(), Some(id(1)));
-        assert_eq!(dispatch.poll_source(), None, "asked once");
+        assert_eq!(
+            dispatch.poll_source(),
+            None,
+            "a source is queried only once"
+        );
         let blocks = [
             candidate(10, 100, &[1, 3]),
             candidate(11, 100, &[1, 2]),
@@ -391,7 +395,7 @@ mod tests {
         dispatch.handle_blocks(id(1), blocks, false);
         // Block 10 is already on the target, 11 would have both replicas on /b, and 13 is not on
         // the source.
-        let next = dispatch.poll_move().expect("12 may go");
+        let next = dispatch.poll_move().expect("block 12 can move");
         assert_eq!((next.block.id, next.target), (BlockId(12), id(3)));
         assert_eq!(dispatch.poll_move(), None);
         assert!(!dispatch.is_finished());
@@ -409,14 +413,18 @@ mod tests {
         dispatch.handle_blocks(id(1), blocks, false);
         let (first, second) = (dispatch.poll_move(), dispatch.poll_move());
         assert!(first.is_some() && second.is_some());
-        assert_eq!(dispatch.poll_move(), None, "two at once");
+        assert_eq!(dispatch.poll_move(), None, "at most two concurrent moves");
         dispatch.handle_done(first.expect("one").block.id, false);
         assert!(dispatch.poll_move().is_some());
         assert_eq!(dispatch.running(), 2);
         assert_eq!(dispatch.failed, 1);
         let holders = [id(1), id(2)];
         assert_eq!(dispatch.proxy(&[id(2)], id(3)), Some(id(2)));
-        assert_eq!(dispatch.proxy(&holders, id(3)), Some(id(2)), "on its rack");
+        assert_eq!(
+            dispatch.proxy(&holders, id(3)),
+            Some(id(2)),
+            "the proxy is on the target's rack"
+        );
     }
 
     #[test]
@@ -427,13 +435,15 @@ mod tests {
         let blocks: Vec<_> = (0..9).map(|at| candidate(at, 100, &[1])).collect();
         short.handle_blocks(id(1), blocks.clone(), true);
         assert!(short.poll_move().is_some() && short.poll_move().is_some());
-        assert_eq!(short.poll_move(), None, "150 bytes are two blocks");
+        assert_eq!(short.poll_move(), None, "moving 150 bytes takes two blocks");
         assert_eq!(short.poll_source(), None);
         let mut failing = dispatch(&racks, &[(1, 2, 10_000)], 10);
         failing.poll_source();
         failing.handle_blocks(id(1), blocks, false);
         for _ in 0..FAILURES_MAX {
-            let next = failing.poll_move().expect("not yet");
+            let next = failing
+                .poll_move()
+                .expect("the failure limit has not been reached");
             failing.handle_done(next.block.id, false);
         }
         assert_eq!(failing.poll_move(), None);
@@ -565,7 +575,11 @@ mod tests {
                         continue;
                     }
                     let Some(next) = dispatch.poll_move() else {
-                        let first = *dispatch.running.keys().next().expect("something runs");
+                        let first = *dispatch
+                            .running
+                            .keys()
+                            .next()
+                            .expect("a move is in progress");
                         dispatch.handle_done(first, !(first.0 + iterations).is_multiple_of(7));
                         continue;
                     };

@@ -95,12 +95,12 @@ mod tests {
         levels.enter(b, 100, 1000);
         levels.enter(c, 100, 100_000);
         assert!(levels.would_even_out(a, b, 1) && levels.would_even_out(a, b, 150));
-        assert!(!levels.would_even_out(a, b, 151), "almost the same, turned");
+        assert!(!levels.would_even_out(a, b, 151), "overshoots by too much");
         assert!(!levels.would_even_out(b, a, 1), "uphill");
         // The large node barely fills up, but the small one would end up the emptiest of all.
         assert!(!levels.would_even_out(a, c, 299 + 101));
         levels.shift(a, b, 100);
-        assert!(!levels.would_even_out(a, b, 1), "they are even");
+        assert!(!levels.would_even_out(a, b, 1), "already balanced");
         assert!(!levels.would_even_out(a, DatanodeUuid(9), 1), "unknown");
     }
 }

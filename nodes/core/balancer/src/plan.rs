@@ -232,7 +232,10 @@ mod tests {
         ];
         let plan = plan(&nodes, &options());
         assert_eq!(plan.average_percent, 50.0);
-        assert_eq!(plan.bytes_left, 300, "300 of 400 are beyond the threshold");
+        assert_eq!(
+            plan.bytes_left, 300,
+            "300 of the 400 excess bytes are beyond the threshold"
+        );
         assert_eq!(plan.tasks, [task(1, 3, 400)]);
         assert_eq!((plan.over.len(), plan.under.len()), (1, 1));
     }

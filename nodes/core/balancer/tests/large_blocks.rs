@@ -81,7 +81,10 @@ impl World {
             }
             moved += dispatch.bytes_moved;
             let data = self.holders.iter().map(BTreeSet::len).sum::<usize>() as u64 * 64 * MB;
-            assert!(moved <= data, "more was moved than there is: {self:?}");
+            assert!(
+                moved <= data,
+                "moved more data than the cluster holds: {self:?}"
+            );
         }
     }
 }

@@ -137,7 +137,11 @@ mod tests {
         }
         assert_eq!(tracker.poll_ack(), None);
         tracker.handle_local(2);
-        assert_eq!(tracker.poll_ack(), None, "the next node has nothing");
+        assert_eq!(
+            tracker.poll_ack(),
+            None,
+            "the next node has not acknowledged anything"
+        );
         tracker.handle_downstream(0);
         assert_eq!(tracker.poll_ack(), Some((0, 100)));
         tracker.handle_downstream(3);
@@ -145,7 +149,7 @@ mod tests {
         assert_eq!(tracker.poll_ack(), None);
         assert!(
             tracker.downstream_is_complete(),
-            "the next node may be done before this one"
+            "the next node can finish before this one"
         );
         tracker.handle_local(3);
         assert_eq!(tracker.poll_ack(), Some((3, 400)));
@@ -173,7 +177,7 @@ mod tests {
         assert_eq!(
             after_pause.deadline(at(90), 60),
             at(129),
-            "the oldest frame"
+            "the timer runs from the oldest frame"
         );
         let more = AckTimer::after_ack(at(100), false);
         assert_eq!(more.deadline(at(110), 60), at(160));

@@ -214,7 +214,7 @@ mod tests {
             let share = u64::from(percent) * 1_000;
             assert!(
                 read.abs_diff(share) <= 10,
-                "{read} ms of 100 s at {percent} %"
+                "read for {read} ms out of 100 s with a {percent}% share"
             );
         }
     }

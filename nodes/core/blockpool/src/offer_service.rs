@@ -250,7 +250,7 @@ impl OfferService {
             return Admission::Refuse("the sender is not the acknowledged active NameNode");
         }
         if command.epoch != self.acknowledged() {
-            return Admission::Refuse("the command's epoch is not the acknowledged one");
+            return Admission::Refuse("the command is not from the acknowledged epoch");
         }
         if command.epoch > self.durable_epoch {
             return Admission::Refuse("the acknowledged epoch is not durable yet");
@@ -318,7 +318,7 @@ mod tests {
         assert_eq!(
             service.handle_claim(1, &claim(Active, 1, 99)),
             ClaimOutcome::Ignored,
-            "still deposed while nobody is active"
+            "still deposed while there is no active"
         );
         assert_eq!(
             service.handle_claim(1, &claim(Active, 3, 9)),
@@ -327,7 +327,7 @@ mod tests {
         assert_eq!(
             service.handle_claim(2, &claim(Standby, 0, 0)),
             ClaimOutcome::Unchanged,
-            "it was not the active one"
+            "it was not the acknowledged active"
         );
         assert_eq!(
             service.handle_claim(1, &claim(Active, 3, 5)),
@@ -367,7 +367,7 @@ mod tests {
         );
         assert!(
             matches!(service.admit(2, &command(1, 3)), Admission::Refuse(_)),
-            "an old epoch, which arrived late"
+            "a late command from an old epoch"
         );
         assert_eq!(service.admit(2, &command(2, 1)), Admission::Run);
         let register = Command {
@@ -375,7 +375,11 @@ mod tests {
             sequence: 0,
             action: Action::Register,
         };
-        assert_eq!(service.admit(1, &register), Admission::Run, "from anyone");
+        assert_eq!(
+            service.admit(1, &register),
+            Admission::Run,
+            "REGISTER is accepted from any NameNode"
+        );
     }
 
     /// A NameNode never reuses a sequence number within an epoch, even if the DataNode
@@ -420,7 +424,7 @@ mod tests {
     #[test]
     fn committed_txid_is_kept_when_newer_epoch_has_lower_txid() {
         let mut service = OfferService::new(None, Epoch(2));
-        assert_eq!(service.newest().epoch, Epoch(2), "as found on disk");
+        assert_eq!(service.newest().epoch, Epoch(2), "loaded from disk");
         service.handle_claim(1, &claim(HaState::Active, 3, 900));
         service.handle_claim(1, &claim(HaState::Standby, 0, 0));
         service.handle_claim(2, &claim(HaState::Active, 4, 500));

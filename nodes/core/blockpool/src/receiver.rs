@@ -180,7 +180,8 @@ impl BlockReceiver {
         let end = match head.kind {
             FrameKind::Data => {
                 let end = head.offset.checked_add(u64::from(head.payload_length));
-                let message = || format!("a frame at byte {} of {}", head.offset, self.block);
+                let message =
+                    || format!("invalid frame at offset {} of {}", head.offset, self.block);
                 end.ok_or_else(|| bad_request(message()))?
             }
             FrameKind::Finish => head.offset,
@@ -199,7 +200,7 @@ impl BlockReceiver {
                 Work::Fail(PipelineError::upstream("the writer abandoned the block"))
             }
             FrameKind::Finish if length != head.offset => Work::Fail(bad_request(format!(
-                "{} ends at byte {}, but {length} bytes arrived",
+                "{} ends at byte {}, but {length} bytes were received",
                 self.block, head.offset
             ))),
             FrameKind::Finish => {
@@ -259,7 +260,7 @@ impl BlockReceiver {
         if self.acks.downstream_is_complete() {
             Ok(())
         } else {
-            Err(PipelineError::next("the next node ended the stream"))
+            Err(PipelineError::next("the next node closed the stream"))
         }
     }
 

@@ -51,14 +51,14 @@ mod tests {
             (0..count).for_each(|_| mean.add(now, Duration::from_millis(ms)));
         };
         add(&mut mean, COUNT_MIN - 1, 10);
-        assert_eq!(mean.get(now), None, "too few");
+        assert_eq!(mean.get(now), None, "too few samples");
         add(&mut mean, 1, 18);
         assert_eq!(mean.get(now), Some(11_000));
         add(&mut mean, 20 * SPAN, 2);
         assert!(mean.get(now).is_some_and(|us| us.abs_diff(2_000) < 100));
         let later = now.after_ms(VALID_MS);
-        assert_eq!(mean.get(later), None, "too old");
+        assert_eq!(mean.get(later), None, "the samples have expired");
         mean.add(later, Duration::from_secs(9));
-        assert_eq!(mean.get(later), None, "it starts anew");
+        assert_eq!(mean.get(later), None, "the average starts over");
     }
 }

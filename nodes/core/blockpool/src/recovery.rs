@@ -63,7 +63,9 @@ pub struct Synchronization {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum RecoveryError {
     /// Another recovery superseded this one. This is normal when the NameNode retries.
-    #[error("recovery {recovery_id} of {id} ends: another one with the same or a higher id runs")]
+    #[error(
+        "recovery {recovery_id} of {id} was preempted by a recovery with the same or a higher ID"
+    )]
     Preempted {
         /// The block being recovered.
         id: BlockId,
@@ -80,7 +82,7 @@ pub enum RecoveryError {
     },
     /// The locations that responded have no data, but one that did not respond might.
     #[error(
-        "cannot recover {block} yet: the datanodes that answered have no data of it, and others did not answer: {reasons}"
+        "cannot recover {block} yet: the DataNodes that responded have no data for it, and others did not respond: {reasons}"
     )]
     Unknown {
         /// The block being recovered.
@@ -91,7 +93,7 @@ pub enum RecoveryError {
     /// The only replicas found are waiting to be recovered after a restart (RWR) and may have lost
     /// flushed data. A location that did not respond may still have that data.
     #[error(
-        "cannot recover {block} yet: only datanodes that restarted since (RWR) have data of it, and others did not answer: {reasons}"
+        "cannot recover {block} yet: only DataNodes that have restarted (RWR) have data for it, and others did not respond: {reasons}"
     )]
     OnlyRestarted {
         /// The block being recovered.
@@ -136,7 +138,7 @@ fn join<'a>(work: &RecoveryWork, reasons: impl Iterator<Item = (usize, &'a str)>
             .locations
             .get(index)
             .map_or("?", |target| target.name.as_str());
-        write!(text, "{separator}{name}: {reason}").expect("strings take everything");
+        write!(text, "{separator}{name}: {reason}").expect("writing to a String cannot fail");
     }
     text
 }
@@ -509,13 +511,13 @@ mod tests {
             let error = decide(&[known, failed()]).unwrap_err();
             assert!(
                 matches!(error, RecoveryError::Unknown { .. }),
-                "the silent one may have the bytes: {error:?}"
+                "the unresponsive location may have the data: {error:?}"
             );
         }
         assert_eq!(
             decide(&[replica(Finalized, 0), replica(Rbw, N)]),
             Ok((N, vec![1])),
-            "an empty replica is no candidate"
+            "an empty replica is not a candidate"
         );
     }
 
@@ -563,7 +565,7 @@ mod tests {
         assert_eq!(
             decide(&already_truncated),
             Ok((M, vec![0, 1])),
-            "an earlier attempt cut one of them"
+            "an earlier attempt truncated one replica"
         );
         let short = [replica(Finalized, M - 1), replica(Finalized, N)];
         assert_eq!(decide(&short), Ok((M, vec![1])));

@@ -374,7 +374,7 @@ mod tests {
         assert_eq!(scanner.poll_save(start.after_ms(9_999)), None);
         let saved = scanner.poll_save(start.after_ms(10_000)).expect("due");
         assert_eq!(scanner.poll_save(start.after_ms(30_000)), None, "unchanged");
-        let saved = Cursor::decode(&saved.encode()).expect("reads back");
+        let saved = Cursor::decode(&saved.encode()).expect("the cursor round-trips");
         let again = start.after_ms(12_000);
         let mut scanner = BlockScanner::new(config(), Some(saved), again, WALL + 12_000);
         let rest = drive(&mut scanner, &replicas(), again, start.after_ms(99_999));
@@ -401,7 +401,7 @@ mod tests {
         let mut scanner = BlockScanner::new(config(), None, now, WALL);
         scanner.handle_read(now, 1 << 30);
         assert!(scanner.suspect(now, BlockId(7)));
-        assert!(!scanner.suspect(now, BlockId(7)), "it waits already");
+        assert!(!scanner.suspect(now, BlockId(7)), "already queued");
         assert_eq!(scanner.poll_step(now, WALL), ScanStep::Suspect(BlockId(7)));
         assert!(matches!(scanner.poll_step(now, WALL), ScanStep::Wait(_)));
         assert!(!scanner.suspect(now.after_ms(4_999), BlockId(7)));

@@ -132,7 +132,7 @@ mod tests {
                     schedule.next_report() >= now && schedule.next_report() < now.after_ms(1000)
                 );
                 schedule.start(now, 0, random);
-                assert!(schedule.report_due(now), "delay 0 is now");
+                assert!(schedule.report_due(now), "a delay of 0 means immediately");
                 schedule.handle_report_sent(now, random);
                 assert!(
                     schedule.next_report() >= now && schedule.next_report() < now.after_ms(HOUR)

@@ -89,7 +89,7 @@ pub enum FailoverError {
     },
     /// A fencing command is needed but none is configured. Nothing was changed.
     #[error(
-        "fencing is required (fence.required) or was asked for (--forcefence), but fence.command is not set"
+        "fencing is required (fence.required) or was requested (--forcefence), but fence.command is not set"
     )]
     NoFencer,
     /// The target is not ready. Nothing was changed.
@@ -187,7 +187,11 @@ impl Failover {
     /// Handles the target's readiness check. Pass an error if the target is not ready or did not
     /// respond.
     pub fn handle_ready(&mut self, outcome: Result<(), String>) {
-        assert_eq!(self.step, Step::CheckTarget, "the outcome of another step");
+        assert_eq!(
+            self.step,
+            Step::CheckTarget,
+            "this outcome belongs to a different step"
+        );
         let to = self.plan.to.clone();
         self.step = match outcome {
             Ok(()) => Step::Demote,
@@ -198,7 +202,11 @@ impl Failover {
     /// Handles a response from `from` saying that it is still active or has become active again. A
     /// NameNode that responds is not fenced.
     pub fn handle_refused(&mut self, reason: String) {
-        assert_eq!(self.step, Step::Demote, "the outcome of another step");
+        assert_eq!(
+            self.step,
+            Step::Demote,
+            "this outcome belongs to a different step"
+        );
         let (from, to) = (self.plan.from.clone(), self.plan.to.clone());
         self.step = Step::Done(Err(FailoverError::Refused { from, to, reason }));
     }
@@ -206,7 +214,11 @@ impl Failover {
     /// Handles the result of demoting `from`. Pass `Ok` if it is now a standby, even if it was not
     /// active before, or an error if it did not respond.
     pub fn handle_demoted(&mut self, outcome: Result<(), String>) {
-        assert_eq!(self.step, Step::Demote, "the outcome of another step");
+        assert_eq!(
+            self.step,
+            Step::Demote,
+            "this outcome belongs to a different step"
+        );
         self.step = match outcome {
             Ok(()) if !self.plan.force_fence => Step::Promote,
             Err(_) if !self.plan.fence_required && !self.plan.force_fence => {
@@ -219,7 +231,11 @@ impl Failover {
 
     /// Handles the result of fencing the old active.
     pub fn handle_fenced(&mut self, outcome: FenceOutcome) {
-        assert_eq!(self.step, Step::Fence, "the outcome of another step");
+        assert_eq!(
+            self.step,
+            Step::Fence,
+            "this outcome belongs to a different step"
+        );
         self.step = match outcome {
             FenceOutcome::Fenced => {
                 self.fenced = true;
@@ -234,7 +250,11 @@ impl Failover {
 
     /// Handles the result of promoting the target.
     pub fn handle_promoted(&mut self, outcome: Result<(), String>) {
-        assert_eq!(self.step, Step::Promote, "the outcome of another step");
+        assert_eq!(
+            self.step,
+            Step::Promote,
+            "this outcome belongs to a different step"
+        );
         self.step = match outcome {
             Ok(()) => Step::Done(Ok(FailedOver {
                 fenced: self.fenced,
@@ -260,7 +280,11 @@ impl Failover {
 
     /// Handles the result of asking the target to return to standby.
     pub fn handle_withdrawn(&mut self, outcome: Result<(), String>) {
-        assert_eq!(self.step, Step::Withdraw, "the outcome of another step");
+        assert_eq!(
+            self.step,
+            Step::Withdraw,
+            "this outcome belongs to a different step"
+        );
         self.step = match outcome {
             Ok(()) => Step::Restore,
             Err(_) => Step::FenceTarget,
@@ -270,13 +294,17 @@ impl Failover {
     /// Handles the result of fencing the target. If fencing failed, the old active is not restored,
     /// because the target might be active.
     pub fn handle_target_fenced(&mut self, outcome: FenceOutcome) {
-        assert_eq!(self.step, Step::FenceTarget, "the outcome of another step");
+        assert_eq!(
+            self.step,
+            Step::FenceTarget,
+            "this outcome belongs to a different step"
+        );
         self.step = match outcome {
             FenceOutcome::Fenced => Step::Restore,
             FenceOutcome::Failed { reason } => {
                 let to = &self.plan.to;
                 let why = alloc::format!(
-                    "{to} did not become standby again and could not be fenced ({reason}): see that it is stopped, then use -transitionToActive"
+                    "{to} did not become standby again and could not be fenced ({reason}): make sure that it is stopped, then use -transitionToActive"
                 );
                 self.failed(Some(why))
             }
@@ -285,7 +313,11 @@ impl Failover {
 
     /// Handles the result of restoring the old active.
     pub fn handle_restored(&mut self, outcome: Result<(), String>) {
-        assert_eq!(self.step, Step::Restore, "the outcome of another step");
+        assert_eq!(
+            self.step,
+            Step::Restore,
+            "this outcome belongs to a different step"
+        );
         self.step = self.failed(outcome.err());
     }
 

@@ -126,7 +126,7 @@ impl Grantor {
                 let view = self.view(now, from, voter.promised);
                 Ok(Response::View { view })
             }
-            Call::Ask => unreachable!("answered above"),
+            Call::Ask => unreachable!("handled above"),
         }
     }
 
@@ -161,14 +161,17 @@ impl Grantor {
     fn admit(&self, from: &Principal, request: &Request, voter: Voter) -> Result<(), Fault> {
         let name = &self.config.name;
         if from.role != Role::Namenode {
-            let message = format!("{from} may not {} at a JournalNode", request.call.name());
+            let message = format!(
+                "{from} is not allowed to call {} on a JournalNode",
+                request.call.name()
+            );
             return Err(Fault::new(FaultClass::Forbidden, message));
         }
         match voter.namespace_id {
             Some(id) if id == request.namespace_id => {}
             Some(id) => {
                 let message = format!(
-                    "JournalNode {name} holds the journal of namespace {id}, not {}",
+                    "JournalNode {name} holds the journal for namespace {id}, not {}",
                     request.namespace_id
                 );
                 return Err(Fault::new(FaultClass::IdentityMismatch, message));
@@ -181,13 +184,13 @@ impl Grantor {
         }
         if !voter.votes {
             let message = format!(
-                "JournalNode {name} does not vote, so it grants no lease: it may have forgotten promises, or waits for its peers to confirm that it has not"
+                "JournalNode {name} is not voting and cannot grant a lease: it may have lost its promises, or it is waiting for its peers to confirm that it has not"
             );
             return Err(Fault::new(FaultClass::Learner, message));
         }
         if !self.newest.contains_key(&from.name) && self.newest.len() >= HOLDERS_CAP {
             let message = format!(
-                "JournalNode {name} knows {HOLDERS_CAP} NameNodes already and refuses {}; restart it if they were renamed",
+                "JournalNode {name} already knows {HOLDERS_CAP} NameNodes and cannot accept {}; restart it if the NameNodes were renamed",
                 from.name
             );
             return Err(Fault::new(FaultClass::Busy, message));
@@ -202,7 +205,7 @@ impl Grantor {
         Fault::new(
             FaultClass::InvalidArgument,
             format!(
-                "JournalNode {name} grants leases of {ttl} ms, the NameNode reckons with {requested} ms: give ha.lease_ttl the same value on all hosts"
+                "JournalNode {name} grants {ttl} ms leases, but the NameNode expects {requested} ms: set ha.lease_ttl to the same value on all hosts"
             ),
         )
         .with_value(u64::from(ttl))

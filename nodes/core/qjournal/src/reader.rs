@@ -57,13 +57,13 @@ pub enum Output {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ReadError {
     /// Too few nodes responded.
-    #[error("no majority of JournalNodes answers: {}", .reasons.join("; "))]
+    #[error("no majority of JournalNodes responded: {}", .reasons.join("; "))]
     NoMajority {
         /// Each node's name and the reason it could not be used.
         reasons: Vec<String>,
     },
     /// No node could provide edits that are known to exist.
-    #[error("edits {from} to {upto} are missing; asked {}", .asked.join("; "))]
+    #[error("edits {from} to {upto} are missing; tried {}", .asked.join("; "))]
     Missing {
         /// The first missing txid.
         from: TxId,
@@ -73,7 +73,7 @@ pub enum ReadError {
         asked: Vec<String>,
     },
     /// The log that was read differs from the expected one.
-    #[error("the log up to {at} has another digest than it must have")]
+    #[error("the log up to txid {at} does not have the expected digest")]
     DigestDiffers {
         /// The txid at which the digests were compared.
         at: TxId,
@@ -332,17 +332,20 @@ impl Reader {
     fn take(&mut self, jn: usize, edits: Edits) {
         let next = self.at.txid.next();
         if edits.count == 0 || edits.first != next {
-            self.skip(jn, "it has no such edits after all".to_string());
+            self.skip(
+                jn,
+                "it did not return the edits listed in its manifest".to_string(),
+            );
             return;
         }
         if self.digest_known && edits.digest_before != self.at.digest {
-            self.skip(jn, "it holds another log".to_string());
+            self.skip(jn, "it holds a different log".to_string());
             return;
         }
         let last = TxId(edits.first.0 + u64::from(edits.count) - 1);
         let found = (self.digest)(edits.digest_before, next, &edits.records);
         if found != Some((last, edits.digest_end)) {
-            self.skip(jn, "its records do not verify".to_string());
+            self.skip(jn, "its records failed verification".to_string());
             return;
         }
         if let Until::End(end) = self.until
@@ -350,7 +353,7 @@ impl Reader {
         {
             // The recovered log ends exactly at `end`, so a segment that is longer or has another
             // final digest holds different content.
-            self.skip(jn, "it holds another log".to_string());
+            self.skip(jn, "it holds a different log".to_string());
             return;
         }
         self.at = CommitMark {
@@ -374,8 +377,8 @@ impl Reader {
             .map(|(name, (node, skipped))| {
                 let why = match (node, skipped) {
                     (NodeStatus::Out(why), _) | (_, Some(why)) => why.as_str(),
-                    (NodeStatus::Asked, _) => "no answer yet",
-                    (NodeStatus::Has(_), None) => "does not have them",
+                    (NodeStatus::Asked, _) => "no response yet",
+                    (NodeStatus::Has(_), None) => "it does not have the edits",
                 };
                 alloc::format!("{name}: {why}")
             })

@@ -144,7 +144,7 @@ fn finalized(first: TxId, answers: &[(usize, &Prepared)]) -> Option<Decision> {
     for (other_jn, other) in whole {
         if (other.last, other.digest_end) != (segment.last, segment.digest_end) {
             return Some(Decision::Contradiction(format!(
-                "segment {first} is finalised at {} with digest {} and at {} with digest {}",
+                "segment {first} is finalized both at {} with digest {} and at {} with digest {}",
                 segment.last, segment.digest_end, other.last, other.digest_end
             )));
         }
@@ -209,7 +209,7 @@ fn in_progress(
             }
             if segment.digest_end != best.digest_end && !Planted::LongestWins.is_on() {
                 return Decision::Contradiction(format!(
-                    "two logs of epoch {epoch} end at {end} with digests {} and {}",
+                    "two logs from epoch {epoch} end at {end} with different digests, {} and {}",
                     best.digest_end, segment.digest_end
                 ));
             }
@@ -353,12 +353,16 @@ mod tests {
 
     #[test]
     fn finalized_beats_newest_epoch_beats_longest() {
-        assert_eq!(end(&[answer(3, 1), answer(5, 1)]), 5, "longer wins");
-        assert_eq!(end(&[finalized(3), answer(5, 1)]), 3, "finalised wins");
+        assert_eq!(end(&[answer(3, 1), answer(5, 1)]), 5, "the longer log wins");
+        assert_eq!(
+            end(&[finalized(3), answer(5, 1)]),
+            3,
+            "a finalized segment wins"
+        );
         assert_eq!(
             end(&[finalized(3), accepted(5, 1, 9)]),
             3,
-            "even over an accepted one"
+            "a finalized segment wins over an accepted recovery"
         );
         assert_eq!(
             end(&[accepted(3, 1, 2), answer(5, 1)]),
@@ -382,19 +386,22 @@ mod tests {
         assert_eq!(
             end(&[doubtful(1, 1), doubtful(1, 1), answer(1, 1)]),
             1,
-            "all answered, none reads it"
+            "all nodes responded and none can read the record"
         );
         assert_eq!(
             end(&[doubtful(1, 1), answer(2, 1), answer(1, 1)]),
             2,
-            "one reads it"
+            "one node can read the record"
         );
-        assert!(wait(&[doubtful(0, 3), answer(1, 1)]), "of a newer epoch");
+        assert!(
+            wait(&[doubtful(0, 3), answer(1, 1)]),
+            "doubt in a newer epoch must be resolved first"
+        );
         assert_eq!(end(&[doubtful(0, 3), answer(1, 1), absent()]), 1);
         assert_eq!(
             end(&[doubtful(0, 1), answer(2, 3)]),
             2,
-            "doubt of an older epoch does not matter"
+            "doubt in an older epoch does not matter"
         );
     }
 
@@ -561,7 +568,9 @@ mod tests {
                             0
                         }
                         Decision::Drop { .. } => 1,
-                        Decision::Wait(_) => panic!("all answered: {list:?} {outcome:?}"),
+                        Decision::Wait(_) => {
+                            panic!("still waiting after all nodes responded: {list:?} {outcome:?}")
+                        }
                         Decision::Contradiction(_) => 3,
                     }] += 1;
                 }

@@ -153,7 +153,10 @@ impl Tail {
     /// Panics if no JournalNodes are configured.
     #[must_use]
     pub fn new(config: TailConfig, at: CommitMark) -> Self {
-        assert!(!config.journalnodes.is_empty(), "no JournalNode is named");
+        assert!(
+            !config.journalnodes.is_empty(),
+            "no JournalNodes are configured"
+        );
         let count = config.journalnodes.len();
         let nodes = vec![NodeState::default(); count];
         Self {
@@ -184,7 +187,7 @@ impl Tail {
         match outcome {
             Ok(Response::Edits { edits }) => self.take(now, jn, edits),
             Ok(other) => {
-                let why = format!("answered with {}", other.name());
+                let why = format!("unexpected response {}", other.name());
                 self.skip(now, jn, why);
             }
             Err(fault) => {
@@ -205,7 +208,7 @@ impl Tail {
                 return;
             }
             self.asked = None;
-            self.skip(now, jn, "no answer in time".to_string());
+            self.skip(now, jn, "timed out".to_string());
         }
         self.ask(now);
     }
@@ -267,12 +270,15 @@ impl Tail {
         let next = self.at.txid.next();
         self.committed = self.committed.max(edits.committed);
         if edits.first != next {
-            let why = format!("answered from txid {}, asked for {next}", edits.first);
+            let why = format!(
+                "returned edits starting at txid {}, expected {next}",
+                edits.first
+            );
             return self.skip(now, jn, why);
         }
         if edits.count == 0 {
             if edits.committed.txid < self.at.txid {
-                let why = format!("knows only of commits up to {}", edits.committed.txid);
+                let why = format!("only knows of commits up to txid {}", edits.committed.txid);
                 return self.skip(now, jn, why);
             }
             self.note_end(jn, edits.committed, edits.held);
@@ -284,7 +290,7 @@ impl Tail {
         let last = TxId(edits.first.0 + u64::from(edits.count) - 1);
         let found = (self.config.digest)(self.at.digest, next, &edits.records);
         if edits.digest_before != self.at.digest || found != Some((last, edits.digest_end)) {
-            let why = format!("holds another log or damaged records from txid {next} on");
+            let why = format!("has a different log or corrupt records starting at txid {next}");
             return self.skip(now, jn, why);
         }
         self.at = CommitMark {

@@ -92,7 +92,7 @@ fn handshake_precedes_registration() {
                     assert!(accepted, "seed {seed}: {before:?}");
                     actor.handle_register_failed(now);
                 }
-                Some(other) => panic!("seed {seed}: {other:?} before it is registered"),
+                Some(other) => panic!("seed {seed}: sent {other:?} before registering"),
                 None => {}
             }
         }
@@ -109,17 +109,17 @@ fn each_storage_is_reported_once_after_registration() {
     for _ in 0..2 {
         assert!(!actor.has_reported());
         let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(now) else {
-            panic!("a heartbeat is due");
+            panic!("expected a heartbeat");
         };
         assert!(!wants_report.is_empty());
         assert_eq!(
             actor.poll_output(now),
             None,
-            "no report before it is admitted"
+            "no report is sent without a slot"
         );
         actor.handle_heartbeat(Some(wants_report[0]));
         let Some(ActorOutput::SendDigest { storage, .. }) = actor.poll_output(now) else {
-            panic!("the report was admitted");
+            panic!("expected a digest report");
         };
         actor.handle_digest(now, storage, None);
         reported.push(storage);
@@ -128,11 +128,11 @@ fn each_storage_is_reported_once_after_registration() {
     assert!(actor.has_reported());
     let next = actor.poll_timeout().unwrap();
     let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(next) else {
-        panic!("a heartbeat is due");
+        panic!("expected a heartbeat");
     };
     assert!(
         wants_report.is_empty(),
-        "nothing is due before the next interval"
+        "no report is needed until the next interval"
     );
 }
 
@@ -187,7 +187,7 @@ fn digest_rounds_wait_for_pending_changes_and_follow_requests() {
             report_id: 2,
             includes: 2
         }),
-        "without another permission"
+        "the full report does not need another slot"
     );
     actor.handle_report_done(Tick(1), first);
     assert_eq!(actor.due_reports.len(), 1);
@@ -203,7 +203,7 @@ fn operator_can_trigger_a_full_report() {
     actor.full_report_now(Tick(0));
     for full in [true, true, false] {
         let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(Tick(0)) else {
-            panic!("a heartbeat is due");
+            panic!("expected a heartbeat");
         };
         actor.handle_heartbeat(Some(wants_report[0]));
         match actor.poll_output(Tick(0)) {
@@ -235,7 +235,7 @@ fn rejected_report_is_retried() {
     assert_eq!(actor.poll_output(Tick(0)), None, "paused");
     let later = actor.poll_timeout().unwrap();
     let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(later) else {
-        panic!("asks again");
+        panic!("expected another request for a slot");
     };
     assert!(wants_report.contains(&StorageUuid(1)));
 }
@@ -252,7 +252,7 @@ fn received_block_is_reported_immediately() {
     assert_eq!(actor.poll_timeout(), Some(Tick(0)));
     let Some(ActorOutput::SendIncremental { sequence, changes }) = actor.poll_output(Tick(5))
     else {
-        panic!("sent at once");
+        panic!("expected an immediate incremental report");
     };
     assert_eq!(changes, [received(1)]);
     actor.push_change(Tick(6), received(2));
@@ -303,7 +303,7 @@ fn changes_survive_a_lost_connection() {
     ));
     actor.handle_disconnected(Tick(2));
     let Some(ActorOutput::SendIncremental { changes, .. }) = actor.poll_output(Tick(2)) else {
-        panic!("sent again");
+        panic!("expected the batch to be resent");
     };
     assert_eq!(changes, [received(1)]);
 }
@@ -326,7 +326,7 @@ fn reregistration_replaces_pending_changes_with_block_reports() {
     actor.handle_registered(Tick(1));
     assert!(actor.pending().is_empty());
     let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(Tick(1)) else {
-        panic!("a heartbeat at once");
+        panic!("expected an immediate heartbeat");
     };
     assert_eq!(wants_report.len(), 2);
 }
@@ -361,7 +361,7 @@ fn rejected_datanode_retries() {
         assert!((30_000..60_000).contains(&again.ms_since(Tick(0))));
         actor.handle_disconnected(Tick(1));
         actor.heartbeat_now(Tick(1));
-        assert_eq!(actor.poll_output(Tick(1)), None, "not at once");
+        assert_eq!(actor.poll_output(Tick(1)), None, "the retry is delayed");
         assert_eq!(actor.poll_timeout(), Some(again));
         assert_eq!(
             actor.poll_output(again),
@@ -409,7 +409,7 @@ fn corrupt_replicas_are_reported_until_accepted_or_rejected() {
     actor.push_bad(bad(2));
     assert_eq!(next_report(&mut actor, now), None, "one report at a time");
     actor.handle_bad_blocks(now, Some(&Failure::Lost));
-    assert_eq!(next_report(&mut actor, now), None, "not at once");
+    assert_eq!(next_report(&mut actor, now), None, "the retry is delayed");
     now = now.after_ms(1_000);
     assert_eq!(next_report(&mut actor, now), expected(&[2, 1]));
     let standby = Fault::new(FaultClass::Standby, "not active");
@@ -473,11 +473,11 @@ fn a_report_can_be_requested_for_every_storage_in_use() {
     let now = Tick(0);
     for _ in 0..2 {
         let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(now) else {
-            panic!("a heartbeat is due");
+            panic!("expected a heartbeat");
         };
         actor.handle_heartbeat(Some(wants_report[0]));
         let Some(ActorOutput::SendDigest { storage, .. }) = actor.poll_output(now) else {
-            panic!("the report was admitted");
+            panic!("expected a digest report");
         };
         actor.handle_digest(now, storage, None);
     }
@@ -486,7 +486,7 @@ fn a_report_can_be_requested_for_every_storage_in_use() {
     let now = Tick::from_ms(10);
     actor.report_now(now);
     let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(now) else {
-        panic!("at once");
+        panic!("expected an immediate heartbeat");
     };
     assert_eq!(wants_report, [StorageUuid(1), StorageUuid(2)]);
     // A storage whose volume failed is no longer reported.
@@ -495,11 +495,11 @@ fn a_report_can_be_requested_for_every_storage_in_use() {
     assert_eq!(
         actor.poll_output(now),
         None,
-        "no report of a failed storage"
+        "a failed storage is not reported"
     );
     actor.heartbeat_now(now);
     let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(now) else {
-        panic!("a heartbeat is due");
+        panic!("expected a heartbeat");
     };
     assert_eq!(wants_report, [StorageUuid(2)]);
 }

@@ -101,7 +101,7 @@ impl Pipeline {
                 let (frame, length) = (self.frames[self.arrived], self.length());
                 self.receiver
                     .handle_frame(NOW, &frame, length)
-                    .expect("a good frame");
+                    .expect("the frame is valid");
                 self.arrived += 1;
             }
             Event::FrameIsDone => {
@@ -136,7 +136,7 @@ impl Pipeline {
             };
             assert!(
                 self.writer_knows_set_up,
-                "the writer hears of the set-up first"
+                "setup is acknowledged before any frame"
             );
             let acked = sequence as usize + 1;
             assert!(acked > self.acked && acked <= self.done);
@@ -165,7 +165,10 @@ impl Pipeline {
             orders += after.every_order();
         }
         if orders == 0 {
-            assert!(self.receiver.is_complete(), "nothing more can happen");
+            assert!(
+                self.receiver.is_complete(),
+                "stuck before the block is complete"
+            );
             assert_eq!(self.acked, self.frames.len());
             return 1;
         }
@@ -281,7 +284,7 @@ fn slow_node_bits_are_relative_to_the_acknowledging_node() {
     let mut reported = Vec::new();
     for (sequence, took_ms, slow_nodes) in [(0, 0, 0), (1, 20, 0), (2, 19, 0b1), (3, 500, 0b10)] {
         node.handle_frame(NOW, &frame(KeepAlive, sequence, 0), 0)
-            .expect("a good frame");
+            .expect("the frame is valid");
         node.handle_done(sequence, took_ms);
         let ack = Ack {
             slow_nodes,
@@ -299,7 +302,7 @@ fn idle_writer_buffers_are_freed_once() {
     assert!(node.handle_silence());
     assert!(!node.handle_silence());
     node.handle_frame(NOW, &frame(KeepAlive, 0, 0), 0)
-        .expect("a good frame");
+        .expect("the frame is valid");
     assert!(!node.is_resting());
     assert!(node.handle_silence());
 }

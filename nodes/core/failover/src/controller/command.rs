@@ -64,7 +64,7 @@ impl Controller {
         self.note_lapse(now);
         let name = &self.config.name;
         if self.observer {
-            let message = format!("{name} is an observer, it cannot take over from {from}");
+            let message = format!("{name} cannot take over from {from} because it is an observer");
             return Err(Fault::new(FaultClass::Unsupported, message));
         }
         if let Some(reason) = &self.barred {
@@ -73,7 +73,7 @@ impl Controller {
         }
         if !self.is_healthy() {
             let message = format!(
-                "{name} is unhealthy, it cannot take over from {from}: {}",
+                "{name} is unhealthy and cannot take over from {from}: {}",
                 self.reason
             );
             return Err(Fault::new(FaultClass::Retry, message));
@@ -87,7 +87,7 @@ impl Controller {
             // This is a duplicate request.
             Some(Pending::Activate { .. }) => {}
             Some(_) => {
-                let message = format!("{name} is changing its own role, {from} must wait");
+                let message = format!("{name} is already changing roles, so {from} must wait");
                 return Err(Fault::new(FaultClass::Busy, message));
             }
         }
@@ -251,7 +251,7 @@ impl Controller {
         reason: String,
     ) {
         let Phase::Serving { epoch, .. } = self.phase else {
-            unreachable!("only the active NameNode hands over");
+            unreachable!("only the active NameNode can start a handover");
         };
         self.note_end_of_service(now);
         self.give_role_to(now, id, peer, epoch);
@@ -321,7 +321,9 @@ impl Controller {
                 self.done(Some(id), Err(error));
             }
             Some(Pending::Activate { .. }) => {
-                self.activation_failed("the active lease lapsed, or a newer writer claimed");
+                self.activation_failed(
+                    "the active lease expired, or a newer writer claimed the journal",
+                );
             }
             Some(Pending::Handover { .. }) | None => {}
         }
@@ -365,7 +367,7 @@ impl Controller {
             let peer = self.peers[peer].name.clone();
             self.done(Some(id), Err(CommandError::NotReady { peer, reason }));
         } else {
-            self.start_handover(now, Some(id), peer, "an operator ordered it".to_string());
+            self.start_handover(now, Some(id), peer, "requested by an operator".to_string());
         }
     }
 
@@ -466,16 +468,19 @@ impl Controller {
                     self.pending = None;
                     self.done(id, Ok(()));
                 } else if stand_call.is_some() && self.is_vacant(now) {
-                    self.handover_failed(now, "it did not take the lease that was reserved for it");
+                    self.handover_failed(
+                        now,
+                        "it did not acquire the lease that was reserved for it",
+                    );
                 } else if stand_call.is_some() && until <= now {
-                    self.handover_failed(now, "it did not say in time that it serves");
+                    self.handover_failed(now, "it did not confirm in time that it was serving");
                 }
             }
             Some(Pending::Check { id, until, .. }) if until <= now => {
                 self.pending = None;
                 let error = CommandError::TimedOut {
                     after_ms: self.config.command_timeout_ms,
-                    reason: "the peer did not say how it is".to_string(),
+                    reason: "the peer did not respond to the health check".to_string(),
                 };
                 self.done(Some(id), Err(error));
             }

@@ -27,7 +27,7 @@ impl Peer {
         Self {
             name,
             health: None,
-            last_error: "no answer yet".to_string(),
+            last_error: "no response yet".to_string(),
             pending_probe: None,
             probe_at: Tick(0),
         }
@@ -217,7 +217,7 @@ impl Controller {
                 let it = &mut self.peers[peer];
                 it.pending_probe = None;
                 it.health = None;
-                it.last_error = "no answer".to_string();
+                it.last_error = "no response".to_string();
                 self.peer_probed(now, id);
             }
             if self.peers[peer].pending_probe.is_none() && self.peers[peer].probe_at <= now {

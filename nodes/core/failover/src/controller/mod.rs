@@ -478,7 +478,7 @@ impl Controller {
             .filter(|(_, link)| !link.heard.as_ref().is_some_and(|(at, _)| fresh(*at)))
             .map(|(name, link)| {
                 let reason = link.last_error.clone();
-                (name.clone(), reason.unwrap_or_else(|| "no answer".into()))
+                (name.clone(), reason.unwrap_or_else(|| "no response".into()))
             })
             .collect()
     }
@@ -521,9 +521,9 @@ impl Controller {
         let left = |controller: &Self| {
             let end = controller.lease_end().unwrap_or(Tick(0));
             match end {
-                Tick::NEVER if self.config.alone => "alone, no lease needed".to_string(),
-                Tick::NEVER => "without a lease, on a shared directory".to_string(),
-                end => format!("{} ms of the lease left", end.ms_since(now)),
+                Tick::NEVER if self.config.alone => "no lease needed (only NameNode)".to_string(),
+                Tick::NEVER => "no lease (shared edits directory)".to_string(),
+                end => format!("lease expires in {} ms", end.ms_since(now)),
             }
         };
         let mut line = match self.phase {
@@ -540,18 +540,18 @@ impl Controller {
             match self.other_active(now) {
                 Some(active) if active.serving => line += &format!(", {} is active", active.name),
                 Some(active) => line += &format!(", {} is becoming active", active.name),
-                None => line += ", nobody is known to be active",
+                None => line += ", no active NameNode is known",
             }
         }
         if !self.is_healthy() {
             line += &format!(", unhealthy: {}", self.reason);
         }
         if let Some(reason) = &self.barred {
-            line += &format!(", not to become active: {reason}");
+            line += &format!(", cannot become active: {reason}");
         }
         let silent = self.silent_journalnodes(now);
         if !self.config.leaseless() && !silent.is_empty() {
-            line += ", JournalNodes not heard:";
+            line += ", unreachable JournalNodes:";
             for (name, reason) in silent {
                 line += &format!(" {name} ({reason})");
             }

@@ -104,15 +104,15 @@ impl fmt::Display for StepDownReason {
             Self::LeaseLapsed { times, ttl_ms } if *times >= FREQUENT_LAPSES => {
                 return write!(
                     f,
-                    "the active lease lapsed {times} times within ten minutes: the hosts of this NameNode and of the JournalNodes need more processor time, or a longer ha.lease_ttl than {ttl_ms} ms"
+                    "the active lease expired {times} times within ten minutes: give the NameNode and JournalNode hosts more CPU, or raise ha.lease_ttl above {ttl_ms} ms"
                 );
             }
             Self::LeaseLapsed { .. } => {
-                "the active lease lapsed: no majority of JournalNodes renewed it in time"
+                "the active lease expired because a majority of JournalNodes did not renew it in time"
             }
-            Self::JournalStalled => "no majority of JournalNodes acknowledged an edit for too long",
-            Self::Hung => "this NameNode stopped working for too long",
-            Self::Ordered => "an operator ordered it to standby",
+            Self::JournalStalled => "timed out waiting for a majority of JournalNodes to acknowledge an edit",
+            Self::Hung => "this NameNode was unresponsive for too long",
+            Self::Ordered => "an operator requested a transition to standby",
         })
     }
 }
@@ -144,20 +144,20 @@ pub enum Command {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CommandError {
     /// Another role change is in progress.
-    #[error("another role change is under way here; wait for it")]
+    #[error("another role change is in progress on this NameNode; wait for it to finish")]
     Busy,
     /// In automatic mode a transition needs `force`.
     #[error(
-        "automatic failover is on (ha.automatic): use `haadmin -failover', or --forceactive if you mean it"
+        "automatic failover is enabled (ha.automatic): use `haadmin -failover', or pass --forceactive to override"
     )]
     Automatic,
     /// A direct handover between NameNodes requires JournalNodes.
     #[error(
-        "the journal is a shared directory: use `haadmin -failover`, which makes the one standby, or fences it, and then the other active"
+        "the journal is a shared directory: use `haadmin -failover`, which demotes or fences the old active before promoting the new one"
     )]
     SharedDirectory,
     /// There is no direct transition between active and observer.
-    #[error("a NameNode in state {from} cannot become {to}: make it standby first")]
+    #[error("a NameNode in state {from} cannot become {to}: transition it to standby first")]
     Transition {
         /// The current state.
         from: HaState,
@@ -203,7 +203,9 @@ pub enum CommandError {
         reason: String,
     },
     /// The peer did not take over the role. This NameNode stands for election again.
-    #[error("{peer} did not become active: {reason}; the role stays or comes back here")]
+    #[error(
+        "{peer} did not become active: {reason}; this NameNode will keep or resume the active role"
+    )]
     PeerFailed {
         /// The peer that was supposed to take over.
         peer: String,
@@ -211,7 +213,7 @@ pub enum CommandError {
         reason: String,
     },
     /// The command timed out.
-    #[error("not done within {after_ms} ms: {reason}")]
+    #[error("timed out after {after_ms} ms: {reason}")]
     TimedOut {
         /// The timeout, in milliseconds.
         after_ms: u64,

@@ -58,7 +58,7 @@ fn outage_ms(seed: u64, before: Before) -> u64 {
     let died = world.now;
     assert!(
         world.run_until(15_000, |world| world.serving() == [1 - active]),
-        "seed {seed}: nobody serves"
+        "seed {seed}: no NameNode is serving"
     );
     assert_eq!(world.violation, None, "seed {seed}");
     (world.now - died) / MS
@@ -86,7 +86,7 @@ fn within_the_lease(before: Before) {
     took.sort_unstable();
     let at = |percent: usize| took[(took.len() - 1) * percent / 100];
     let summary = format!(
-        "{before:?}: {} ms at best, half within {}, 95 of 100 within {}, worst {} (seed {seed:?})",
+        "{before:?}: min {} ms, median {}, p95 {}, max {} (seed {seed:?})",
         at(0),
         at(50),
         at(95),

@@ -95,7 +95,7 @@ fn at_most_one_namenode_serves_and_one_eventually_does() {
         assert_eq!(world.violation, None, "seed {seed}");
         assert!(
             served,
-            "seed {seed}: nobody serves: {} / {}",
+            "seed {seed}: no NameNode is serving: {} / {}",
             world.controller(0).state_line(world.local(0)),
             world.controller(1).state_line(world.local(1))
         );
@@ -109,11 +109,11 @@ fn at_most_one_namenode_serves_and_one_eventually_does() {
         assert_eq!(
             world.serving(),
             active,
-            "seed {seed}: the role moved in fine weather"
+            "seed {seed}: the role moved on a healthy network"
         );
         assert_eq!(
             world.elections, before,
-            "seed {seed}: an election in fine weather"
+            "seed {seed}: an election took place on a healthy network"
         );
         elections += world.elections;
         lapses += world.lapses;
@@ -123,7 +123,7 @@ fn at_most_one_namenode_serves_and_one_eventually_does() {
     // Make sure that the runs actually exercised the behavior under test.
     assert!(elections > 4_000, "{elections} elections");
     assert!(lapses > 2_000, "{lapses} lapses");
-    assert!(handovers > 200, "{handovers} hand-overs");
+    assert!(handovers > 200, "{handovers} handovers");
 }
 
 #[cfg(planted_faults)]
@@ -155,7 +155,7 @@ mod planted {
             &[Planted::ServeWhileReleasing],
         ] {
             let found = find(faults, 2_000);
-            assert!(found.is_some(), "the runs do not notice {faults:?}");
+            assert!(found.is_some(), "the runs did not detect {faults:?}");
         }
     }
 

@@ -2,7 +2,7 @@
 //! randomized runs with faults.
 #![allow(
     unreachable_pub,
-    reason = "modules of one test binary, seen by each other only"
+    reason = "these modules are only used within this test binary"
 )]
 
 mod durations;

@@ -173,7 +173,7 @@ fn calls_from_an_earlier_epoch_are_not_served() {
     let now = harness.tick();
     assert!(
         !harness.nns[0].may_serve(now, Epoch(2)),
-        "not past recovery"
+        "recovery has not finished"
     );
     assert!(harness.serve(0, 2));
     assert!(!harness.nns[0].may_serve(now, Epoch(1)));
@@ -219,7 +219,7 @@ fn the_lease_counts_from_the_second_newest_acknowledged_send() {
     assert!(harness.serve(0, 1));
     let last_sent = harness.now;
     harness.reach[0] = false;
-    let end = harness.nns[0].lease_end().expect("it holds");
+    let end = harness.nns[0].lease_end().expect("the lease is held");
     assert!(end <= Tick::from_ms(last_sent + u64::from(TTL) * 9 / 10));
     let before = Tick(end.0 - 1);
     assert!(harness.nns[0].may_serve(before, Epoch(1)));

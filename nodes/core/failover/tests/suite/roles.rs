@@ -35,7 +35,7 @@ fn run_command(world: &mut World, nn: usize, command: Command) -> Result<(), Str
     let id = world.command(nn, command);
     assert!(world.run_until(30_000, |world| world.outcome(id).is_some()));
     assert_eq!(world.violation, None);
-    world.outcome(id).expect("just seen").clone()
+    world.outcome(id).expect("the command has finished").clone()
 }
 
 fn failover(world: &mut World, from: usize, to: usize) -> Result<(), String> {
@@ -98,7 +98,7 @@ fn an_active_that_hangs_loses_the_role() {
         assert_eq!(
             world.serving(),
             [old],
-            "seed {seed}: a short pause is no reason"
+            "seed {seed}: a short pause must not cause a failover"
         );
         serves(&mut world, 1 - old);
     }
@@ -185,7 +185,7 @@ fn unhealthy_active_hands_over_and_can_return() {
     assert_eq!(
         world.serving(),
         [1 - flaky],
-        "an unhealthy one does not stand"
+        "an unhealthy NameNode does not stand for election"
     );
     world.crash(1 - flaky);
     world.run_for(5_000);
@@ -332,7 +332,7 @@ fn manual_failover_and_failback_succeed() {
         world.run_for(30_000);
         assert_eq!(world.serving(), [active]);
         assert_eq!((world.elections - elections, world.handovers), (2, 2));
-        assert_eq!(world.lapses, 0, "a lease lapsed on the way");
+        assert_eq!(world.lapses, 0, "a lease expired during a handover");
     }
 }
 
@@ -409,7 +409,8 @@ fn stuck_handover_is_abandoned() {
         let active = first(&mut world);
         world.run_for(2_000);
         world.handovers_hang[active] = true;
-        let error = failover(&mut world, active, 1 - active).expect_err("given up");
+        let error =
+            failover(&mut world, active, 1 - active).expect_err("the handover is abandoned");
         assert!(error.contains("not committed in time"), "{error}");
         assert!(world.run_until(5_000, |world| !world.serving().is_empty()));
         assert_eq!(world.violation, None);
@@ -426,15 +427,21 @@ fn timed_out_activation_is_abandoned() {
     world.run_for(2_000);
     world.claims_hang[0] = true;
     let error = run_command(&mut world, 0, ACTIVE).expect_err("timed out");
-    assert!(error.starts_with("not done within 13000 ms"), "{error}");
+    assert!(error.starts_with("timed out after 13000 ms"), "{error}");
     world.run_for(1_000);
     assert!(world.resigned(0));
     let now = world.local(0);
-    assert!(!world.controller(0).holds_lease(now), "it keeps the lease");
+    assert!(
+        !world.controller(0).holds_lease(now),
+        "the lease was not released"
+    );
     assert!(!world.controller(0).is_candidate());
     world.claims_hang[0] = false;
     world.run_for(10_000);
-    assert!(world.serving().is_empty(), "nobody ordered it");
+    assert!(
+        world.serving().is_empty(),
+        "a NameNode became active without a command"
+    );
     assert_eq!(run_command(&mut world, 1, ACTIVE), Ok(()));
     assert_eq!(world.serving(), [1]);
 }
@@ -456,7 +463,7 @@ fn journal_stall_preempts_a_requested_handover() {
     world.stall(active);
     assert!(world.serving().is_empty(), "the stall was ignored");
     let error = world.outcome(id).expect("answered").clone();
-    assert!(error.expect_err("busy").contains("under way"));
+    assert!(error.expect_err("busy").contains("in progress"));
     serves(&mut world, 1 - active);
 }
 
@@ -526,7 +533,10 @@ fn manual_mode_keeps_the_chosen_active() {
     assert_eq!(run_command(&mut world, 1, ACTIVE), Ok(()));
     cut(&mut world, 1, true);
     world.run_for(5_000);
-    assert!(world.serving().is_empty(), "the other one was not ordered");
+    assert!(
+        world.serving().is_empty(),
+        "the other NameNode was never activated"
+    );
     cut(&mut world, 1, false);
     serves(&mut world, 1);
     // If an operator activates the other NameNode during the outage, the original stays a standby.
@@ -585,7 +595,7 @@ fn repeated_lease_expiration_suggests_a_fix() {
         world.run_for(1_000);
         active = 1 - active;
     }
-    let message = world.last_lapse.expect("it lapsed").to_string();
+    let message = world.last_lapse.expect("a lease expired").to_string();
     assert!(message.contains("3 times"), "{message}");
     assert!(message.contains("ha.lease_ttl"), "{message}");
 }
@@ -686,7 +696,11 @@ fn a_loading_namenode_does_not_stand_for_election() {
     let active = first(&mut world);
     world.set_loaded(active, false);
     world.run_for(2_000);
-    assert_eq!(world.serving(), [active], "it keeps the role it has");
+    assert_eq!(
+        world.serving(),
+        [active],
+        "an active NameNode keeps its role"
+    );
     world.fence(active);
     serves(&mut world, 1 - active);
     world.crash(1 - active);
@@ -727,7 +741,10 @@ fn a_barred_namenode_never_becomes_active() {
     serves(&mut world, active);
     world.crash(active);
     world.run_for(10_000);
-    assert!(world.serving().is_empty(), "it does not stand either");
+    assert!(
+        world.serving().is_empty(),
+        "a barred NameNode does not stand for election"
+    );
     assert_eq!(world.states()[other], Some(HaState::Standby));
     world.set_barred(other, None);
     serves(&mut world, other);

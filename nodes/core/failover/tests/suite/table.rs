@@ -66,7 +66,7 @@ impl Table {
         match self.send(nn, Call::Lease { lease }) {
             Response::Granted { .. } => Ok(()),
             Response::Refused { refusal, .. } => Err(refusal),
-            Response::View { .. } => panic!("an answer to another question"),
+            Response::View { .. } => panic!("unexpected response to a lease request"),
         }
     }
 

@@ -17,7 +17,10 @@ impl Acceptor {
         if self.stopped {
             return Err(Fault::new(
                 FaultClass::DiskFailed,
-                format!("JournalNode {} stops: its disk failed", self.config.name),
+                format!(
+                    "JournalNode {} is stopping because its disk failed",
+                    self.config.name
+                ),
             ));
         }
         let between_nodes = matches!(
@@ -84,7 +87,7 @@ impl Acceptor {
             Some(info) if info.namespace_id != namespace_id => Err(Fault::new(
                 FaultClass::IdentityMismatch,
                 format!(
-                    "JournalNode {} holds the journal of namespace {}, not {namespace_id}",
+                    "JournalNode {} holds the journal for namespace {}, not {namespace_id}",
                     self.config.name, info.namespace_id
                 ),
             )),
@@ -98,7 +101,7 @@ impl Acceptor {
             Some(info) if info.history() != history => Err(Fault::new(
                 FaultClass::IdentityMismatch,
                 format!(
-                    "JournalNode {} holds the journal of another namespace, or one of the two was away when a rolling upgrade was taken back",
+                    "JournalNode {} holds the journal for a different namespace, or either it or the caller was down when a rolling upgrade was rolled back",
                     self.config.name
                 ),
             )),
@@ -126,14 +129,14 @@ impl Acceptor {
             Standing::Unconfirmed => Err(Fault::new(
                 FaultClass::Retry,
                 format!(
-                    "JournalNode {} waits for its peers to confirm that its disk is no old copy",
+                    "JournalNode {} is waiting for its peers to confirm that its disk is up to date",
                     self.config.name
                 ),
             )),
             Standing::Unformatted | Standing::Learner => Err(Fault::new(
                 FaultClass::Learner,
                 format!(
-                    "JournalNode {} is a learner: it may have forgotten promises (wiped, or an old disk image) and does not vote",
+                    "JournalNode {} is a learner and does not vote, because it may have lost promises (its disk was wiped or restored from an old image)",
                     self.config.name
                 ),
             )),
@@ -150,7 +153,9 @@ impl Acceptor {
         } else {
             Err(Fault::new(
                 FaultClass::InvalidArgument,
-                format!("epoch {epoch} was never promised here, the last promise is {promised}"),
+                format!(
+                    "epoch {epoch} was never promised by this node; the last promised epoch is {promised}"
+                ),
             ))
         }
     }

@@ -188,7 +188,7 @@ impl Acceptor {
             let fault = Fault::new(
                 FaultClass::Forbidden,
                 format!(
-                    "{name} is not a peer of JournalNode {}; name it in the configuration",
+                    "{name} is not a peer of JournalNode {}; add it to the configuration",
                     self.config.name
                 ),
             );

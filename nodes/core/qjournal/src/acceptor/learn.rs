@@ -106,14 +106,14 @@ impl Acceptor {
         if self.learning.writer == Some(epoch) || Planted::LearnerVotes.is_on() {
             return Ok(());
         }
-        Err(self.still_learning("the writer is to say first that it knows"))
+        Err(self.still_learning("the writer must first acknowledge that it is a learner"))
     }
 
     fn check_adopted(&self, epoch: Epoch) -> Result<(), Fault> {
         let promised = self.record.promised;
         if !self.has_adopted() && !Planted::LearnerVotes.is_on() {
             return Err(self.still_learning(&format!(
-                "{} of {} JournalNodes have told it their promises",
+                "{} of {} required JournalNodes have reported their promises",
                 self.learning.promises.len(),
                 majority(self.config.peers.len() + 1)
             )));
@@ -122,9 +122,9 @@ impl Acceptor {
             return Err(fenced(epoch, promised));
         }
         if epoch > promised {
-            return Err(self.still_learning(&format!(
-                "it has not heard of epoch {epoch} from its peers yet"
-            )));
+            return Err(
+                self.still_learning(&format!("its peers have not reported epoch {epoch} yet"))
+            );
         }
         Ok(())
     }
@@ -133,7 +133,7 @@ impl Acceptor {
         Fault::new(
             FaultClass::Learner,
             format!(
-                "JournalNode {} is a learner: it may have forgotten promises (wiped, or an old disk image) and does not vote; {what}",
+                "JournalNode {} is a learner and does not vote, because it may have lost promises (its disk was wiped or restored from an old image); {what}",
                 self.config.name
             ),
         )
@@ -175,7 +175,7 @@ impl Acceptor {
         let voters = self.learning.promises.keys();
         let missing = voters.clone().find(|p| !self.sync.complete.contains(*p));
         if let Some(peer) = missing {
-            let what = format!("it has not copied yet what {peer} has");
+            let what = format!("it has not finished copying segments from {peer}");
             return Err(self.still_learning(&what));
         }
         let mut end = None;
@@ -185,14 +185,14 @@ impl Acceptor {
             let whole = state.doubtful_from.is_none() && (state.finalized || open);
             let chained = end.is_none_or(|end| end == (state.first, state.digest_before));
             if !whole || !chained || state.first > segment {
-                let what = format!("segment {} does not continue its log", state.first);
+                let what = format!("segment {} is not contiguous with its log", state.first);
                 return Err(self.still_learning(&what));
             }
             end = Some((state.last.next(), state.digest_end));
         }
         let open = self.segments.get(segment).map(|own| &own.state);
         if open.is_none_or(|state| state.last < upto) {
-            let what = format!("it lacks edits up to txid {upto}");
+            let what = format!("it does not have all edits up to txid {upto}");
             return Err(self.still_learning(&what));
         }
         Ok(())

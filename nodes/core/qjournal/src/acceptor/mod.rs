@@ -285,7 +285,11 @@ impl Acceptor {
         if self.stopped {
             return;
         }
-        assert_eq!(write.0, self.stored + 1, "store operations end in order");
+        assert_eq!(
+            write.0,
+            self.stored + 1,
+            "store operations must complete in order"
+        );
         self.stored = write.0;
         if let Err(reason) = outcome {
             self.stopped = true;
@@ -443,7 +447,7 @@ impl Acceptor {
                 return Err(Fault::new(
                     FaultClass::AlreadyExists,
                     format!(
-                        "JournalNode {} already holds the journal of namespace {} ({}); format with force to destroy it",
+                        "JournalNode {} already holds the journal for namespace {} ({}); force the format to destroy it",
                         self.config.name, present.namespace_id, present.cluster_id
                     ),
                 ));
@@ -511,7 +515,10 @@ impl Acceptor {
         while let Some((barrier, _)) = self.held_back.front()
             && *barrier <= self.stored
         {
-            let (_, output) = self.held_back.pop_front().expect("just seen");
+            let (_, output) = self
+                .held_back
+                .pop_front()
+                .expect("the queue was just checked to be non-empty");
             let output = match output {
                 HeldBack::OfEpoch(epoch, output)
                     if epoch < self.record.promised && !Planted::SkipEpochCheck.is_on() =>
@@ -562,7 +569,9 @@ impl Acceptor {
 fn fenced(epoch: Epoch, promised: Epoch) -> Fault {
     Fault::new(
         FaultClass::Fenced,
-        format!("epoch {epoch} is below epoch {promised}, which was promised to a newer writer"),
+        format!(
+            "epoch {epoch} is lower than epoch {promised}, which was promised to a newer writer"
+        ),
     )
     .with_value(promised.0)
 }
@@ -570,7 +579,7 @@ fn fenced(epoch: Epoch, promised: Epoch) -> Fault {
 fn forbidden(from: &Principal, what: &str) -> Fault {
     Fault::new(
         FaultClass::Forbidden,
-        format!("{from} may not {what} at a JournalNode"),
+        format!("{from} is not allowed to {what} on a JournalNode"),
     )
 }
 

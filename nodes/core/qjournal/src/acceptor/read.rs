@@ -85,7 +85,9 @@ impl Acceptor {
             Some(last) => {
                 let fault = out_of_sync(
                     last.next(),
-                    format!("segment {first} ends at {last} here, txid {from} is not in it"),
+                    format!(
+                        "segment {first} ends at {last} on this node and does not contain txid {from}"
+                    ),
                 );
                 self.reply(ticket, Err(fault));
             }
@@ -122,11 +124,11 @@ impl Acceptor {
         let oldest = self.segments.iter().next().map(|s| s.state.first);
         let message = match oldest {
             None => format!(
-                "txid {from} is not on JournalNode {}: it holds no edits",
+                "JournalNode {} cannot serve txid {from}: it holds no edits",
                 self.config.name
             ),
             Some(oldest) => format!(
-                "txid {from} cannot be served by JournalNode {}: it holds edits from {oldest} to {} (committed as far as it knows: {}), maybe not all of them",
+                "JournalNode {} cannot serve txid {from}: it holds edits from {oldest} to {}, possibly with gaps (last known committed txid: {})",
                 self.config.name,
                 self.segments.last(),
                 self.segments.committed().txid

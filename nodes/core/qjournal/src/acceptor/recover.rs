@@ -73,7 +73,7 @@ impl Acceptor {
                 let fault = out_of_sync(
                     TxId(0),
                     format!(
-                        "JournalNode {source} is named as the source of segment {} but does not hold it up to {} with digest {}",
+                        "JournalNode {source} is the recovery source for segment {}, but does not hold it up to {} with digest {}",
                         target.first, target.last, target.digest_end
                     ),
                 );
@@ -88,7 +88,10 @@ impl Acceptor {
                 };
                 let older = self.fetch.replace(pending);
                 if let Some(Purpose::Recovery { ticket, .. }) = older.map(|older| older.purpose) {
-                    let fault = Fault::new(FaultClass::Retry, "another recovery took its place");
+                    let fault = Fault::new(
+                        FaultClass::Retry,
+                        "the recovery was superseded by another one",
+                    );
                     self.reply(ticket, Err(fault));
                 }
                 self.outputs.push_back(Output::Fetch {
@@ -111,7 +114,7 @@ impl Acceptor {
         if target.last < target.first || target.first == TxId(0) {
             return Err(Fault::new(
                 FaultClass::InvalidArgument,
-                "a recovery needs at least one edit",
+                "a recovered segment must contain at least one edit",
             ));
         }
         let Some(segment) = self.segments.get(target.first) else {
@@ -126,7 +129,7 @@ impl Acceptor {
             (true, false) => Err(Fault::new(
                 FaultClass::Corrupt,
                 format!(
-                    "segment {} is finalised at {} with digest {}, the recovery wants {} with digest {}",
+                    "segment {} is finalized at {} with digest {}, but the recovery expects {} with digest {}",
                     state.first, state.last, state.digest_end, target.last, target.digest_end
                 ),
             )),
@@ -158,7 +161,10 @@ impl Acceptor {
         {
             return;
         }
-        let pending = self.fetch.take().expect("just seen");
+        let pending = self
+            .fetch
+            .take()
+            .expect("the fetch was just checked to exist");
         let target = pending.segment;
         match pending.purpose {
             Purpose::Recovery { ticket, epoch } => {

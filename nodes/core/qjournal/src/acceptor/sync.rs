@@ -204,7 +204,11 @@ impl Acceptor {
     fn finalize_locally(&mut self, target: &SegmentState) {
         let (first, last) = (target.first, target.last);
         self.store(StoreOp::Finalize { first, last });
-        let own = self.segments.get(first).expect("just compared").state;
+        let own = self
+            .segments
+            .get(first)
+            .expect("the segment was just compared")
+            .state;
         self.put_finalized(SegmentState {
             finalized: true,
             ..own

@@ -77,7 +77,7 @@ impl Acceptor {
             let fault = Fault::new(
                 FaultClass::Retry,
                 format!(
-                    "{WAITERS_CAP} calls wait for edits at JournalNode {} already",
+                    "{WAITERS_CAP} calls are already waiting for edits on JournalNode {}",
                     self.config.name
                 ),
             );

@@ -70,7 +70,7 @@ impl Acceptor {
             return Err(Fault::new(
                 FaultClass::IdentityMismatch,
                 format!(
-                    "JournalNode {} took part when a rolling upgrade was taken back, and this NameNode still has what was given up: run `hadal namenode -bootstrapStandby -force` for it",
+                    "JournalNode {} took part in the rollback of a rolling upgrade, but this NameNode still has the discarded metadata; run `hadal namenode -bootstrapStandby -force` on this NameNode",
                     self.config.name
                 ),
             ));
@@ -84,7 +84,7 @@ impl Acceptor {
         Err(Fault::new(
             FaultClass::IdentityMismatch,
             format!(
-                "incompatible namespace: JournalNode {} holds namespace {} of cluster {} ({}), asked for namespace {} of cluster {} ({})",
+                "incompatible namespace: JournalNode {} holds namespace {} of cluster {} ({}), but the request is for namespace {} of cluster {} ({})",
                 self.config.name,
                 own.namespace_id,
                 own.cluster_id,
@@ -130,7 +130,7 @@ impl Acceptor {
             return Err(Fault::new(
                 FaultClass::AlreadyExists,
                 format!(
-                    "segment {first} is finalised already, it ends at {}",
+                    "segment {first} is already finalized and ends at {}",
                     state.last
                 ),
             ));
@@ -141,7 +141,7 @@ impl Acceptor {
             return Err(Fault::new(
                 FaultClass::AlreadyExists,
                 format!(
-                    "segment {first} of epoch {} holds edits up to {} already",
+                    "segment {first} from epoch {} already holds edits up to {}",
                     state.epoch, state.last
                 ),
             ));
@@ -242,7 +242,7 @@ impl Acceptor {
             return Err(out_of_sync(
                 expected,
                 format!(
-                    "out of sync: the next edit here is {expected}, the batch starts at {}",
+                    "out of sync: expected txid {expected}, but the batch starts at {}",
                     head.first
                 ),
             ));
@@ -261,7 +261,7 @@ impl Acceptor {
             return Err(Fault::new(
                 FaultClass::Corrupt,
                 format!(
-                    "batch {}-{last} does not continue the log of JournalNode {}: records or digests do not match",
+                    "batch {}-{last} does not continue the log on JournalNode {}: the records or digests do not match",
                     head.first, self.config.name
                 ),
             ));
@@ -274,7 +274,7 @@ impl Acceptor {
             digest_before: before,
             digest_end: head.digest_end,
         });
-        let segment = self.segments.get_mut(first).expect("it is open");
+        let segment = self.segments.get_mut(first).expect("the segment is open");
         segment.append(last, head.digest_end, bytes);
         self.segments.verify_marks();
         self.note_mark(head.committed);
@@ -292,7 +292,7 @@ impl Acceptor {
             return Err(out_of_sync(
                 TxId(0),
                 format!(
-                    "the open segment is {} of epoch {}, not {} of epoch {}",
+                    "the open segment is {} in epoch {}, but the batch is for segment {} in epoch {}",
                     state.first, state.epoch, head.segment, head.epoch
                 ),
             ));
@@ -301,7 +301,7 @@ impl Acceptor {
             return Err(out_of_sync(
                 TxId(0),
                 format!(
-                    "segment {} is unreadable from txid {from} on; nothing is appended before recovery",
+                    "segment {} is unreadable starting at txid {from} and must be recovered before it accepts appends",
                     state.first
                 ),
             ));
@@ -320,7 +320,7 @@ impl Acceptor {
         if last < first {
             return Err(Fault::new(
                 FaultClass::InvalidArgument,
-                format!("segment {first} cannot be finalised empty, at {last}"),
+                format!("cannot finalize segment {first} at {last}: the segment would be empty"),
             ));
         }
         let Some(segment) = self.segments.get(first) else {
@@ -340,7 +340,7 @@ impl Acceptor {
             return Err(Fault::new(
                 FaultClass::Corrupt,
                 format!(
-                    "segment {first} is finalised at {} with digest {}, asked for {last} with digest {digest}",
+                    "segment {first} is already finalized at {} with digest {}, but the request is for {last} with digest {digest}",
                     state.last, state.digest_end
                 ),
             ));
@@ -349,7 +349,7 @@ impl Acceptor {
             return Err(out_of_sync(
                 state.last.next(),
                 format!(
-                    "cannot finalise segment {first} at {last}: it is only written up to {}",
+                    "cannot finalize segment {first} at {last}: it has only been written up to {}",
                     state.last
                 ),
             ));
@@ -360,13 +360,16 @@ impl Acceptor {
             return Err(out_of_sync(
                 state.last.next(),
                 format!(
-                    "cannot finalise segment {first} at {last} with digest {digest}: this JournalNode holds another log, up to {} with digest {}",
+                    "cannot finalize segment {first} at {last} with digest {digest}: this JournalNode holds a different log, which ends at {} with digest {}",
                     state.last, state.digest_end
                 ),
             ));
         }
         self.store(StoreOp::Finalize { first, last });
-        let segment = self.segments.get_mut(first).expect("just seen");
+        let segment = self
+            .segments
+            .get_mut(first)
+            .expect("the segment was just looked up");
         let mut state = segment.state;
         state.finalized = true;
         *segment = Segment::new(state, false);
@@ -424,7 +427,9 @@ fn skip_records(records: Bytes, first: TxId, skip: u64) -> Result<Bytes, Fault> 
             _ => {
                 return Err(Fault::new(
                     FaultClass::Corrupt,
-                    format!("the batch at txid {first} holds fewer records than it says"),
+                    format!(
+                        "the batch at txid {first} contains fewer records than its header declares"
+                    ),
                 ));
             }
         }

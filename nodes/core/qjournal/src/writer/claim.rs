@@ -164,7 +164,7 @@ impl Writer {
         match why {
             NoMajority::Fenced { by } => ClaimError::Fenced { by },
             NoMajority::InTrouble => ClaimError::NoMajority {
-                reasons: self.reasons("no answer yet"),
+                reasons: self.reasons("no response yet"),
             },
         }
     }
@@ -226,7 +226,10 @@ impl Writer {
                 if claim.finalized.iter().filter(|done| **done).count() < enough {
                     return Ok(false);
                 }
-                let (segment, _) = claim.target.as_ref().expect("set before accepting");
+                let (segment, _) = claim
+                    .target
+                    .as_ref()
+                    .expect("the target is set before the accept step");
                 let end = CommitMark {
                     txid: segment.last,
                     digest: segment.digest_end,
@@ -388,7 +391,7 @@ impl Writer {
             (CallKind::Accept, Response::Done) => claim.accepted[jn] = true,
             (CallKind::Finalize, Response::Done) => claim.finalized[jn] = true,
             (asked, response) => {
-                let message = format!("answered {asked:?} with {}", response.name());
+                let message = format!("unexpected response to {asked:?}: {}", response.name());
                 self.links[jn].trouble = Some(super::Trouble::new(message));
             }
         }
@@ -407,6 +410,6 @@ fn ineligible_reason(state: &JournalState, namespace_id: u64) -> Option<String> 
         ));
     }
     (state.standing == Standing::Learner && !Planted::LearnerVotes.is_on()).then(|| {
-        "learner: it may have forgotten promises (wiped, or an old disk image) and does not vote".to_string()
+        "learner: it does not vote, because it may have lost promises (its disk was wiped or restored from an old image)".to_string()
     })
 }

@@ -189,12 +189,10 @@ impl Link {
             return Some(trouble.message.clone());
         }
         if self.learner && self.connected {
-            return Some(
-                "learner: it is sent what it may have forgotten, then it votes again".into(),
-            );
+            return Some("learner: catching up before it can vote again".into());
         }
         if self.out_of_sync {
-            return Some("out of sync: it missed edits of this segment".into());
+            return Some("out of sync: it missed edits in the current segment".into());
         }
         (!self.connected).then(|| "not connected".into())
     }

@@ -96,7 +96,10 @@ impl Log {
             self.progress_at = now;
         }
         self.finishing = true;
-        let current = self.segments.back_mut().expect("never empty");
+        let current = self
+            .segments
+            .back_mut()
+            .expect("the log has at least one segment");
         if self.appended.txid >= current.first() && current.end.is_none() {
             current.end = Some(self.appended);
         }
@@ -149,7 +152,10 @@ impl Log {
     pub(super) fn roll(&mut self, now: Tick) -> Option<Event> {
         let newest = self.newest();
         let waiting = self.is_waiting();
-        let current = self.segments.back_mut().expect("never empty");
+        let current = self
+            .segments
+            .back_mut()
+            .expect("the log has at least one segment");
         let first = current.first();
         if self.appended.txid < first {
             // If the start has not been reported yet, it will be reported later anyway.
@@ -178,8 +184,11 @@ impl Log {
         if txid == self.appended.txid {
             return Some(self.appended);
         }
-        let batch = self.window.holding(txid).expect("uncommitted batches stay");
-        assert_eq!(last_of(batch), txid, "acks stand at the ends of batches");
+        let batch = self
+            .window
+            .holding(txid)
+            .expect("uncommitted batches are never evicted");
+        assert_eq!(last_of(batch), txid, "acks must fall on batch boundaries");
         let digest = batch.digest_end;
         Some(CommitMark { txid, digest })
     }
@@ -201,7 +210,10 @@ impl Log {
     /// Records an ack. Anything beyond what was sent is ignored.
     pub(super) fn acked(&mut self, link: &mut Link, upto: TxId) {
         while link.in_flight.front().is_some_and(|last| *last <= upto) {
-            let last = link.in_flight.pop_front().expect("just seen");
+            let last = link
+                .in_flight
+                .pop_front()
+                .expect("the queue was just checked to be non-empty");
             link.acked = link.acked.max(last);
         }
     }
@@ -239,7 +251,7 @@ impl Writer {
         let event = match why {
             NoMajority::Fenced { by } => Event::Fenced { by },
             NoMajority::InTrouble => Event::QuorumFailed {
-                reasons: self.reasons("no answer yet"),
+                reasons: self.reasons("no response yet"),
             },
         };
         self.change_phase(Phase::Over);
@@ -302,7 +314,10 @@ impl Writer {
             link.segment > number || (link.segment == number && link.stage == Stage::Open)
         });
         if number <= log.newest() && started.count() >= enough {
-            let first = log.segment(number).expect("not forgotten").first();
+            let first = log
+                .segment(number)
+                .expect("unreported segments are never dropped")
+                .first();
             log.reported += 1;
             self.outputs
                 .push_back(Output::Event(Event::SegmentStarted { first }));
@@ -393,7 +408,7 @@ impl Writer {
                     return;
                 }
                 self.links[jn].trouble = Some(Trouble::new(format!(
-                    "lacks edits from txid {} on, which are not in memory any more; it joins again with the next segment",
+                    "missing edits starting at txid {}, which are no longer in memory; it will rejoin at the next segment",
                     position.next()
                 )));
                 return;
@@ -433,7 +448,10 @@ impl Writer {
         let Phase::Writing(log) = &self.phase else {
             return;
         };
-        let batch = log.window.holding(next).expect("looked up before");
+        let batch = log
+            .window
+            .holding(next)
+            .expect("the caller checked that the batch is in the window");
         let head = BatchHead {
             epoch: self.epoch,
             segment,
@@ -555,7 +573,7 @@ impl Writer {
             (asked, _) if asked.is_part_of_claim() => {}
             (asked, response) => {
                 link.trouble = Some(Trouble::new(format!(
-                    "answered {asked:?} with {}",
+                    "unexpected response to {asked:?}: {}",
                     response.name()
                 )));
             }
@@ -576,7 +594,7 @@ impl Writer {
                     link.retry_at = Some(now.after_ms(super::RETRY_MS));
                 } else {
                     link.trouble = Some(Trouble::new(format!(
-                        "it acknowledged txid {} and now asks for {expected}: its disk lost edits",
+                        "it acknowledged txid {} but now expects {expected}, so its disk has lost edits",
                         link.acked
                     )));
                 }

@@ -93,14 +93,14 @@ impl Writer {
         let names = &config.journalnodes;
         assert!(
             (1..=9).contains(&names.len()),
-            "between 1 and 9 JournalNodes, not {}",
+            "expected between 1 and 9 JournalNodes, got {}",
             names.len()
         );
         assert!(
             names
                 .iter()
                 .all(|a| names.iter().filter(|b| a == *b).count() == 1),
-            "a JournalNode is named twice"
+            "a JournalNode is listed twice"
         );
         let links = names.iter().map(|_| Link::default()).collect();
         Self {
@@ -184,10 +184,10 @@ impl Writer {
     /// # Panics
     /// Panics if the batch is empty or exceeds the maximum frame size.
     pub fn append(&mut self, now: Tick, batch: EditBatch) -> Result<(), AppendError> {
-        assert!(batch.count > 0, "an empty batch");
+        assert!(batch.count > 0, "the batch must not be empty");
         assert!(
             batch.records.len() <= hadal_proto::frame::APPEND_PAYLOAD_CAP,
-            "a batch of {} bytes is over the cap of a frame",
+            "a batch of {} bytes exceeds the maximum frame size",
             batch.records.len()
         );
         let cap = self.config.waiting_bytes();
@@ -358,7 +358,7 @@ impl Writer {
         if let Phase::Claiming(claim) = &self.phase
             && claim.deadline <= now
         {
-            let reasons = self.reasons("no answer");
+            let reasons = self.reasons("no response");
             self.claim_failed(ClaimError::TimedOut { reasons });
         }
         if let Phase::Writing(_) = self.phase {

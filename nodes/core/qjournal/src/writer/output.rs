@@ -131,14 +131,14 @@ pub enum Event {
 pub enum ClaimError {
     /// Another writer was promised an epoch at least as high as ours.
     #[error(
-        "another writer was promised epoch {by}; claim again with a higher one, or leave the role to it"
+        "epoch {by} was promised to another writer; claim a higher epoch, or let that writer stay active"
     )]
     Fenced {
         /// The highest epoch seen.
         by: Epoch,
     },
     /// A JournalNode belongs to a different namespace.
-    #[error("JournalNode {journalnode} belongs to another namespace: {message}")]
+    #[error("JournalNode {journalnode} belongs to a different namespace: {message}")]
     IdentityMismatch {
         /// The name of the mismatched JournalNode.
         journalnode: String,
@@ -146,20 +146,20 @@ pub enum ClaimError {
         message: String,
     },
     /// Too few JournalNodes can vote to form a majority. The reasons identify any learners.
-    #[error("no majority of JournalNodes votes: {}", ReasonList(.reasons))]
+    #[error("no majority of JournalNodes can vote: {}", ReasonList(.reasons))]
     NoMajority {
         /// Each JournalNode's name and status.
         reasons: Vec<(String, String)>,
     },
     /// The claim timed out.
-    #[error("no majority of JournalNodes answered in time: {}", ReasonList(.reasons))]
+    #[error("timed out waiting for a majority of JournalNodes: {}", ReasonList(.reasons))]
     TimedOut {
         /// Each JournalNode's name and status.
         reasons: Vec<(String, String)>,
     },
     /// The responses contradict each other in a way that the protocol cannot produce. An operator
     /// must investigate.
-    #[error("JournalNodes contradict each other about segment {first}: {message}")]
+    #[error("JournalNodes disagree about segment {first}: {message}")]
     Contradiction {
         /// The first txid of the affected segment.
         first: TxId,
@@ -187,11 +187,11 @@ impl core::fmt::Display for ReasonList<'_> {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum AppendError {
     /// The writer has not started writing, or has stopped.
-    #[error("this NameNode is not writing the journal")]
+    #[error("this NameNode is not the journal's writer")]
     NotWriting,
     /// The uncommitted edits have reached [`super::WriterConfig::waiting_bytes`]. Stop accepting
     /// calls until some of them commit.
-    #[error("{bytes} bytes of edits already wait for a majority of JournalNodes")]
+    #[error("{bytes} bytes of edits are already waiting for a majority of JournalNodes")]
     WindowFull {
         /// The total size of the uncommitted edits.
         bytes: usize,

@@ -103,10 +103,14 @@ mod tests {
         assert_eq!(
             window.len(),
             3,
-            "under its cap it keeps what a laggard may need"
+            "below its cap, the window must keep batches for lagging nodes"
         );
         window.trim(TxId(0), TxId(4), 50);
-        assert_eq!(window.len(), 1, "uncommitted batches stay whatever the cap");
+        assert_eq!(
+            window.len(),
+            1,
+            "uncommitted batches must be kept regardless of the cap"
+        );
         assert!(window.holding(TxId(4)).is_none());
         window.trim(TxId(9), TxId(9), 1000);
         assert_eq!(window.len(), 0);

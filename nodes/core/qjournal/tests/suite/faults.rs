@@ -31,11 +31,15 @@ fn aftermath(world: &mut World) {
     let w = world.writer();
     // A node may have promised a higher epoch to a claim that died, so retry with a higher one.
     let recovered = (0..3).any(|_| world.recover(w).is_ok());
-    assert!(recovered, "a new writer recovers: {:?}", world.claim(w));
+    assert!(
+        recovered,
+        "a new writer failed to recover: {:?}",
+        world.claim(w)
+    );
     let can_write = world.begin(w) && world.write(w, 3) && world.roll(w);
     assert!(
         can_write,
-        "and goes on: {:?} {:?}",
+        "the new writer failed to write: {:?} {:?}",
         world.log.last(),
         world.writers[w].lags()
     );
@@ -74,7 +78,10 @@ fn nothing_is_lost_with_any_pair_of_message_faults() {
                 }));
                 let through = workload(&mut world);
                 if catch_up && delivery == Delivery::Break {
-                    assert!(through, "lost messages heal: {requests} {a} {b}");
+                    assert!(
+                        through,
+                        "the writer did not recover from lost messages: {requests} {a} {b}"
+                    );
                 }
                 aftermath(&mut world);
                 runs += 1;
@@ -107,14 +114,21 @@ fn nothing_is_lost_with_a_power_cut_at_any_disk_operation() {
                     let mut world = World::new(3);
                     world.auto_restart = auto_restart;
                     world.nodes[jn].cut = Some((at, cut));
-                    assert!(workload(&mut world), "one node is no majority");
+                    assert!(
+                        workload(&mut world),
+                        "losing one node must not stop the writer"
+                    );
                     hit += usize::from(world.nodes[jn].cut.is_none());
                     aftermath(&mut world);
                 }
             }
         }
     }
-    assert_eq!(hit, (end - first) * 18, "every cut was reached");
+    assert_eq!(
+        hit,
+        (end - first) * 18,
+        "some power failures were never triggered"
+    );
 }
 
 /// Kills the writer after any number of messages and a JournalNode at any disk operation. Also
@@ -215,7 +229,7 @@ pub fn randomized(seed: u64, writers: u64, mut world: World) -> u64 {
             .wrapping_mul(31)
             .wrapping_add(world.ends().iter().sum::<u64>() + u64::from(done));
     }
-    assert!(through > 0, "{through} of {writers} writers got through");
+    assert!(through > 0, "{through} of {writers} writers succeeded");
     world.only(&[0, 1, 2]);
     aftermath(&mut world);
     trace
@@ -224,7 +238,8 @@ pub fn randomized(seed: u64, writers: u64, mut world: World) -> u64 {
 /// `HADAL_QJM_SEEDS` sets the number of random runs.
 #[test]
 fn nothing_is_lost_with_random_faults() {
-    let seeds: u64 = std::env::var("HADAL_QJM_SEEDS").map_or(20, |n| n.parse().expect("a number"));
+    let seeds: u64 = std::env::var("HADAL_QJM_SEEDS")
+        .map_or(20, |n| n.parse().expect("HADAL_QJM_SEEDS is a number"));
     for seed in 1..=seeds {
         let trace = randomized(seed, 50, World::new(3));
         if seed <= 2 {

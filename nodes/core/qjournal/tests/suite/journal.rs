@@ -139,7 +139,10 @@ fn a_lower_epoch_writes_nothing() {
         assert_eq!((fault.class, fault.value), (FaultClass::Fenced, 3));
         assert!(fault.message.contains("epoch 1") && fault.message.contains("epoch 3"));
     }
-    assert_eq!(world.nodes[0].disk, before, "nothing written");
+    assert_eq!(
+        world.nodes[0].disk, before,
+        "nothing should have been written"
+    );
 }
 
 /// A node adopts the commit mark from a batch, unless the mark's digest belongs to a different log.
@@ -164,11 +167,19 @@ fn commit_mark_is_adopted_only_if_its_digest_matches() {
     let epoch = Epoch(1);
     let call = Call::CommitMark { epoch, mark: wrong };
     world.call(0, call).unwrap();
-    assert_eq!(world.acceptor(0).committed(), mark, "another log's mark");
+    assert_eq!(
+        world.acceptor(0).committed(),
+        mark,
+        "a mark from a different log must not be adopted"
+    );
     let Ok(Response::State { state }) = world.call(0, Call::GetState) else {
         panic!("state");
     };
-    assert_eq!(state.committed.txid, TxId(6), "though it is known");
+    assert_eq!(
+        state.committed.txid,
+        TxId(6),
+        "the mark must still be recorded"
+    );
 }
 
 #[test]
@@ -237,13 +248,13 @@ fn a_segment_is_finalized_only_where_it_ends() {
     for _ in 0..2 {
         let fault = finalize(&mut world, 1, 1, 6).unwrap_err();
         assert_eq!((fault.class, fault.value), (FaultClass::OutOfSync, 4));
-        assert!(fault.message.contains("only written up to 3"));
+        assert!(fault.message.contains("only been written up to 3"));
         world.restart(0);
     }
     let fault = finalize(&mut world, 1, 1000, 1001).unwrap_err();
     assert_eq!(fault.class, FaultClass::NotFound);
     finalize(&mut world, 1, 1, 3).unwrap();
-    finalize(&mut world, 1, 1, 3).expect("may be repeated");
+    finalize(&mut world, 1, 1, 3).expect("finalizing is idempotent");
     assert!(finalize(&mut world, 1, 1, 2).is_err());
 }
 
@@ -281,12 +292,12 @@ fn only_a_newer_epoch_restarts_a_segment_with_edits() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
-    start(&mut world, 1, 1).expect("while it is empty");
+    start(&mut world, 1, 1).expect("an empty segment can be restarted");
     send(&mut world, 1, 1, 1, 2, none()).unwrap();
     let fault = start(&mut world, 1, 1).unwrap_err();
     assert_eq!(fault.class, FaultClass::AlreadyExists);
     new_epoch(&mut world, 2).unwrap();
-    start(&mut world, 2, 1).expect("a newer writer that found the edits void");
+    start(&mut world, 2, 1).expect("a newer writer can discard the edits");
     assert_eq!(world.ends(), [0]);
     send(&mut world, 2, 1, 1, 2, none()).unwrap();
     finalize(&mut world, 2, 1, 2).unwrap();
@@ -374,7 +385,10 @@ fn only_a_namenode_changes_the_journal() {
             assert_eq!(fault.class, FaultClass::Forbidden, "{fault}");
         }
     }
-    assert_eq!(world.nodes[0].disk, before, "nothing written");
+    assert_eq!(
+        world.nodes[0].disk, before,
+        "nothing should have been written"
+    );
 }
 
 #[test]
@@ -489,12 +503,12 @@ fn acks_wait_for_the_disk_and_are_fenced_by_a_newer_promise() {
     let mut acceptor = world.acceptor(0).clone();
     acceptor.handle_batch(now, StreamKey(1), 0, &head, records);
     let Some(Output::Store { write, .. }) = acceptor.poll_output() else {
-        panic!("an append");
+        panic!("expected an append");
     };
     assert_eq!(
         acceptor.poll_output(),
         None,
-        "no ack before the disk has it"
+        "the ack must wait until the write is durable"
     );
     let request = Request {
         namespace_id: info().namespace_id,
@@ -506,7 +520,7 @@ fn acks_wait_for_the_disk_and_are_fenced_by_a_newer_promise() {
     };
     acceptor.handle_call(now, &crate::world::namenode(), request);
     let Some(Output::Store { write: promise, .. }) = acceptor.poll_output() else {
-        panic!("a promise");
+        panic!("expected the promise to be stored");
     };
     assert_eq!(acceptor.poll_output(), None);
     acceptor.handle_stored(write, Ok(()));
@@ -519,7 +533,7 @@ fn acks_wait_for_the_disk_and_are_fenced_by_a_newer_promise() {
     assert_eq!(
         acceptor.poll_output(),
         None,
-        "no promise before the disk has it"
+        "the reply must wait until the promise is durable"
     );
     acceptor.handle_stored(promise, Ok(()));
     match acceptor.poll_output() {
@@ -530,7 +544,7 @@ fn acks_wait_for_the_disk_and_are_fenced_by_a_newer_promise() {
             assert_eq!(
                 promise.last_segment,
                 Some(TxId(1)),
-                "the write was ordered before"
+                "the promise must reflect the earlier write"
             );
         }
         other => panic!("{other:?}"),
@@ -554,7 +568,7 @@ fn a_failed_write_stops_the_node() {
     };
     acceptor.handle_call(now, &crate::world::namenode(), request.clone());
     let Some(Output::Store { write, .. }) = acceptor.poll_output() else {
-        panic!("a promise");
+        panic!("expected the promise to be stored");
     };
     acceptor.handle_stored(write, Err("sync failed".into()));
     assert!(matches!(acceptor.poll_output(), Some(Output::Stop { .. })));

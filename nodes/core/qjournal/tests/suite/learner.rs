@@ -62,7 +62,7 @@ fn deleted_segments_come_back_from_peers() {
         assert!(is_incomplete(&world));
         pass(&mut world, 30_000);
         assert!(!is_incomplete(&world), "{gone:?}");
-        assert!(world.write(w, 1), "the writer was not disturbed");
+        assert!(world.write(w, 1), "the writer should be unaffected");
     }
 }
 
@@ -152,22 +152,25 @@ fn a_wiped_node_votes_again_once_it_has_everything() {
             let (mut world, w) = written();
             world.wipe(jn);
             assert_eq!(world.acceptor(jn).standing(), Standing::Unformatted);
-            assert!(world.write(w, 2), "two voters are enough meanwhile");
+            assert!(
+                world.write(w, 2),
+                "two voters should be enough in the meantime"
+            );
             assert!(
                 world.run(|world| world.acceptor(jn).standing() == Standing::Voter),
-                "it votes again: {:?}",
+                "the node never became a voter: {:?}",
                 world.writers[w].lags()
             );
             assert_eq!(finalized(&world, jn)[..5], all_segments());
             assert!(world.promised(jn) >= world.writers[w].epoch());
             world.set_up(other, false);
-            assert!(world.write(w, 2), "it counts");
+            assert!(world.write(w, 2), "the node should count toward the quorum");
             world.kill_writer(w);
             let up: Vec<usize> = (0..3).filter(|n| *n != other).collect();
             world.only(&up);
             let w = world.writer();
             let end = (0..3).find_map(|_| world.recover(w).ok());
-            assert_eq!(end.expect("a majority").txid, TxId(21));
+            assert_eq!(end.expect("a majority is available").txid, TxId(21));
         }
     }
 }
@@ -281,19 +284,22 @@ fn edits_discarded_by_a_rollback_do_not_return() {
 
     let config = WriterConfig::new(world.names());
     let w = world.writer_of(later.clone(), config.clone());
-    assert_eq!(world.claim(w).expect("a majority").txid, TxId(0));
+    assert_eq!(
+        world.claim(w).expect("a majority is available").txid,
+        TxId(0)
+    );
     assert!(world.begin(w) && world.write(w, 2));
     assert!(
         world.run(|world| world.acceptor(2).standing() == Standing::Voter),
-        "it votes again: {:?}",
+        "the node never became a voter: {:?}",
         world.writers[w].lags()
     );
     world.set_up(0, false);
-    assert!(world.write(w, 2), "it counts");
+    assert!(world.write(w, 2), "the node should count toward the quorum");
     world.kill_writer(w);
     let w = world.writer_of(later, config);
     let end = (0..3).find_map(|_| world.recover(w).ok());
-    assert_eq!(end.expect("a majority").txid, TxId(4));
+    assert_eq!(end.expect("a majority is available").txid, TxId(4));
 }
 
 /// Wipes each node at each message of a workload. No acknowledged edit is lost, and the node votes
@@ -326,10 +332,13 @@ fn nothing_is_lost_with_a_wipe_at_any_message() {
         if !wiped {
             return false;
         }
-        assert!(world.write(w, 1), "the others carry on ({jn}, {at})");
+        assert!(
+            world.write(w, 1),
+            "the other nodes should keep accepting writes ({jn}, {at})"
+        );
         assert!(
             world.run(|world| world.acceptor(jn).standing() == Standing::Voter),
-            "votes again ({jn}, {at}): {:?}",
+            "the node never became a voter ({jn}, {at}): {:?}",
             world.writers[w].lags()
         );
         world.kill_writer(w);
@@ -345,6 +354,6 @@ fn nothing_is_lost_with_a_wipe_at_any_message() {
     };
     for jn in 0..3 {
         let hits = (0..400).take_while(|at| run(jn, *at)).count();
-        assert!(hits > 10, "{hits} places to wipe");
+        assert!(hits > 10, "only {hits} wipe points were tested");
     }
 }

@@ -1,7 +1,7 @@
 //! Quorum journal scenarios, run against the real state machines.
 #![allow(
     unreachable_pub,
-    reason = "modules of one test binary, seen by each other only"
+    reason = "these modules are private to one test binary"
 )]
 
 mod explore;

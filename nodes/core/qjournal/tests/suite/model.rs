@@ -11,7 +11,7 @@ use hadal_types::TxId;
 /// Delivers matching messages, including any that they trigger, until none are left.
 fn deliver_only(world: &mut World, wanted: impl Fn(&Message) -> bool) {
     while let Some(at) = world.wire.iter().position(&wanted) {
-        let message = world.wire.remove(at).expect("just found");
+        let message = world.wire.remove(at).expect("the message was just found");
         world.deliver(message);
     }
 }
@@ -65,7 +65,11 @@ fn a_node_on_an_old_disk_image_is_a_learner() {
     world.start(2);
     assert_eq!(world.acceptor(2).standing(), Standing::Learner);
     world.restart(2);
-    assert_eq!(world.acceptor(2).standing(), Standing::Learner, "for good");
+    assert_eq!(
+        world.acceptor(2).standing(),
+        Standing::Learner,
+        "the node must stay a learner after a restart"
+    );
     // A node with an up-to-date disk does not become a learner.
     world.restart(1);
     assert_eq!(world.acceptor(1).standing(), Standing::Voter);
@@ -131,7 +135,11 @@ fn torn_tails_do_not_block_recovery() {
     let w = world.active();
     assert!(world.write(w, 3) && world.roll(w));
     world.quiesce();
-    assert_eq!(world.ends(), [3, 3, 3], "zeroed and written anew");
+    assert_eq!(
+        world.ends(),
+        [3, 3, 3],
+        "the torn segments should have been rewritten"
+    );
 }
 
 /// Doubt about edit 1 extends to edit 2.
@@ -144,7 +152,10 @@ fn doubt_covers_what_follows_a_bad_edit() {
     let _ = world.recover(w);
     world.only(&[0, 1, 2]);
     let w = world.writer();
-    assert_eq!(world.recover(w).expect("all three answer").txid, TxId(2));
+    assert_eq!(
+        world.recover(w).expect("all three nodes respond").txid,
+        TxId(2)
+    );
 }
 
 /// Builds a world in which a dead writer wrote edits 1 to 3. `lengths` gives the number of edits on
@@ -177,7 +188,10 @@ fn doubt_bound_allows_recovery_with_a_torn_node_and_a_learner() {
         let mut world = torn([3, 3, 3], bad);
         join_as_learner(&mut world, 1);
         let w = world.writer();
-        assert_eq!(world.recover(w).expect("JN0 has it all").txid, TxId(3));
+        assert_eq!(
+            world.recover(w).expect("JN0 has the full log").txid,
+            TxId(3)
+        );
         assert!(world.begin(w) && world.write(w, 2));
         world.run(|world| world.acceptor(1).standing() == Standing::Voter);
         assert!(world.roll(w));
@@ -204,7 +218,7 @@ fn doubt_bound_never_drops_an_acknowledged_edit() {
         assert!(world.recover(w).is_err());
         world.only(&[0, 1, 2]);
         let w = world.writer();
-        assert_eq!(world.recover(w).expect("all answer").txid, TxId(3));
+        assert_eq!(world.recover(w).expect("all nodes respond").txid, TxId(3));
     }
 }
 
@@ -289,7 +303,7 @@ fn recovery_compares_content_and_not_length() {
     world.delivery = None;
     assert!(
         world.nodes[2].disk.segments[&TxId(1)].finalized,
-        "W2's decision"
+        "W2's choice should be finalized"
     );
     let decided = world.nodes[2].disk.segments[&TxId(1)].records.clone();
     // W3 recovers using {JN0, JN1}.
@@ -334,7 +348,7 @@ fn marks_are_compared_before_edits_are_served() {
         max_bytes: 100,
         durable: true,
     };
-    assert!(world.call(0, call).is_err(), "JN0 serves an edit that lost");
+    assert!(world.call(0, call).is_err(), "JN0 served a discarded edit");
 }
 
 /// The longest log does not always win. A shorter log from a newer writer takes precedence.
@@ -418,7 +432,7 @@ fn rot_is_reported_and_another_node_serves() {
         in_progress: true,
     };
     let Ok(hadal_proto::qjournal::Response::Manifest { manifest }) = world.call(0, call) else {
-        panic!("a manifest");
+        panic!("expected a manifest");
     };
     assert_eq!(manifest.damaged, [TxId(1)]);
     world.only(&[0, 1]);
@@ -466,9 +480,12 @@ fn node_whose_count_increases_during_a_claim_is_queried_again() {
             }
             end.is_some()
         });
-        let end = end.expect("two of three are a majority");
+        let end = end.expect("two of three nodes are a majority");
         assert_eq!(end.txid, TxId(6), "{stage}");
-        assert!(world.now.ms_since(started) < 5_000, "without the third");
+        assert!(
+            world.now.ms_since(started) < 5_000,
+            "the claim should not wait for the third node"
+        );
         world.check_recovered(end);
     }
 }
@@ -511,7 +528,10 @@ mod planted {
         ];
         for (fault, history) in histories {
             let _planted = plant(&[fault]);
-            assert!(catch_unwind(history).is_err(), "{fault:?} does no harm");
+            assert!(
+                catch_unwind(history).is_err(),
+                "{fault:?} did not cause a failure"
+            );
         }
     }
 }

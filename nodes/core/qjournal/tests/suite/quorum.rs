@@ -98,7 +98,7 @@ fn reader_assembles_the_log_from_several_nodes() {
             assert_eq!(
                 finalized(&world, 0),
                 [(7, 10)],
-                "never an edit across a gap"
+                "a node must not accept edits across a gap"
             );
         }
         let (log, _) = world.read(TxId(0), Until::Committed).unwrap();
@@ -122,7 +122,7 @@ fn readers_need_a_majority() {
     let error = world.read(TxId(0), Until::Committed).unwrap_err();
     assert!(
         error.to_string().contains("jn2"),
-        "names who was asked: {error}"
+        "the error should list the nodes that were tried: {error}"
     );
 }
 
@@ -154,7 +154,11 @@ fn an_uncommitted_edit_survives_if_its_holder_answers() {
         world.append(w, 1);
         world.quiesce();
         world.kill_writer(w);
-        assert_eq!(recover_with(&mut world, &up), expected, "{up:?} answer");
+        assert_eq!(
+            recover_with(&mut world, &up),
+            expected,
+            "with nodes {up:?} up"
+        );
         let w = world.writers.len() - 1;
         assert!(world.begin(w) && world.write(w, 2));
         world.only(&[0, 1, 2]);
@@ -194,7 +198,10 @@ fn a_node_that_missed_edits_catches_up_or_stays_out() {
                 Delivery::Deliver
             }
         }));
-        assert!(world.roll(w), "one JournalNode may miss it");
+        assert!(
+            world.roll(w),
+            "the roll should tolerate one failed JournalNode"
+        );
         let written = world.write(w, 1);
         world.delivery = None;
         if catch_up {
@@ -294,7 +301,7 @@ fn a_power_cut_during_an_acceptance_loses_nothing() {
     }
     assert!(
         reached >= 8,
-        "promise, copy, acceptance, finalise: {reached}"
+        "only {reached} power failures hit the promise, copy, accept and finalize steps"
     );
 }
 
@@ -362,7 +369,7 @@ fn committed_reads_end_at_the_commit_mark() {
         assert!(world.write(w, 5));
         world.run(|_| false);
         world.only(&[2]);
-        assert!(!world.write(w, 1), "one node is no majority");
+        assert!(!world.write(w, 1), "one node is not a majority");
         let holder = world.ends();
         world.only(&[0, 1, 2]);
         if !catch_up {
@@ -373,12 +380,20 @@ fn committed_reads_end_at_the_commit_mark() {
             world.quiesce();
             world.run(|_| false);
             let (log, _) = world.read(TxId(0), Until::Committed).unwrap();
-            assert_eq!(log.len(), 6, "healed, and then committed");
+            assert_eq!(
+                log.len(),
+                6,
+                "the edit should commit once the nodes catch up"
+            );
         }
     }
     let mut world = state([3, 4, 5]);
     let (log, _) = world.read(TxId(0), Until::Held).unwrap();
-    assert_eq!(log.len(), 5, "what is merely held is there for tools");
+    assert_eq!(
+        log.len(),
+        5,
+        "tools should be able to read uncommitted edits"
+    );
     let (log, _) = world.read(TxId(0), Until::Committed).unwrap();
     assert!(log.len() <= 4);
 }
@@ -447,7 +462,7 @@ fn one_silent_node_delays_nothing() {
     let frames = world.counts[&(1, true)];
     assert!(
         frames < 8 + 8,
-        "{frames} messages to a node that does not answer"
+        "{frames} messages were sent to an unresponsive node"
     );
 }
 
@@ -470,7 +485,7 @@ fn committed_is_what_a_majority_holds() {
     assert_eq!(log.len(), 2);
     world.only(&[0, 1]);
     let (log, _) = world.read(TxId(0), Until::Committed).unwrap();
-    assert_eq!(log.len(), 2, "a mark is a mark, whoever brings it");
+    assert_eq!(log.len(), 2, "a commit mark from any node is enough");
 }
 
 #[test]
@@ -524,7 +539,10 @@ fn each_claim_gets_a_higher_epoch() {
             through += 1;
         }
     }
-    assert!((3..20).contains(&through), "{through} of 20");
+    assert!(
+        (3..20).contains(&through),
+        "{through} of 20 claims succeeded"
+    );
 }
 
 /// A majority is both necessary and sufficient. Three JournalNodes tolerate one failure, and five
@@ -544,7 +562,10 @@ fn a_majority_of_journalnodes_is_enough() {
         assert!(!world.write(w, 1), "no majority of {nodes} is left");
         assert_eq!(world.writers[w].committed().unwrap(), known);
         world.set_up(0, true);
-        assert!(world.write(w, 1), "there is one again");
+        assert!(
+            world.write(w, 1),
+            "writes should resume once a majority is back"
+        );
     }
 }
 
@@ -561,10 +582,13 @@ fn a_new_writer_takes_the_journal_from_the_old_one() {
         world.only(&up);
         let new = world.active();
         assert!(world.writers[new].epoch() > world.writers[old].epoch());
-        assert!(world.write(new, 2), "it starts behind txid 3");
+        assert!(
+            world.write(new, 2),
+            "the new writer should continue after txid 3"
+        );
         world.only(&[0, 1, 2]);
         world.quiesce();
-        assert!(!world.write(old, 1), "the old one is told that it is over");
+        assert!(!world.write(old, 1), "the old writer should be fenced");
         assert!(!world.roll(old));
         assert!(world.write(new, 1));
         world.quiesce();
@@ -720,7 +744,7 @@ fn finishing_without_edits_and_without_a_majority() {
     world.drain_writer(w);
     assert!(
         !world.wait(w, |event| matches!(event, Event::Finished { .. })),
-        "slow is said instead"
+        "finishing must not complete without a majority"
     );
     world.only(&[0, 1, 2]);
     assert!(world.wait(

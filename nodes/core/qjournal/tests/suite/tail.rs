@@ -74,7 +74,10 @@ fn standby_switches_to_a_healthy_journalnode() {
         assert!(world.write(w, 1));
         edits += 1;
         let before = world.now;
-        assert!(world.followed(edits), "round {round}: another node has it");
+        assert!(
+            world.followed(edits),
+            "round {round}: another node should have served the edit"
+        );
         assert!(world.now.ms_since(before) < 2_000);
         if world.nodes[last].acceptor.is_none() {
             world.start(last);
@@ -184,16 +187,20 @@ fn divergent_logs_and_corrupt_responses_are_skipped() {
         damage(&mut bad);
         let bad = hadal_proto::qjournal::Response::Edits { edits: bad };
         tail.handle_reply(now, id, Ok(bad));
-        assert_eq!(tail.position(), CommitMark::default(), "damage {index}");
+        assert_eq!(
+            tail.position(),
+            CommitMark::default(),
+            "corruption case {index}"
+        );
         let Some(Output::Call { jn: 1, id, .. }) = tail.poll_output() else {
-            panic!("asks the next one");
+            panic!("expected a call to the next node");
         };
         // A response to a call that has timed out is ignored.
         tail.handle_timeout(now.after_ms(10_000));
         tail.handle_reply(now, id, Ok(answer.clone()));
         assert_eq!(tail.position(), CommitMark::default());
         let Some(Output::Call { jn: 2, id, .. }) = tail.poll_output() else {
-            panic!("asks the third");
+            panic!("expected a call to the third node");
         };
         tail.handle_reply(now.after_ms(10_000), id, Ok(answer.clone()));
         assert_eq!(tail.position().txid, TxId(2));
@@ -218,7 +225,7 @@ fn waits_are_bounded() {
     };
     world.run(|world| world.acceptor(0).committed().txid == TxId(1));
     let Ok(hadal_proto::qjournal::Response::Edits { edits }) = wait(&mut world, 1, 0) else {
-        panic!("an empty run");
+        panic!("expected an empty run of edits");
     };
     assert_eq!((edits.count, edits.committed.txid), (0, TxId(1)));
     for _ in 0..64 {
@@ -232,5 +239,8 @@ fn waits_are_bounded() {
     assert!(world.acceptor(0).poll_timeout().expect("waits") <= cap);
     world.now = cap;
     world.pass_time(0);
-    assert!(wait(&mut world, 1, 0).is_ok(), "all of them were answered");
+    assert!(
+        wait(&mut world, 1, 0).is_ok(),
+        "all waiting calls should have been answered"
+    );
 }

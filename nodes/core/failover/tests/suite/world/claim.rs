@@ -120,7 +120,7 @@ impl World {
                 claim.promises.push(jn);
                 if claim.promises.len() == 2 {
                     if fail {
-                        self.end_claim(nn, "the image is damaged");
+                        self.end_claim(nn, "the image is corrupt");
                         return;
                     }
                     // A majority has promised, so no older writer can commit and the log ends here.
@@ -141,7 +141,7 @@ impl World {
             }
             Event::ClaimTimeout { nn, number, .. } => {
                 if self.claim_of(nn, number).is_some() {
-                    self.end_claim(nn, "no majority answered in time");
+                    self.end_claim(nn, "a majority did not respond in time");
                 }
             }
             Event::Applied {
@@ -159,7 +159,7 @@ impl World {
                     self.last_active = Some(nn);
                 }
             }
-            _ => unreachable!("not a step of a claim"),
+            _ => unreachable!("not a claim event"),
         }
     }
 

@@ -251,7 +251,10 @@ impl World {
     }
 
     pub fn controller(&self, nn: usize) -> &Controller {
-        self.namenodes[nn].controller.as_ref().expect("it is up")
+        self.namenodes[nn]
+            .controller
+            .as_ref()
+            .expect("the NameNode is running")
     }
 
     pub fn local(&self, nn: usize) -> Tick {
@@ -509,7 +512,10 @@ impl World {
             }
         }
         let it = &mut self.namenodes[nn];
-        let controller = it.controller.as_ref().expect("just seen");
+        let controller = it
+            .controller
+            .as_ref()
+            .expect("the controller is still running");
         let due = it.clock.real(controller.poll_timeout());
         if due < it.timer {
             it.timer = due.max(self.now);
@@ -555,7 +561,7 @@ impl World {
         let serving = self.serving();
         if serving.len() > 1 {
             self.violation = Some(format!(
-                "{} ms: two may serve: {}; {}",
+                "{} ms: both NameNodes can serve: {}; {}",
                 self.now / MS,
                 self.controller(0).state_line(self.local(0)),
                 self.controller(1).state_line(self.local(1)),
@@ -565,7 +571,7 @@ impl World {
             let applied = self.namenodes[nn].driver.applied;
             if applied != self.committed {
                 self.violation = Some(format!(
-                    "{} ms: {} would answer with {applied}, {} is committed",
+                    "{} ms: {} would serve edit {applied}, but {} is committed",
                     self.now / MS,
                     names()[nn],
                     self.committed
@@ -604,7 +610,7 @@ impl World {
                     controller.handle_timeout(now);
                     assert!(
                         controller.poll_timeout() > now,
-                        "the timer spins: {}",
+                        "the timer is spinning: {}",
                         controller.state_line(now)
                     );
                 }
@@ -646,7 +652,9 @@ impl World {
                 ..
             } => self.with(nn, |it, now| it.handle_reply(now, jn, id, outcome)),
             Event::CallFailed { nn, jn, id, .. } => {
-                self.with(nn, |it, now| it.handle_call_failed(now, jn, id, "no way"));
+                self.with(nn, |it, now| {
+                    it.handle_call_failed(now, jn, id, "unreachable")
+                });
             }
             Event::Resigned { nn, .. } => {
                 let driver = &mut self.namenodes[nn].driver;
@@ -706,7 +714,7 @@ impl World {
             ha::Request::Stand { from } => controller
                 .handle_stand(now, &from)
                 .map(|()| ha::Response::Done),
-            ha::Request::Yield { .. } => unreachable!("controllers do not send it"),
+            ha::Request::Yield { .. } => unreachable!("controllers never send Yield"),
         };
         self.pump(nn);
         self.send(Event::FromPeer {

@@ -102,7 +102,7 @@ impl Explorer {
                 state.image = Some((jn, Rc::new(image)));
             }
             Action::Restore => {
-                let (jn, image) = state.image.take().expect("there is one");
+                let (jn, image) = state.image.take().expect("a snapshot was taken");
                 Rc::make_mut(&mut state.nodes[usize::from(jn)]).disk = (*image).clone();
                 self.restart(state, jn)?;
             }
@@ -142,16 +142,16 @@ impl Explorer {
             let action = super::Action::Deliver(w, *jn, true);
             *state = self
                 .apply(state, action)
-                .expect("no violation")
-                .expect("a step");
+                .expect("no invariant is violated")
+                .expect("the action has an effect");
         }
     }
 
     fn step(&self, state: &mut State, action: super::Action) {
         *state = self
             .apply(state, action)
-            .expect("no violation")
-            .expect("a step");
+            .expect("no invariant is violated")
+            .expect("the action has an effect");
     }
 
     /// Delivers `count` requests to one node.
@@ -331,15 +331,16 @@ fn run_timers(state: &mut State, jn: u8) -> Result<(), String> {
         }
         before = after;
     }
-    Err(format!("jn{jn} finds no rest"))
+    Err(format!("jn{jn} never reaches a stable state"))
 }
 
 /// Like `no_order_of_events_breaks_the_log`, but adds wipes, old disk images, partitions between
 /// JournalNodes, and power failures on learners.
 #[test]
 fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
-    let limit =
-        std::env::var("HADAL_EXPLORE_STATES").map_or(8_000, |n| n.parse().expect("a number"));
+    let limit = std::env::var("HADAL_EXPLORE_STATES").map_or(8_000, |n| {
+        n.parse().expect("HADAL_EXPLORE_STATES is a number")
+    });
     let explorer = Explorer { peers: true };
     let base = Budget {
         writers: 1,
@@ -377,17 +378,17 @@ fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
             },
         ),
         (
-            "learner, with power cuts",
+            "learner, with power failures",
             explorer.catching_up_a_learner(),
             Budget { crashes: 1, ..base },
         ),
         (
-            "learner, and a break",
+            "learner, with a broken connection",
             explorer.catching_up_a_learner(),
             Budget { breaks: 1, ..base },
         ),
         (
-            "accepting, with power cuts",
+            "accepting, with power failures",
             explorer.accepting(),
             Budget {
                 crashes: 1,
@@ -401,7 +402,7 @@ fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
             Budget { writers: 0, ..base },
         ),
         (
-            "finalising, with power cuts",
+            "finalizing, with power failures",
             explorer.finalizing(),
             Budget {
                 crashes: 1,
@@ -410,7 +411,7 @@ fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
             },
         ),
         (
-            "in doubt, with power cuts",
+            "in doubt, with power failures",
             explorer.in_doubt(true),
             Budget {
                 crashes: 1,
@@ -419,12 +420,12 @@ fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
             },
         ),
         (
-            "in doubt, bounded, with power cuts",
+            "in bounded doubt, with power failures",
             explorer.in_doubt(false),
             Budget { crashes: 1, ..base },
         ),
         (
-            "writing beside a learner, with power cuts",
+            "writing alongside a learner, with power failures",
             explorer.writing_with_a_learner(),
             Budget {
                 crashes: 1,
@@ -433,7 +434,7 @@ fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
             },
         ),
         (
-            "accepting, and a wipe",
+            "accepting, with a wipe",
             explorer.accepting(),
             Budget {
                 wipes: 1,

@@ -348,15 +348,16 @@ fn budget(writers: u8, edits: u8, breaks: u8, crashes: u8) -> Budget {
 /// Within these bounds, no order of events loses a committed edit or commits two different logs.
 #[test]
 fn no_order_of_events_breaks_the_log() {
-    let limit =
-        std::env::var("HADAL_EXPLORE_STATES").map_or(50_000, |n| n.parse().expect("a number"));
+    let limit = std::env::var("HADAL_EXPLORE_STATES").map_or(50_000, |n| {
+        n.parse().expect("HADAL_EXPLORE_STATES is a number")
+    });
     for bounds in [
         budget(2, 1, 0, 0),
         budget(2, 3, 0, 0),
         budget(3, 2, 1, 0),
         budget(2, 2, 1, 1),
     ] {
-        let (states, all) = explore(bounds, limit).expect("no violation");
+        let (states, all) = explore(bounds, limit).expect("no invariant is violated");
         println!("{states} states{}", if all { ", exhausted" } else { "" });
         assert!(all || states >= limit);
     }

@@ -19,7 +19,7 @@ use std::rc::Rc;
 fn peer(found: &str) -> u8 {
     (0..3)
         .find(|jn| name(usize::from(*jn)) == found)
-        .expect("a peer")
+        .expect("the name belongs to a peer")
 }
 
 impl State {
@@ -101,7 +101,7 @@ impl State {
                     let node = Rc::make_mut(&mut self.nodes[index]);
                     node.acceptor.handle_counts(&name, counts);
                 }
-                acceptor::Output::Read { .. } => return Err("not asked for".into()),
+                acceptor::Output::Read { .. } => return Err("unexpected read".into()),
                 acceptor::Output::Stop { reason } => return Err(reason),
             }
         }
@@ -151,14 +151,14 @@ impl State {
             }),
             _ => Err(Fault::new(
                 FaultClass::Internal,
-                "changed, or not reachable",
+                "the segment changed or its source is unreachable",
             )),
         }
     }
 
     pub(super) fn pop(&mut self, w: u8, jn: u8, request: bool) -> Wire {
         let queue = self.wires.get_mut(&(w, jn, request)).expect("there");
-        let wire = queue.pop_front().expect("not empty");
+        let wire = queue.pop_front().expect("the queue is not empty");
         if queue.is_empty() {
             self.wires.remove(&(w, jn, request));
         }
@@ -254,7 +254,7 @@ impl State {
         for (by, end) in self.recoveries.range(epoch.next()..) {
             if mark.txid > end.txid || (mark.txid == end.txid && mark.digest != end.digest) {
                 return Err(format!(
-                    "{} is committed in epoch {epoch}, epoch {by} recovered the log to {}",
+                    "{} was committed in epoch {epoch}, but epoch {by} recovered the log only to {}",
                     mark.txid, end.txid
                 ));
             }
@@ -268,7 +268,10 @@ impl State {
         if digest == mark.digest {
             Ok(())
         } else {
-            Err(format!("two logs were committed up to {}", mark.txid))
+            Err(format!(
+                "two different logs were committed up to {}",
+                mark.txid
+            ))
         }
     }
 
@@ -282,7 +285,7 @@ impl State {
             }
             if *txid > end.txid {
                 return Err(format!(
-                    "{txid} was committed, the log is recovered to {}",
+                    "{txid} was committed, but the log was recovered only to {}",
                     end.txid
                 ));
             }
@@ -298,7 +301,7 @@ impl State {
             let differs = *txid == end.txid && *digest != end.digest;
             if differs || found.is_some_and(|found| found != *digest) {
                 return Err(format!(
-                    "another edit {txid} was committed than is recovered"
+                    "the recovered edit {txid} differs from the committed one"
                 ));
             }
         }
@@ -323,14 +326,14 @@ impl State {
                 let (last, digest) = (segment.last(), segment.digest_at(segment.last()));
                 if *decided.entry(segment.first).or_insert(last) != last {
                     return Err(format!(
-                        "segment {} is finalised at two ends",
+                        "segment {} is finalized with two different ends",
                         segment.first
                     ));
                 }
                 if let Some(other) = ends.insert(last, digest)
                     && other != digest
                 {
-                    return Err(format!("different logs are finalised at {last}"));
+                    return Err(format!("different logs are finalized at {last}"));
                 }
             }
         }

@@ -110,7 +110,7 @@ impl Disk {
                 );
                 assert!(
                     old.is_none_or(|old| restart && !old.finalized),
-                    "segment {first} silently replaced"
+                    "segment {first} was silently replaced"
                 );
             }
             StoreOp::Append {
@@ -122,7 +122,7 @@ impl Disk {
                 digest_end,
             } => {
                 let segment = self.segments.get_mut(&segment).expect("started");
-                assert_eq!(segment.last().next(), first, "appends are contiguous");
+                assert_eq!(segment.last().next(), first, "appends must be contiguous");
                 assert!(!segment.finalized && segment.bad.is_none());
                 assert_eq!(segment.digest_at(segment.last()), digest_before);
                 segment.records.extend(split(&records));
@@ -130,20 +130,27 @@ impl Disk {
                 assert_eq!(segment.digest_at(last), digest_end);
             }
             StoreOp::Finalize { first, last } => {
-                assert!(first <= last, "an empty segment is never finalised");
+                assert!(first <= last, "an empty segment must not be finalized");
                 let segment = self.segments.get_mut(&first).expect("exists");
                 assert_eq!(segment.last(), last);
                 assert!(segment.bad.is_none());
                 segment.finalized = true;
             }
             StoreOp::Install { fetch, segment } => {
-                let mut copy = self.fetched.remove(&fetch).expect("fetched before");
+                let mut copy = self
+                    .fetched
+                    .remove(&fetch)
+                    .expect("the segment was fetched");
                 copy.finalized = segment.finalized;
                 assert_eq!(copy.state(), segment);
                 let old = self.segments.insert(segment.first, copy);
                 if let Some(old) = old.filter(|old| old.finalized) {
                     assert!(old.bad.is_some() && segment.finalized);
-                    assert_eq!(old.last(), segment.last, "a repair keeps the end");
+                    assert_eq!(
+                        old.last(),
+                        segment.last,
+                        "a repair must not change the segment's end"
+                    );
                 }
             }
             StoreOp::Purge { below } => {

@@ -51,7 +51,7 @@ pub fn digest(before: LogDigest, first: TxId, records: &Bytes) -> Option<(TxId, 
 }
 
 pub fn digest_of(before: LogDigest, first: TxId, records: &Bytes) -> (TxId, LogDigest) {
-    digest(before, first, records).expect("good records")
+    digest(before, first, records).expect("the records are valid")
 }
 
 /// Splits a payload into individual records.

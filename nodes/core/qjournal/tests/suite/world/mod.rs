@@ -367,7 +367,7 @@ impl World {
                 } => {
                     let source = (0..self.nodes.len())
                         .find(|other| name(*other) == source)
-                        .expect("a peer");
+                        .expect("the source is a known peer");
                     let outcome = self.fetch(source, &segment).map(|copy| {
                         self.nodes[jn].disk.fetched.insert(fetch, copy);
                     });
@@ -378,7 +378,7 @@ impl World {
                 acceptor::Output::Ask { ask, peer, request } => {
                     let other = (0..self.nodes.len())
                         .find(|other| name(*other) == peer)
-                        .expect("a peer");
+                        .expect("the peer is known");
                     let from = Principal {
                         role: Role::Journalnode,
                         name: name(jn),
@@ -391,7 +391,7 @@ impl World {
                 acceptor::Output::Exchange { peer, request } => {
                     let other = (0..self.nodes.len())
                         .find(|other| name(*other) == peer)
-                        .expect("a peer");
+                        .expect("the peer is known");
                     let from = Principal {
                         role: Role::Journalnode,
                         name: name(jn),
@@ -404,7 +404,7 @@ impl World {
                         acceptor.handle_counts(&peer, counts);
                     }
                 }
-                acceptor::Output::Stop { reason } => panic!("jn{jn} stops: {reason}"),
+                acceptor::Output::Stop { reason } => panic!("jn{jn} stopped: {reason}"),
             }
         }
     }
@@ -443,7 +443,10 @@ impl World {
         if copy.digest_at(target.last) == target.digest_end {
             Ok(copy)
         } else {
-            Err(Fault::new(FaultClass::Corrupt, "the copy differs"))
+            Err(Fault::new(
+                FaultClass::Corrupt,
+                "the fetched segment has the wrong digest",
+            ))
         }
     }
 
@@ -519,7 +522,7 @@ impl World {
                 other => panic!("{other:?}"),
             }
         }
-        outcome.expect("an ack or a refusal")
+        outcome.expect("every frame is acknowledged or rejected")
     }
 
     // --- messages ---
@@ -648,7 +651,7 @@ impl World {
                 }
             }
         }
-        panic!("no end: {:?}", self.wire);
+        panic!("the simulation did not terminate: {:?}", self.wire);
     }
 
     /// Fires a JournalNode's timer.

@@ -61,7 +61,11 @@ impl World {
                     }
                 }
                 Some(Output::Edits(edits)) => {
-                    assert_eq!(edits.first.0, standby.read.len() as u64 + 1, "in order");
+                    assert_eq!(
+                        edits.first.0,
+                        standby.read.len() as u64 + 1,
+                        "edits must arrive in order"
+                    );
                     standby.read.extend(framing::split(&edits.records));
                     // A standby must only apply committed edits.
                     let last = TxId(standby.read.len() as u64);
@@ -89,10 +93,7 @@ impl World {
             let known = self.acked.get(&txid) == Some(record)
                 || self.decided.get(index) == Some(record)
                 || holders.count() > self.nodes.len() / 2;
-            assert!(
-                known,
-                "a standby read {txid} of {last}, which is not committed"
-            );
+            assert!(known, "a standby read uncommitted edit {txid} of {last}");
         }
     }
 

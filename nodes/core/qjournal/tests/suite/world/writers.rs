@@ -81,7 +81,7 @@ impl World {
         let old = self.acked.insert(txid, record.clone());
         assert!(
             old.is_none_or(|old| old == record),
-            "two different edits {txid} were both acknowledged"
+            "two different edits were acknowledged for txid {txid}"
         );
     }
 
@@ -124,9 +124,12 @@ impl World {
         };
         for (txid, record) in self.acked.clone() {
             let found = log.get(txid.0 as usize - 1);
-            assert_eq!(found, Some(&record), "acknowledged edit {txid} is lost");
+            assert_eq!(found, Some(&record), "acknowledged edit {txid} was lost");
         }
-        assert!(log.starts_with(&self.decided), "a decision was undone");
+        assert!(
+            log.starts_with(&self.decided),
+            "the decision of an earlier recovery was undone"
+        );
         self.decided = log;
     }
 
@@ -261,7 +264,10 @@ impl World {
         let mut pass = Reader::new(self.names(), namespace_id, after, digest, until, verify);
         let mut records = Vec::new();
         loop {
-            match pass.poll_output().expect("a pass has an end") {
+            match pass
+                .poll_output()
+                .expect("a read pass always ends with Done or Failed")
+            {
                 reader::Output::Call { jn, request } => {
                     let outcome = self.call_as(jn, &namenode(), request);
                     pass.handle_reply(jn, outcome);
