@@ -38,7 +38,7 @@ pub(crate) fn start(settings: &Audit, id: &str) -> Result<Option<AuditWriter>> {
     let thread = thread.spawn(move || while lines.write_next() {});
     Ok(Some(AuditWriter {
         log,
-        thread: Some(thread.context("cannot start the thread of the audit log")?),
+        thread: Some(thread.context("cannot start the audit log thread")?),
     }))
 }
 
@@ -78,7 +78,7 @@ impl AuditLines {
         let Some(dropped) = self.log.take(&mut self.text) else {
             if self.missing > 0 {
                 let missing = self.missing;
-                tracing::warn!("the last {missing} lines of the audit log are missing");
+                tracing::warn!("the last {missing} lines of the audit log were lost");
             }
             return false;
         };
@@ -89,14 +89,14 @@ impl AuditLines {
             Ok(()) => {
                 if self.is_failing {
                     let missing = self.missing;
-                    tracing::info!("the audit log is written again; {missing} lines are missing");
+                    tracing::info!("audit logging has resumed; {missing} lines were lost");
                 }
                 (self.missing, self.is_failing) = (dropped, false);
             }
             Err(error) => {
                 if !self.is_failing {
                     tracing::error!(
-                        "cannot write the audit log {}: {error}. Its lines are lost until that is mended (audit.dir says where it is, audit.enabled = false does without)",
+                        "cannot write to the audit log {}: {error}. Audit lines will be lost until this is fixed (set audit.dir to move the log, or audit.enabled = false to turn it off)",
                         self.files.path.display()
                     );
                 }

@@ -41,7 +41,7 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
         if empty.is_empty() {
             let known: Vec<String> = known.iter().map(|dir| dir.display().to_string()).collect();
             bail!(
-                "{} is not in datanode.dirs, which names {}",
+                "{} is not listed in datanode.dirs ({})",
                 dir.display(),
                 known.join(", ")
             );
@@ -54,7 +54,7 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
             return Err(anyhow::Error::msg(reason));
         }
         println!(
-            "{} is accepted as a new volume, which the DataNode makes at its next start",
+            "accepted {} as a new volume; the DataNode will create it at its next startup",
             dir.display()
         );
     }
@@ -79,11 +79,11 @@ pub fn datanode_shards(section: &Datanode) -> Result<u16> {
         shards => shards,
     };
     if usize::from(shards) > PARTITION_COUNT {
-        bail!("datanode.shards = {shards}: blocks can be divided among at most {PARTITION_COUNT}");
+        bail!("datanode.shards = {shards}: the maximum is {PARTITION_COUNT}");
     }
     if section.address.port().checked_add(shards - 1).is_none() {
         bail!(
-            "datanode.shards = {shards}: there are not as many ports from that of datanode.address = {} on",
+            "datanode.shards = {shards}: each shard needs its own port, and there are not enough ports above datanode.address = {}",
             section.address
         );
     }
@@ -98,7 +98,7 @@ fn pins(section: &Datanode, shards: u16) -> Result<Vec<usize>> {
     let processors = Cores.processors();
     if usize::from(shards) > processors.len() {
         bail!(
-            "datanode.pin_shards: {shards} shards need a processor each, this process may use {}",
+            "datanode.pin_shards: {shards} shards need one CPU each, but this process can only use {}",
             processors.len()
         );
     }
@@ -134,7 +134,7 @@ fn background_percent(section: &Datanode) -> Result<u8> {
     percent
         .filter(|percent| (1..=100).contains(percent))
         .with_context(|| {
-            format!("datanode.background_share = {share}: it is a percentage, from 1 to 100")
+            format!("datanode.background_share = {share}: must be a percentage from 1 to 100")
         })
 }
 
@@ -159,7 +159,7 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
         let mut names = all.iter().map(|view| &view.cluster.nameservice);
         if let Some(new) = names.find(|name| !served.contains(name)) {
             return Err(format!(
-                "the nameservice {new} is new: restart this DataNode, so that it serves it, too"
+                "nameservice {new} is new: restart this DataNode to start serving it"
             ));
         }
         let own = all
@@ -167,7 +167,7 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
             .find(|view| view.cluster.nameservice == nameservice);
         own.map(peers).ok_or_else(|| {
             format!(
-                "the configuration does not name the nameservice {nameservice} any more: restart this DataNode, so that it serves the others only"
+                "nameservice {nameservice} is no longer in the configuration: restart this DataNode to stop serving it"
             )
         })
     })
@@ -226,7 +226,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let id = args
         .id
         .clone()
-        .context("say which DataNode this is with --id")?;
+        .context("specify the DataNode's ID with --id")?;
     let section = &config.datanode;
     let shards = datanode_shards(section)?;
     let pins = pins(section, shards)?;

@@ -41,7 +41,7 @@ pub(crate) fn open<E: Env>(env: &E) -> Option<LocalReads> {
             Some(reads)
         }
         Err(error) => {
-            tracing::warn!("no short-circuit reads: {error:#}");
+            tracing::warn!("short-circuit reads are disabled: {error:#}");
             None
         }
     }
@@ -49,7 +49,7 @@ pub(crate) fn open<E: Env>(env: &E) -> Option<LocalReads> {
 
 fn bind(name: &str) -> Result<tokio::net::UnixListener> {
     let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(name)?)
-        .context("cannot make a Unix socket in the abstract namespace")?;
+        .context("cannot create a Unix socket in the abstract namespace")?;
     listener.set_nonblocking(true)?;
     Ok(tokio::net::UnixListener::from_std(listener)?)
 }
@@ -69,7 +69,7 @@ async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixList
             Err(error) => {
                 // The process is out of file descriptors. Readers fall back to the network until
                 // some are freed.
-                tracing::warn!("a local reader was not served: {error}");
+                tracing::warn!("cannot accept a local reader: {error}");
                 env.sleep_until(env.now().after_ms(1_000)).await;
                 continue;
             }
@@ -83,7 +83,7 @@ async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixList
             if let Ok(Err(error)) = handed
                 && let Some(left_out) = limit.admit(clock.now())
             {
-                tracing::info!("a local reader is refused: {error:#}{left_out}");
+                tracing::info!("rejected a local reader: {error:#}{left_out}");
             }
             served.set(served.get() - 1);
             gone.notify();
@@ -95,7 +95,7 @@ async fn hand_out(clock: &impl Clock, reads: &LocalReads, mut stream: UnixStream
     let ticket = stream.read_u128_le().await?;
     let path = reads
         .redeem(clock.now(), ticket)
-        .context("its ticket is not good, or not any more")?;
+        .context("its ticket is invalid or has expired")?;
     let open =
         |path: &Path| File::open(path).with_context(|| format!("cannot open {}", path.display()));
     let (data, meta) = (open(&path)?, open(&meta_path(&path))?);
@@ -112,7 +112,7 @@ async fn hand_out(clock: &impl Clock, reads: &LocalReads, mut stream: UnixStream
             Ok(sendmsg(&stream, &byte, &mut control, SendFlags::NOSIGNAL)?)
         })
         .await?;
-    ensure!(sent == 1, "nothing was sent");
+    ensure!(sent == 1, "the file descriptors were not sent");
     Ok(())
 }
 

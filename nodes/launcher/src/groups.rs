@@ -40,8 +40,8 @@ pub fn lookup(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
             return false;
         };
         match groups.refresh() {
-            Ok(()) => tracing::info!("cluster.groups changed and is read again"),
-            Err(why) => tracing::error!("{why}; the groups read before stay"),
+            Ok(()) => tracing::info!("cluster.groups has changed and was reloaded"),
+            Err(why) => tracing::error!("{why}; keeping the previously loaded groups"),
         }
         true
     });
@@ -204,7 +204,7 @@ mod tests {
             why.contains("cluster.groups") && why.contains("line 1"),
             "{why}"
         );
-        assert_eq!(groups("bob"), ["staff"], "as before");
+        assert_eq!(groups("bob"), ["staff"], "the previous groups must be kept");
     }
 
     #[test]

@@ -93,9 +93,9 @@ fn domain_socket(path: &Path) -> Option<DomainSocket> {
     let bound = DomainSocket::bind(path);
     let path = path.display();
     match &bound {
-        Ok(_) => tracing::info!("short-circuit reads for Hadoop's clients at {path}"),
+        Ok(_) => tracing::info!("serving short-circuit reads for Hadoop clients at {path}"),
         Err(error) => tracing::warn!(
-            "short-circuit reads are off: cannot listen at {path}: {error}; set hadoop.domain_socket to another path, or to \"\""
+            "short-circuit reads are disabled: cannot listen on {path}: {error}; set hadoop.domain_socket to another path, or to \"\""
         ),
     }
     bound.ok()
@@ -105,9 +105,9 @@ fn listen(settings: &Hadoop, port: u16) -> Result<ShardListener> {
     let address = SocketAddr::new(settings.listen, port);
     let listener = ShardListener::bind(address)
         .with_context(|| cannot_listen(address))
-        .context("cannot serve Hadoop's clients (to do without, set hadoop.enabled = false)")?;
+        .context("cannot serve Hadoop clients (set hadoop.enabled = false to run without them)")?;
     tracing::info!(
-        "hdfs:// for Hadoop's clients on TCP {address}: {}",
+        "serving hdfs:// for Hadoop clients on TCP {address}: {}",
         access(settings)
     );
     Ok(listener)
@@ -115,7 +115,7 @@ fn listen(settings: &Hadoop, port: u16) -> Result<ShardListener> {
 
 pub(crate) fn cannot_listen(address: SocketAddr) -> String {
     format!(
-        "cannot listen on TCP {address}: is another process using the port? (`ss -tlpn` shows who)"
+        "cannot listen on TCP {address}: is another process using the port? (check with `ss -tlpn`)"
     )
 }
 

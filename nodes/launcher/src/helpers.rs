@@ -31,6 +31,6 @@ pub(crate) fn start(name: &str, count: usize) -> Result<Arc<dyn Helpers>> {
         .thread_name(move |number| format!("{name} map{number}"))
         .start_handler(|_| Cores.unpin_thread())
         .build();
-    let threads = threads.context("cannot start the threads that help with block reports")?;
+    let threads = threads.context("cannot start the helper threads for block reports")?;
     Ok(Arc::new(Threads(threads)))
 }

@@ -73,7 +73,7 @@ fn read(key: &str, file: &Path) -> Result<String, String> {
         .map_err(|error| format!("cannot read {key} {}: {error}", file.display()))?;
     if read as u64 > FILE_MAX {
         return Err(format!(
-            "{key} {} is longer than {FILE_MAX} bytes",
+            "{key} {} is larger than {FILE_MAX} bytes",
             file.display()
         ));
     }
@@ -107,7 +107,7 @@ fn parse_maintenance(text: &str, now_ms: u64) -> Result<BTreeMap<String, Option<
 
 fn bad_line(line: &str) -> String {
     format!(
-        "namenode.hosts_maintenance: `{line}' is not a DataNode and, if it ends, the end in milliseconds since 1970"
+        "namenode.hosts_maintenance: invalid line `{line}': expected a DataNode, optionally followed by an end time in milliseconds since the Unix epoch"
     )
 }
 
@@ -147,7 +147,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("exclude");
         let nothing = Path::new("");
-        assert!(lookup(nothing, &file, nothing).is_err(), "not there");
+        assert!(
+            lookup(nothing, &file, nothing).is_err(),
+            "a missing file must be an error"
+        );
         std::fs::write(&file, "# leaving\n dn1 10.0.0.2:9866\n\ndn3 # soon\n").unwrap();
         let lookup = lookup(nothing, &file, nothing).unwrap();
         let lists = lookup().unwrap();

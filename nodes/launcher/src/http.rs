@@ -194,8 +194,8 @@ fn start(
     })?;
     match rx.recv() {
         Ok(outcome) => outcome.context(
-            "cannot serve WebHDFS and the web UI (to do without, set hadoop.enabled = false and console.enabled = false)",
+            "cannot serve WebHDFS and the web UI (set hadoop.enabled = false and console.enabled = false to run without them)",
         ),
-        Err(_) => bail!("the thread that serves HTTP ended; the log says why"),
+        Err(_) => bail!("the HTTP thread exited; see the log for details"),
     }
 }

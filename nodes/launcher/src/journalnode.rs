@@ -36,7 +36,7 @@ impl Journal {
         let mut settings = JournalnodeConfig::new(member.id.clone(), dir, peers);
         let ttl = config.ha.lease_ttl;
         settings.lease_ttl_ms =
-            u32::try_from(ttl.0).with_context(|| format!("ha.lease_ttl is {ttl}, far too long"))?;
+            u32::try_from(ttl.0).with_context(|| format!("ha.lease_ttl = {ttl} is too long"))?;
         Ok(Self {
             config: view.clone(),
             member: member.clone(),
@@ -95,7 +95,9 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
         }
     }
     let mut journals = journals.into_iter();
-    let journal = journals.next().context("it serves no journal")?;
+    let journal = journals
+        .next()
+        .context("this JournalNode has no journal to serve")?;
     let side_shards: Result<Vec<SideShard>> = journals.map(Journal::spawn_side_shard).collect();
     let side_shards = side_shards?;
     let ended = run_daemon(

@@ -52,17 +52,17 @@ fn shared_edits_dir(config: &Config) -> Result<Option<PathBuf>> {
     let shown = dir.display();
     if !config.cluster.journalnodes.is_empty() {
         bail!(
-            "cluster.shared_edits_dir = {shown} and cluster.journalnodes are both set: edits go to the one or to the others"
+            "cluster.shared_edits_dir = {shown} and cluster.journalnodes are both set, but edits can only be stored in one place. Remove one of these settings"
         );
     }
     if config.fence.command.is_empty() {
         bail!(
-            "cluster.shared_edits_dir = {shown} needs a fencing method: nothing else keeps a NameNode that lost the active role from writing there. Set fence.command"
+            "cluster.shared_edits_dir = {shown} needs a fencing method, because nothing else stops a deposed NameNode from writing to the directory. Set fence.command"
         );
     }
     if config.ha.automatic {
         bail!(
-            "cluster.shared_edits_dir = {shown} and ha.automatic = true: with a shared directory only `haadmin' moves the active role. Set ha.automatic = false"
+            "cluster.shared_edits_dir = {shown} conflicts with ha.automatic = true: a shared directory only supports manual failover with `haadmin'. Set ha.automatic = false"
         );
     }
     Ok(Some(dir.clone()))
@@ -144,7 +144,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
     let shared_edits_dir = shared_edits_dir(config)?;
     if config.cluster.journalnodes.is_empty() && shared_edits_dir.is_none() {
         bail!(
-            "cluster.journalnodes is empty: name the JournalNodes of the cluster in the configuration"
+            "cluster.journalnodes is empty: list the cluster's JournalNodes in the configuration"
         );
     }
     let (groups, refresh_groups) = groups::lookup(&config.cluster.groups)?;

@@ -41,7 +41,7 @@ pub(crate) fn load_for_namenode(args: &NodeArgs) -> Result<Config> {
 pub(crate) fn warn_about_unknown_nameservices(cluster: &Cluster, dir: &Path) {
     for stranger in cluster.unknown_nameservice_dirs(dir) {
         tracing::warn!(
-            "{} belongs to a nameservice that cluster.nameservices does not name: if that was renamed, stop this node and rename the directory, too",
+            "{} belongs to a nameservice that is not listed in cluster.nameservices; if the nameservice was renamed, stop this node and rename the directory to match",
             stranger.display()
         );
     }
@@ -63,7 +63,7 @@ pub(crate) fn identity(config: &Config, role: Role, id: &str) -> Result<Identity
     let holder = identity.principal();
     if holder.role != role || holder.name != id {
         bail!(
-            "{} is the certificate of {holder}, this is {role}/{id}: issue its own with `hadal tls issue --role {role} --name {id} {}'",
+            "{} is the certificate for {holder}, but this node is {role}/{id}; issue the correct one with `hadal tls issue --role {role} --name {id} {}'",
             path.display(),
             dir.display()
         );
@@ -87,16 +87,16 @@ pub(crate) fn member<'a>(
             .with_context(|| {
                 let known: Vec<&str> = members.iter().map(|member| member.id.as_str()).collect();
                 format!(
-                    "no {role} `{id}' in cluster.{role}s; there are: {}",
+                    "no {role} `{id}' in cluster.{role}s; the configured IDs are: {}",
                     known.join(", ")
                 )
             }),
         None => match members {
             [only] => Ok(only),
-            [] => bail!(
-                "cluster.{role}s is empty: name the {role}s of the cluster in the configuration"
-            ),
-            _ => bail!("cluster.{role}s names several: say which with --id"),
+            [] => {
+                bail!("cluster.{role}s is empty: list the cluster's {role}s in the configuration")
+            }
+            _ => bail!("cluster.{role}s lists more than one node: select one with --id"),
         },
     }
 }
@@ -142,9 +142,12 @@ impl Endpoints {
     /// Creates an endpoint that listens on the configured port plus `above`.
     pub(crate) fn listening(&self, above: u16) -> Result<QuicNet> {
         let (ip, port) = (self.address.ip(), self.address.port());
-        let port = port
-            .checked_add(above)
-            .with_context(|| format!("there is no port {above} above that of {}", self.address))?;
+        let port = port.checked_add(above).with_context(|| {
+            format!(
+                "cannot add {above} to the port of {}: the result is out of range",
+                self.address
+            )
+        })?;
         let net = endpoint((ip, port).into(), &self.identity, &self.transport, true)?;
         self.log_listening(net.local_addr());
         Ok(net)
@@ -163,7 +166,7 @@ impl Endpoints {
     }
 
     fn log_listening(&self, address: SocketAddr) {
-        tracing::info!("{} listens on {address}", self.identity.principal());
+        tracing::info!("{} is listening on {address}", self.identity.principal());
     }
 
     /// Creates an endpoint for outgoing connections only.
@@ -193,14 +196,14 @@ pub fn endpoint(
 
 fn cannot_listen(address: SocketAddr) -> String {
     format!(
-        "cannot listen on UDP {address}: is another process using the port? (`ss -ulpn` shows who)"
+        "cannot listen on UDP {address}: is another process using the port? (check with `ss -ulpn`)"
     )
 }
 
 fn warn_about_small_buffers(bound: &udp::Bound) {
     if !bound.has_buffers_of(udp::BUFFER_BYTES) {
         tracing::warn!(
-            "UDP socket buffers are {} and {} bytes, {} were asked for: bulk traffic will lose packets; run `hadal doctor`",
+            "UDP socket buffers are {} and {} bytes instead of the requested {}, so bulk traffic will lose packets; run `hadal doctor`",
             bound.recv_buffer_bytes,
             bound.send_buffer_bytes,
             udp::BUFFER_BYTES
@@ -214,7 +217,7 @@ fn allow_open_files() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
         .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     if let Err(error) = raised {
-        tracing::warn!("the limit of open files stays as it is: {error}");
+        tracing::warn!("cannot raise the open file limit: {error}");
     }
 }
 
@@ -259,7 +262,7 @@ where
         }
         close_connections(&net).await;
     })?;
-    outcome.recv().context("a shard ended at its start")??;
+    outcome.recv().context("a shard exited during startup")??;
     Ok(SideShard {
         stop: Some(stop),
         shard: Some(shard),
@@ -289,7 +292,7 @@ async fn close_connections(net: &QuicNet) {
 async fn refresh_on(mut hangup: Signal, identity: &Identity) -> Infallible {
     while hangup.recv().await.is_some() {
         tracing::info!(
-            "SIGHUP: {} reads its certificates again",
+            "SIGHUP: {} is reloading its certificates",
             identity.principal()
         );
         identity.refresh_soon();
@@ -318,9 +321,11 @@ where
         let name = shard.name().to_owned();
         let net = endpoint()?;
         let env = shard.env(net.clone());
-        let mut terminate = signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?;
-        let mut interrupt = signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?;
-        let hangup = signal(SignalKind::hangup()).context("cannot watch for SIGHUP")?;
+        let mut terminate =
+            signal(SignalKind::terminate()).context("cannot install a SIGTERM handler")?;
+        let mut interrupt =
+            signal(SignalKind::interrupt()).context("cannot install a SIGINT handler")?;
+        let hangup = signal(SignalKind::hangup()).context("cannot install a SIGHUP handler")?;
         // Keep the daemon future alive, so that its directories stay locked while the tasks it
         // spawned are running.
         let mut daemon = pin!(daemon(env));
@@ -330,7 +335,7 @@ where
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
-        tracing::info!("{name} stops: {signal}");
+        tracing::info!("{name} is stopping: {signal}");
         if is_shutting_down()
             && let Ok(ended) = tokio::time::timeout(SHUTDOWN_GRACE, &mut daemon).await
         {

@@ -39,8 +39,8 @@ fn networks(service: &str, host: &str) -> Vec<IpNet> {
         // A retired host must not prevent the NameNode from starting.
         Err(error) => {
             tracing::warn!(
-                "hadoop.proxy_users: {service} cannot connect from `{host}', which is not an \
-                 address, a network or a name that resolves: {error}"
+                "hadoop.proxy_users: {service} cannot connect from `{host}', which is not an IP \
+                 address, a network or a resolvable host name: {error}"
             );
             Vec::new()
         }

@@ -89,7 +89,7 @@ pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) ->
     let error = match outcome {
         Ok(done) => {
             println!(
-                "{} joined cluster {}, block pool {}: image {} of {}",
+                "{} joined cluster {}, block pool {}: image {} from {}",
                 node.member.id,
                 done.info.cluster_id,
                 done.info.block_pool_id,
@@ -117,7 +117,7 @@ pub fn initialize_shared_edits(args: &NodeArgs, force: bool) -> Result<i32> {
         hadal_namenode::initialize_shared_edits(env, settings, force).await
     })??;
     println!(
-        "the journal of cluster {}, block pool {}, begins behind txid {}; the other NameNodes join with -bootstrapStandby",
+        "the journal for cluster {}, block pool {}, now starts after txid {}; run -bootstrapStandby on the other NameNodes",
         done.info.cluster_id, done.info.block_pool_id, done.behind
     );
     Ok(0)
@@ -132,27 +132,29 @@ pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i3
         let (first, last) = damage.dropped;
         eprintln!("namenode -recover: {}", damage.reason);
         eprintln!(
-            "namenode -recover: the namespace can be read up to txid {}; edits {first} to {last} would be dropped, and the journal begun anew (copy the JournalNodes' directories first if what is left of them may be wanted)",
+            "namenode -recover: the namespace can be read up to txid {}; recovery would drop edits {first} to {last} and start a new journal (back up the JournalNode directories first if you may need their remaining contents)",
             damage.applied
         );
-        force || (can_ask && prompt("Drop them?").unwrap_or(false))
+        force || (can_ask && prompt("Drop these edits?").unwrap_or(false))
     };
     let done = node.run("recover", async move |env| {
         hadal_namenode::recover(env, settings, confirm).await
     })??;
     match done {
         Recovered::Undamaged { end, .. } => {
-            println!("the journal can be read to its end, txid {end}: nothing was changed");
+            println!("the journal is readable through its last txid, {end}: nothing was changed");
             Ok(0)
         }
         Recovered::Declined(_) => {
-            eprintln!("namenode -recover: nothing was dropped; -force drops without asking");
+            eprintln!(
+                "namenode -recover: nothing was dropped; use -force to drop the edits without confirmation"
+            );
             Ok(1)
         }
         Recovered::Begun { damage, .. } => {
             let (first, last) = damage.dropped;
             println!(
-                "edits {first} to {last} were dropped: the namespace is as of txid {}, and the journal begins behind it; the other NameNodes join with -bootstrapStandby -force",
+                "edits {first} to {last} were dropped: the namespace is now at txid {}, and the journal starts after that; run -bootstrapStandby -force on the other NameNodes",
                 damage.applied
             );
             Ok(0)
@@ -167,7 +169,7 @@ pub fn roll_back(args: &NodeArgs) -> Result<i32> {
         hadal_namenode::roll_back(env, settings).await
     })??;
     println!(
-        "the rolling upgrade is taken back: the namespace of cluster {}, block pool {}, is as of txid {}; start {}, then the other NameNodes join with -bootstrapStandby -force",
+        "the rolling upgrade was rolled back: the namespace of cluster {}, block pool {}, is now at txid {}; start {}, then run -bootstrapStandby -force on the other NameNodes",
         done.info.cluster_id, done.info.block_pool_id, done.behind, node.member.id
     );
     Ok(0)

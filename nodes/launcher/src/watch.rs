@@ -57,7 +57,7 @@ impl Watch {
         };
         let thread = std::thread::Builder::new().name("files".into());
         if let Err(error) = thread.spawn(poll) {
-            tracing::error!("changes of files are not noticed: {error}");
+            tracing::error!("cannot watch files for changes: {error}");
         }
     }
 }

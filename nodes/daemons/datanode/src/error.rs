@@ -26,7 +26,7 @@ pub enum RunError {
     Record(#[from] RecordError),
     /// The record of the acknowledged epoch is corrupt in every data directory.
     #[error(
-        "{path}: the record of the acknowledged epoch is damaged; restore it from a backup, or empty the data directories of this DataNode and let the cluster replicate"
+        "{path}: the record of the acknowledged epoch is corrupt; restore it from a backup, or empty this DataNode's data directories and let the cluster re-replicate its blocks"
     )]
     Damaged {
         /// The path of the corrupt file.

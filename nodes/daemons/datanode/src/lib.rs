@@ -2,20 +2,23 @@
 //! and the network. See `nodes/daemons/datanode/README.md` for an overview.
 //!
 //! A shard is a thread that owns a subset of the blocks and handles them all the way from its own
-//! port to the disk:
+//! port to the disk. The first shard also runs the block pool service, which sends closures to the
+//! shards and receives notices from them. With multiple nameservices, each has its own service and
+//! shards, but they share the same threads, ports, and disks.
 //!
-//! * `serve` accepts streams and hands each one to `receive`, `read`, or `calls`.
-//! * Front ends for other protocols run on the same thread and reach these modules through
-//!   `local_shard`.
-//! * `shard` holds the replica store and the state that these modules share.
+//! # Modules
 //!
-//! The first shard also runs the `block_pool_service`, which manages the volumes and the NameNode
-//! connections (`actors`, `answers`). The service sends closures to the shards (`jobs`), and the
-//! shards send events back (`notice`, `handle_notices`). All shards share counters, budgets, and
-//! keys (`common`). No module depends on a module that is closer to the network.
+//! From the top layer to the bottom. A module imports only from modules listed below it.
 //!
-//! With multiple nameservices, each has its own service and shards, but they share the same
-//! threads, ports, and disks (`pools`).
+//! * `start`: starts the shards and their tasks.
+//! * `frontends`: accepts streams over QUIC and from the Hadoop front ends.
+//! * `service`: the block pool service, which talks to the NameNodes and manages the volumes.
+//! * `transfer`: the data path, which receives, serves, copies, and recovers blocks.
+//! * `shard`: one thread's replica store, scanners, and other state.
+//! * `volumes`: inspects the data directories, and records known volumes and restart metadata.
+//! * `common`: the counters, budgets, and block token keys that all shards share.
+//! * `config`: DataNode settings.
+//! * `error`: fatal errors, and the faults sent to peers.
 #![forbid(unsafe_code)]
 
 mod common;

@@ -114,7 +114,7 @@ pub async fn run<E: Env>(env: E, config: DatanodeConfig) -> Result<(), RunError>
 fn check(config: &DatanodeConfig) -> Result<(), RunError> {
     if config.dirs.is_empty() {
         return Err(RunError::Config(
-            "datanode.dirs is empty: name at least one data directory".into(),
+            "datanode.dirs is empty: specify at least one data directory".into(),
         ));
     }
     if config.namenodes.is_empty() {

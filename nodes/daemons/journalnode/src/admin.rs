@@ -42,7 +42,7 @@ pub(crate) fn answer<E: Env>(node: &Rc<Node<E>>, request: &Request) -> Result<Re
         }
         other => Err(Fault::new(
             FaultClass::Unsupported,
-            format!("a JournalNode does not serve {}", other.name()),
+            format!("JournalNodes do not support {}", other.name()),
         )),
     }
 }

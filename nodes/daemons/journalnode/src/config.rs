@@ -58,7 +58,7 @@ pub enum RunError {
     },
     /// The promises file is no longer readable.
     #[error(
-        "{path}: the promises of this JournalNode are damaged ({what}). Move the data directory away: the node then joins as a learner and is filled again",
+        "{path}: this JournalNode's promises file is corrupt ({what}). Move the data directory aside, and the node will rejoin as a learner and catch up",
         path = .path.display()
     )]
     Damaged {
@@ -69,7 +69,7 @@ pub enum RunError {
     },
     /// The directory was written by software that is too new or too old.
     #[error(
-        "{dir} is stored in format version {found}, and this software reads {readable}: start the software that wrote it",
+        "{dir} uses format version {found}, but this software supports {readable}: run the software version that wrote it",
         dir = .dir.display()
     )]
     Version {
@@ -82,7 +82,7 @@ pub enum RunError {
     },
     /// The directory has segments but no promises file, which means that the file was deleted.
     #[error(
-        "{dir} holds edits but no promises file: it was removed by hand. Move the data directory away: the node then joins as a learner",
+        "{dir} contains edits, but its promises file was deleted manually. Move the data directory aside, and the node will rejoin as a learner",
         dir = .dir.display()
     )]
     PromisesMissing {

@@ -192,8 +192,9 @@ impl<D: Disk> Directory<D> {
             }
             StoreOp::Install { fetch, segment } => {
                 let copy = self.copies.borrow_mut().remove(&fetch);
-                let copy =
-                    copy.ok_or_else(|| format!("the copy of segment {} is gone", segment.first))?;
+                let copy = copy.ok_or_else(|| {
+                    format!("the fetched copy of segment {} is missing", segment.first)
+                })?;
                 let place = if segment.finalized {
                     InstallAs::Finalized
                 } else {
@@ -283,7 +284,7 @@ pub async fn store_record<D: Disk>(
     payload: &[u8],
 ) -> Result<(), String> {
     let record = slot.borrow_mut().take();
-    let mut record = record.ok_or("an earlier write to the directory was abandoned")?;
+    let mut record = record.ok_or("an earlier write to the directory was canceled")?;
     let stored = record.store(payload).await;
     *slot.borrow_mut() = Some(record);
     stored.map_err(text)

@@ -26,7 +26,10 @@ pub(crate) async fn run<E: Env>(
             return;
         }
         Err(FetchError::Peer(fault)) => {
-            tracing::warn!("segment {} from {source}: {fault}", segment.first);
+            tracing::warn!(
+                "cannot fetch segment {} from {source}: {fault}",
+                segment.first
+            );
             Err(fault)
         }
         Err(FetchError::Replaced) => return,
@@ -77,7 +80,7 @@ async fn copy<E: Env>(
     let peer = node.peers.iter().position(|peer| peer.name == source);
     let peer = peer.ok_or_else(|| {
         retry(format!(
-            "{source} is not among the configured peers of JournalNode {}",
+            "{source} is not a configured peer of JournalNode {}",
             node.config.name
         ))
     })?;
@@ -95,7 +98,7 @@ async fn copy<E: Env>(
         && own.last != Some(segment.last)
     {
         let message = format!(
-            "segment {} is finalised here at {}, at {source} at {}",
+            "segment {} is finalized at txid {} on this node, but ends at txid {} on {source}",
             segment.first,
             own.last.unwrap_or_default(),
             segment.last
@@ -116,7 +119,12 @@ async fn copy<E: Env>(
         };
         let edits = match client.call(&request).await {
             Ok(Response::Edits { edits }) if edits.count > 0 && edits.first == copy.next() => edits,
-            Ok(other) => return Err(retry(format!("{source} answered with {}", other.name()))),
+            Ok(other) => {
+                return Err(retry(format!(
+                    "unexpected response from {source}: {}",
+                    other.name()
+                )));
+            }
             Err(error) => return Err(retry(format!("{source}: {error}"))),
         };
         if node.fetching.get() != Some(fetch) {

@@ -161,7 +161,7 @@ pub async fn open_directory<D: Disk>(
         }
         if let Some(gap) = segment.closed_gap {
             tracing::warn!(
-                "segment {}: closed a gap at txid {gap} that a crash left",
+                "segment {}: closed a gap left by a crash at txid {gap}",
                 segment.first
             );
         }

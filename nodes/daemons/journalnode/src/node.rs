@@ -220,7 +220,7 @@ impl<E: Env> Node<E> {
 
     /// Stops the process. No further requests are answered.
     pub(crate) fn disk_failed(&self, reason: &str) {
-        tracing::error!("JournalNode {} stops: {reason}", self.config.name);
+        tracing::error!("JournalNode {} is stopping: {reason}", self.config.name);
         self.env.stop(EXIT_DISK_FAILED, reason);
     }
 }

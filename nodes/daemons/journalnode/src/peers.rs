@@ -89,7 +89,8 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, index: usize) {
 /// Sends a call from the acceptor to a peer.
 pub(crate) async fn ask<E: Env>(node: Rc<Node<E>>, id: AskId, name: String, request: Request) {
     let answer = within(&node.env, RESPONSE_TIMEOUT_MS, call(&node, &name, &request)).await;
-    let outcome = answer.unwrap_or_else(|| Err(unanswered(&name, "no answer in time")));
+    let outcome =
+        answer.unwrap_or_else(|| Err(unanswered(&name, "timed out waiting for a response")));
     let now = node.env.now();
     node.acceptor.borrow_mut().handle_answer(now, id, outcome);
     node.pump();
@@ -105,7 +106,7 @@ async fn call<E: Env>(
     request: &Request,
 ) -> Result<Response, Fault> {
     let peer = node.peers.iter().position(|peer| peer.name == name);
-    let peer = peer.ok_or_else(|| unanswered(name, "not among the configured peers"))?;
+    let peer = peer.ok_or_else(|| unanswered(name, "not a configured peer"))?;
     let client = client(node, peer)
         .await
         .map_err(|reason| unanswered(name, reason))?;
@@ -134,7 +135,11 @@ async fn exchange_counts<E: Env>(
             Some(counts)
         }
         Ok(other) => {
-            tracing::warn!("{} answered with {}", node.peers[peer].name, other.name());
+            tracing::warn!(
+                "unexpected response from {}: {}",
+                node.peers[peer].name,
+                other.name()
+            );
             None
         }
         Err(error) => {
@@ -146,7 +151,7 @@ async fn exchange_counts<E: Env>(
                 && !node.peers[peer].foreign.replace(true)
             {
                 tracing::error!(
-                    "{} is of another cluster than JournalNode {name}: {error}; one of the two has a wrong data directory, unless a rolling upgrade was just taken back: then the next writer mends it",
+                    "{} belongs to a different cluster than JournalNode {name}: {error}; one of them has the wrong data directory, unless a rolling upgrade was just rolled back, in which case the next writer will fix this",
                     node.config.dir.display()
                 );
             }

@@ -44,13 +44,13 @@ async fn scan_again<E: Env>(node: &Rc<Node<E>>, first: TxId) {
         Ok(info) => {
             let scanned = loaded(&info);
             if let Some(from) = scanned.state.doubtful_from {
-                tracing::error!("segment {first} is damaged from txid {from} on");
+                tracing::error!("segment {first} is corrupt starting at txid {from}");
             }
             let now = node.env.now();
             node.acceptor.borrow_mut().handle_scanned(now, scanned);
             node.pump();
         }
-        Err(error) => tracing::error!("segment {first} cannot be scanned: {error}"),
+        Err(error) => tracing::error!("cannot scan segment {first}: {error}"),
     }
 }
 
@@ -58,7 +58,7 @@ async fn read<E: Env>(node: &Rc<Node<E>>, run: &Run) -> Result<Edits, Fault> {
     let changed = || {
         Fault::new(
             FaultClass::Retry,
-            format!("segment {} changed while it was read", run.segment),
+            format!("segment {} changed while it was being read", run.segment),
         )
     };
     let read = node

@@ -21,7 +21,7 @@ pub fn edits(batch: &Batch, committed: CommitMark) -> Edits {
     let count = batch.last().0 + 1 - batch.first().0;
     Edits {
         first: batch.first(),
-        count: u32::try_from(count).expect("a run of a few MiB"),
+        count: u32::try_from(count).expect("a range of records is only a few MiB"),
         records: batch.bytes().clone(),
         digest_before: LogDigest(batch.digest_before()),
         digest_end: LogDigest(batch.digest()),

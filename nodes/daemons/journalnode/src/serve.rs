@@ -28,7 +28,7 @@ async fn serve_connection<E: Env>(node: Rc<Node<E>>, conn: NetConn<E>) {
         let incoming = match accept(&conn).await {
             Ok(incoming) => incoming,
             Err(error) => {
-                tracing::debug!("connection of {} ended: {error}", conn.peer());
+                tracing::debug!("connection from {} closed: {error}", conn.peer());
                 return;
             }
         };
@@ -107,7 +107,7 @@ async fn serve_stream<E: Env>(
         }
     };
     node.streams.borrow_mut().remove(&key);
-    tracing::debug!("append stream of {peer} ended: {reason}");
+    tracing::debug!("append stream from {peer} ended: {reason}");
 }
 
 async fn read_frames<E: Env>(

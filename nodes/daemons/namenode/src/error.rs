@@ -27,7 +27,7 @@ pub enum RunError {
     },
     /// The directory was written by software that is too new or too old.
     #[error(
-        "{dir} is stored in format version {found}, and this software reads {readable}: start the software that wrote it"
+        "{dir} uses format version {found}, but this software supports {readable}: run the software version that wrote it"
     )]
     Version {
         /// The path of the NameNode's directory.
@@ -39,7 +39,7 @@ pub enum RunError {
     },
     /// A rollback was interrupted, so the journal may not exist.
     #[error(
-        "{dir}: a rolling upgrade is being taken back, and that was interrupted: repeat `hadal namenode -rollingUpgrade rollback`"
+        "{dir}: the rollback of a rolling upgrade was interrupted: run `hadal namenode -rollingUpgrade rollback` again"
     )]
     RollbackUnfinished {
         /// The path of the NameNode's directory.
@@ -47,18 +47,18 @@ pub enum RunError {
     },
     /// The process's network endpoint is closed, so clients can no longer connect.
     #[error(
-        "no connections are accepted any more: the network endpoint of this process is closed; start it again"
+        "cannot accept connections because this process's network endpoint is closed: restart the NameNode"
     )]
     EndpointClosed,
     /// The thread that renews the lease or writes the journal could not be started.
-    #[error("a thread of the NameNode does not start: {reason}")]
+    #[error("cannot start a NameNode thread: {reason}")]
     Thread {
         /// The reason the thread could not be started.
         reason: String,
     },
     /// The identity file is unreadable.
     #[error(
-        "{path}: the identity of the namespace is damaged ({what}); restore the file from a backup or from the other NameNode"
+        "{path}: the namespace identity is corrupt ({what}); restore the file from a backup or from the other NameNode"
     )]
     Damaged {
         /// The path of the corrupt file.
@@ -74,7 +74,7 @@ pub enum RunError {
     Image(#[from] ImageError),
     /// An edit in the journal cannot be decoded.
     #[error(
-        "edit {txid} of the journal cannot be decoded: {source}; it was written by a newer version, or is damaged in a way its checksum does not show"
+        "cannot decode edit {txid} in the journal: {source}; it was either written by a newer version or corrupted in a way that its checksum does not detect"
     )]
     Edit {
         /// The txid of the edit.
@@ -96,7 +96,7 @@ pub enum RunError {
     },
     /// The journal ends before the last edit in the local image.
     #[error(
-        "the journal ends at txid {end}, this NameNode is at txid {applied}: if the JournalNodes were restored from a backup, bring their newer data back, or have this NameNode take the older state of another one (`hadal namenode -bootstrapStandby -force`); if the journal is new, run `hadal namenode -initializeSharedEdits` once"
+        "the journal ends at txid {end}, but this NameNode is at txid {applied}: if the JournalNodes were restored from a backup, put their newer data back or copy the older state from another NameNode (`hadal namenode -bootstrapStandby -force`); if the journal is new, run `hadal namenode -initializeSharedEdits` once"
     )]
     JournalBehind {
         /// The last txid applied by this NameNode.
@@ -105,7 +105,7 @@ pub enum RunError {
         end: u64,
     },
     /// An image has invalid contents.
-    #[error("image at txid {txid} cannot be loaded: {what}")]
+    #[error("cannot load the image at txid {txid}: {what}")]
     BrokenImage {
         /// The txid of the image.
         txid: u64,
@@ -121,7 +121,7 @@ pub enum FormatError {
     #[error(transparent)]
     Run(#[from] RunError),
     /// A namespace already exists.
-    #[error("{dir} already holds a namespace: pass -force to give it up")]
+    #[error("{dir} already holds a namespace: pass -force to overwrite it")]
     Exists {
         /// The path of the NameNode's directory.
         dir: String,
@@ -136,7 +136,7 @@ pub enum FormatError {
     },
     /// A JournalNode could not be formatted.
     #[error(
-        "JournalNode {name} at {address} could not be formatted: {reason}; all JournalNodes must be up while a cluster is formatted"
+        "JournalNode {name} at {address} could not be formatted: {reason}; all JournalNodes must be running to format a cluster"
     )]
     Journalnode {
         /// The JournalNode's name.
@@ -165,14 +165,16 @@ pub enum RecoverError {
     Run(#[from] RunError),
     /// No majority of JournalNodes is available, or the shared directory cannot be claimed.
     #[error(
-        "the journal could not be claimed; the log says why: a majority of JournalNodes must be up, and every NameNode stopped"
+        "the journal could not be claimed (see the log for details): a majority of JournalNodes must be up, and all NameNodes must be stopped"
     )]
     NotClaimed,
     /// The image of the recovered namespace could not be saved.
-    #[error("the namespace up to the damage could not be saved: {0}")]
+    #[error("cannot save the namespace up to the point of corruption: {0}")]
     NotSaved(Fault),
     /// The new journal could not be started.
-    #[error("the namespace up to the damage is saved, but no journal was begun behind it: {0}")]
+    #[error(
+        "the namespace was saved up to the point of corruption, but a new journal could not be started: {0}"
+    )]
     NotBegun(#[from] InitializeError),
 }
 
@@ -183,7 +185,7 @@ pub enum RollbackError {
     #[error(transparent)]
     Run(#[from] RunError),
     /// Another NameNode is running. Nothing was changed.
-    #[error("NameNode {name} is running: stop all NameNodes, then repeat this command")]
+    #[error("NameNode {name} is running: stop all NameNodes, then run this command again")]
     Running {
         /// The name of the running NameNode.
         name: String,
@@ -191,7 +193,7 @@ pub enum RollbackError {
     /// No upgrade is in progress, or this NameNode does not have its rollback image. Nothing was
     /// changed.
     #[error(
-        "{dir} has no image for a rollback: either no rolling upgrade is open, or this NameNode was not running when it was prepared; then try the other one"
+        "{dir} has no rollback image: either no rolling upgrade is in progress, or this NameNode was down when the upgrade was prepared, in which case try the other NameNode"
     )]
     NoImage {
         /// The path of the image directory.
@@ -199,14 +201,16 @@ pub enum RollbackError {
     },
     /// Another NameNode has already performed the rollback. Nothing was changed.
     #[error(
-        "the rolling upgrade was taken back already, on another NameNode: start that one, and run `hadal namenode -bootstrapStandby -force` for this one"
+        "the rolling upgrade was already rolled back on another NameNode: start that NameNode, then run `hadal namenode -bootstrapStandby -force` for this one"
     )]
     TakenBack,
     /// The journal is unreachable. Nothing was changed.
     #[error(transparent)]
     NoJournal(#[from] FormatError),
     /// A new journal could not be started.
-    #[error("the old journal may be gone, and a new one was not begun: {0}; repeat this command")]
+    #[error(
+        "a new journal could not be started, and the old one may be gone: {0}; run this command again"
+    )]
     NotBegun(#[from] InitializeError),
 }
 
@@ -221,7 +225,7 @@ pub enum InitializeError {
     Format(#[from] FormatError),
     /// A journal already exists.
     #[error(
-        "the journal holds edits up to txid {end} already, and keeps them: pass -force to give them up"
+        "the journal already holds edits up to txid {end} and was left unchanged: pass -force to discard them"
     )]
     HoldsEdits {
         /// The last txid in the existing journal.
@@ -229,14 +233,14 @@ pub enum InitializeError {
     },
     /// There is no image to start from.
     #[error(
-        "{dir} has no image, so the namespace would be empty: save one first (`hadal dfsadmin -safemode enter`, `-saveNamespace`), or pass -force to begin with nothing"
+        "{dir} has no image, so the namespace would be empty: save one first (`hadal dfsadmin -safemode enter`, `-saveNamespace`), or pass -force to start with an empty namespace"
     )]
     NoImage {
         /// The NameNode's directory.
         dir: String,
     },
     /// The journal did not accept the first segment.
-    #[error("the journal behind txid {txid} could not be begun: {reason}")]
+    #[error("cannot start the journal after txid {txid}: {reason}")]
     NotBegun {
         /// The txid of the image.
         txid: u64,
@@ -249,7 +253,7 @@ pub enum InitializeError {
 #[derive(Debug, Error)]
 pub enum FetchError {
     /// The other NameNode rejected the request, or the local disk failed.
-    #[error("no image from {name}: {fault}")]
+    #[error("cannot fetch an image from {name}: {fault}")]
     Refused {
         /// The name of the other NameNode.
         name: String,
@@ -257,7 +261,7 @@ pub enum FetchError {
         fault: Fault,
     },
     /// The other NameNode did not respond, or the connection broke on every attempt.
-    #[error("no image from {name} at {address}: {reason}; is it running?")]
+    #[error("cannot fetch an image from {name} at {address}: {reason}; is it running?")]
     Unreachable {
         /// The name of the other NameNode.
         name: String,
@@ -275,13 +279,13 @@ pub enum BootstrapError {
     #[error(transparent)]
     Run(#[from] RunError),
     /// A namespace already exists.
-    #[error("{dir} already holds a namespace: pass -force to give it up")]
+    #[error("{dir} already holds a namespace: pass -force to overwrite it")]
     Exists {
         /// The path of the NameNode's directory.
         dir: String,
     },
     /// No other NameNode responded.
-    #[error("no other NameNode to start from: {reasons}")]
+    #[error("no other NameNode to bootstrap from: {reasons}")]
     NoNamenode {
         /// Each NameNode that was tried, with the reason it failed.
         reasons: String,
@@ -291,7 +295,7 @@ pub enum BootstrapError {
     Fetch(#[from] FetchError),
     /// The journal no longer holds the edits that follow the image.
     #[error(
-        "Unable to read transaction ids {from}-{to} from the JournalNodes ({asked}), which are needed behind image {image}; save the namespace on the other NameNode and try again"
+        "Unable to read transaction ids {from}-{to} from the JournalNodes ({asked}), which are needed after image {image}; save the namespace on the other NameNode and try again"
     )]
     MissingEdits {
         /// The image's txid.

@@ -5,6 +5,26 @@
 //! when this NameNode wins the election, catches up, serves, and starts over when it loses the
 //! role. All other tasks only pass requests in and responses out. [`node::Node::turn`] is the only
 //! place that executes the outputs of the namesystem and the journal writer.
+//!
+//! # Modules
+//!
+//! From the top layer to the bottom. A module imports only from modules listed below it.
+//!
+//! * `setup`: startup options that prepare or repair a NameNode, such as `-format`.
+//! * `start`: assembles the components and starts their threads.
+//! * `frontends`: accepts calls over QUIC and from the Hadoop front ends.
+//! * `role`: the role loop, including tailing the journal and catching up.
+//! * `checkpoint`: loads the namespace at startup, and saves checkpoints and the rollback image.
+//! * `node`: the first shard's state, call dispatch, and the turn that executes outputs.
+//! * `journal`: writes the edit log to JournalNodes or to a shared directory.
+//! * `election`: the failover controller and the thread that renews the lease.
+//! * `calls`: tracks outstanding calls, and logs and sends their responses.
+//! * `images`: stores, encodes, decodes, and transfers image files.
+//! * `identity`: the namespace identity in the `VERSION` file.
+//! * `connection`: connections to JournalNodes.
+//! * `config`: NameNode settings.
+//! * `audit`: formats and queues audit log lines.
+//! * `error`: error types.
 #![forbid(unsafe_code)]
 
 mod audit;

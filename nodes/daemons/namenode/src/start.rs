@@ -114,8 +114,8 @@ async fn watch_hosts<E: Env>(node: Rc<Node<E>>, changed: Arc<dyn Fn() -> bool + 
         node.env.sleep_until(next).await;
         if changed() {
             match node.refresh_nodes() {
-                Ok(_) => tracing::info!("include and exclude lists changed and are read again"),
-                Err(why) => tracing::error!("{why}; the lists read before stay"),
+                Ok(_) => tracing::info!("the include and exclude lists changed and were reloaded"),
+                Err(why) => tracing::error!("{why}; keeping the previous lists"),
             }
         }
     }
@@ -169,7 +169,7 @@ pub(crate) fn assemble<E: Env>(
     config.namesystem.name.clone_from(&config.name);
     config.namesystem.software.clone_from(&config.software);
     if let Some(dir) = &config.shared_edits_dir {
-        tracing::info!("edits are shared in {}", dir.display());
+        tracing::info!("using the shared edits directory {}", dir.display());
         config.journalnodes = vec![links::shared_edits()];
     }
     let controller = controller(&env, &config, &info, starts);

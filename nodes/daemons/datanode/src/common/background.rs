@@ -182,7 +182,7 @@ mod tests {
         first.end_turn(clock.now());
         assert!(
             (&mut second_waits).now_or_never().is_none(),
-            "a pause for clients"
+            "there should be a pause for clients"
         );
         clock.0.set(clock.now().after_ms(4));
         assert!((&mut second_waits).now_or_never().is_some());

@@ -62,12 +62,12 @@ mod tests {
         assert_eq!(
             budget.charge(now, 250_000),
             (100_000, Tick::from_ms(5_100)),
-            "no more than a step"
+            "a charge is capped at one step"
         );
         assert_eq!(
             budget.charge(now, 50_000),
             (50_000, Tick::from_ms(5_150)),
-            "behind the first"
+            "the second charge queues after the first"
         );
         // Unused bandwidth does not accumulate.
         let later = Tick::from_ms(9_000);

@@ -37,12 +37,14 @@ impl Eviction {
     /// Returns the fault that tells a writer why it was evicted.
     pub(crate) fn fault(&self, name: &str) -> Fault {
         match self.common.shutdown.get() {
-            None => Fault::new(FaultClass::Retry, format!("{name} evicts its writers")),
+            None => Fault::new(FaultClass::Retry, format!("{name} is evicting its writers")),
             Some(Shutdown::Restart) => Fault::new(
                 FaultClass::Restarting,
-                format!("{name} restarts and will be back soon"),
+                format!("{name} is restarting and will be back soon"),
             ),
-            Some(Shutdown::Final) => Fault::new(FaultClass::Retry, format!("{name} shuts down")),
+            Some(Shutdown::Final) => {
+                Fault::new(FaultClass::Retry, format!("{name} is shutting down"))
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! State shared by all shards of a DataNode, across threads.
+//! State that all shards share across threads: counters, budgets, token keys, and writer eviction.
 
 pub(crate) mod background;
 pub(crate) mod balance;

@@ -93,7 +93,7 @@ impl Keys {
 
 fn fault(name: &str, block: BlockId, refusal: &Refusal) -> Fault {
     let message = format!(
-        "no access to {block} on {name}: its block token {refusal}; ask the NameNode for the locations again"
+        "no access to {block} on {name}: its block token {refusal}; request the block locations from the NameNode again"
     );
     Fault::new(FaultClass::InvalidToken, message)
 }
@@ -103,7 +103,9 @@ pub(crate) fn only_operators(caller: Role, what: &str) -> Result<(), Fault> {
     if caller == Role::Admin {
         return Ok(());
     }
-    let message = format!("{what} is for operators; the caller's certificate says {caller}");
+    let message = format!(
+        "{what} is restricted to operators, but the caller's certificate has the role {caller}"
+    );
     Err(Fault::new(FaultClass::Forbidden, message))
 }
 
@@ -115,6 +117,8 @@ pub(crate) fn only_datanodes(caller: Role, what: &str) -> Result<(), Fault> {
     }
     Err(Fault::new(
         FaultClass::Forbidden,
-        format!("{what} is for DataNodes; the caller's certificate says {caller}"),
+        format!(
+            "{what} is restricted to DataNodes, but the caller's certificate has the role {caller}"
+        ),
     ))
 }

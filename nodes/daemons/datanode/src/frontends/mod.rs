@@ -1,5 +1,4 @@
-//! Where streams come in: the QUIC listener, and the in-process entry point for the Hadoop front
-//! ends.
+//! Accepts streams over QUIC and from the Hadoop front ends.
 
 pub(crate) mod local;
 pub(crate) mod quic;

@@ -34,7 +34,7 @@ async fn serve_connection<E: Env>(
         let stream = match conn.accept().await {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::debug!("connection of {} ended: {error}", conn.peer());
+                tracing::debug!("connection from {} closed: {error}", conn.peer());
                 return;
             }
         };

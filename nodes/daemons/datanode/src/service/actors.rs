@@ -140,7 +140,7 @@ async fn serve<E: Env>(
         let (mut sleep, mut woken) = (std::pin::pin!(sleep), std::pin::pin!(woken));
         select_biased! {
             error = driver => {
-                tracing::warn!("lost NameNode {}: {error}", slot.peer.name);
+                tracing::warn!("lost the connection to NameNode {}: {error}", slot.peer.name);
                 break;
             }
             outcome = calls.select_next_some() => {
@@ -193,7 +193,10 @@ async fn perform<E: Env>(
             Outcome::Report(storage, sent)
         }
         ActorOutput::SendDigest { storage, .. } => {
-            let answer = match digest.expect("asked for with the order to send it").await {
+            let answer = match digest
+                .expect("the digest is requested whenever the output is SendDigest")
+                .await
+            {
                 Ok(Round::Send(report)) => client.call(&Request::DigestReport { report }).await,
                 Ok(Round::Full) => {
                     return Outcome::Digest(storage, Ok(Some(DigestRequest::Full)), None);
@@ -205,7 +208,7 @@ async fn perform<E: Env>(
                     Outcome::Digest(storage, Ok(ask), Some(claim))
                 }
                 Ok(other) => {
-                    let what = format!("a digest report was answered with {}", other.name());
+                    let what = format!("unexpected response to a digest report: {}", other.name());
                     let fault = Fault::new(FaultClass::BadRequest, what);
                     Outcome::Digest(storage, Err(CallError::Fault(fault)), None)
                 }

@@ -46,7 +46,7 @@ pub(crate) fn run_all<E: Env>(
     let took_ms = service.env.now().ms_since(began);
     if took_ms > SLOW_MS {
         let name = &slot.peer.name;
-        tracing::warn!("it took {took_ms} ms to start {count} commands of NameNode {name}");
+        tracing::warn!("took {took_ms} ms to start {count} commands from NameNode {name}");
     }
 }
 
@@ -81,7 +81,7 @@ fn run<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, action: Acti
         Action::BalancerBandwidth { bytes_per_s } => {
             service.common.balance.set_bytes_per_s(bytes_per_s);
             let rate = service.common.balance.bytes_per_s();
-            tracing::info!("the balancer may use {rate} bytes per second");
+            tracing::info!("balancer bandwidth set to {rate} bytes per second");
         }
         Action::Shutdown => tracing::warn!("Shutdown is not supported in this version"),
         Action::Verify { blocks } => {
@@ -124,7 +124,7 @@ async fn invalidate<E: Env>(shard: Rc<Shard<E>>, blocks: Vec<Block>, upgrade: Op
         .await;
     let took_ms = shard.env.now().ms_since(began);
     if took_ms > SLOW_MS {
-        tracing::warn!("it took {took_ms} ms to delete the {count} replicas of one command");
+        tracing::warn!("took {took_ms} ms to delete {count} replicas for a single command");
     }
 }
 
@@ -153,14 +153,14 @@ async fn invalidate_one<E: Env>(
                 .await;
             let _turn = removing.lock().await;
             if let Err(error) = store.collect(deleted).await {
-                tracing::warn!("freeing the bytes of {block}: {error}");
+                tracing::warn!("cannot free the space used by {block}: {error}");
             }
         }
         // A replica with a newer generation stamp is a different version, which has already been
         // reported.
         Err(StoreError::NotFound { .. } | StoreError::StaleStamp { .. }) => {}
         Err(error) => {
-            tracing::warn!("deleting {block}: {error}");
+            tracing::warn!("cannot delete {block}: {error}");
             shard.suspect_volumes();
         }
     }

@@ -123,7 +123,7 @@ async fn report_exit<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
     };
     let deadline = now.after_ms(LAST_REPORT_MS);
     if until(&service.env, deadline, reported).await.is_none() {
-        tracing::warn!("not every NameNode answered within {LAST_REPORT_MS} ms");
+        tracing::warn!("some NameNodes did not respond within {LAST_REPORT_MS} ms");
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) fn registration<E: Env>(service: &BlockPoolService<E>) -> Registratio
             .borrow()
             .info()
             .cloned()
-            .expect("the identity is known before the registration"),
+            .expect("the identity is known before registration"),
         software: config.software.clone(),
         storages: storages(service),
         newest: service.newest(),

@@ -349,7 +349,7 @@ impl<E: Env> BlockPoolService<E> {
             .map(|dir| dir.display().to_string())
             .collect();
         format!(
-            "the data in {} belongs to the former: configure the NameNodes of its cluster, or give {} empty directories",
+            "the data in {} belongs to the former: configure that cluster's NameNodes, or give {} empty data directories",
             dirs.join(", "),
             self.config.name
         )

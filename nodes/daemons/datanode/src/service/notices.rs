@@ -36,7 +36,7 @@ fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
             // The requester may have stopped waiting, so errors from sending these replies are
             // ignored.
             let Some(client) = service.active_client() else {
-                let reason = "no active NameNode is known and connected";
+                let reason = "not connected to an active NameNode";
                 return drop(answer.try_send(Err(Fault::new(FaultClass::Retry, reason))));
             };
             service.env.spawn("datanode request", async move {

@@ -106,12 +106,12 @@ impl<E: Env> BlockPoolService<E> {
             }
         }
         for corrupt in &report.corrupt {
-            tracing::warn!("{} is damaged: {}", corrupt.id, corrupt.what);
+            tracing::warn!("{} is corrupt: {}", corrupt.id, corrupt.what);
         }
         for (extent, offset) in &report.unreadable_slots {
             let extent = extent.display();
             tracing::warn!(
-                "{extent}: the slot at byte {offset} cannot be read and is not used until the next start"
+                "{extent}: the slot at byte {offset} is unreadable and will not be used until the next restart"
             );
         }
         tracing::info!(

@@ -88,7 +88,7 @@ pub(crate) fn round<E: Env>(
             let parts = service.ask_each(move |shard| digest(shard, storage, with_open));
             async move {
                 let mut parts = parts.await.into_iter();
-                let (mut tree, mut open) = parts.next().expect("there is a first shard")?;
+                let (mut tree, mut open) = parts.next().expect("there is at least one shard")?;
                 for part in parts {
                     let (more, more_open) = part?;
                     tree.merge(&more);
@@ -282,7 +282,7 @@ pub(crate) async fn full<E: Env>(
         client.call(&Request::BlockReport { report }).await?;
     }
     tracing::info!(
-        "full report of {storage}: {} replicas in {parts} parts, {} ms to make, {} ms to send and process",
+        "full block report for {storage}: {} replicas in {parts} parts, {} ms to generate, {} ms to send and process",
         finalized.len(),
         made.ms_since(begun),
         service.env.now().ms_since(made)

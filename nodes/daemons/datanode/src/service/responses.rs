@@ -41,9 +41,7 @@ pub(crate) async fn handle_outcome<E: Env>(
     {
         let name = &slot.peer.name;
         let wait_s = again.ms_since(service.env.now()) / 1_000;
-        tracing::error!(
-            "NameNode {name} refuses this DataNode, asking again in {wait_s} s: {reason}"
-        );
+        tracing::error!("NameNode {name} rejected this DataNode; retrying in {wait_s} s: {reason}");
         service
             .offer_service
             .borrow_mut()
@@ -77,7 +75,7 @@ async fn record_format<E: Env>(service: &BlockPoolService<E>, format: FormatVers
     let before = service.format.replace(Some(format));
     if let Err(error) = store.set_format(format).await {
         service.format.set(before);
-        tracing::error!("the version of the namespace is not noted: {error}");
+        tracing::error!("cannot record the namespace format version: {error}");
     }
 }
 
@@ -143,7 +141,7 @@ async fn handle_response<E: Env>(
             handle_reported(
                 slot,
                 now,
-                "report of bad blocks",
+                "bad block report",
                 result,
                 Actor::handle_bad_blocks,
             );
@@ -161,7 +159,7 @@ async fn handle_response<E: Env>(
             handle_reported(
                 slot,
                 now,
-                "report of a failed copy",
+                "transfer failure report",
                 result,
                 Actor::handle_transfer_failed,
             );
@@ -270,7 +268,7 @@ async fn handle_registered<E: Env>(
     }
     if service.config.block_tokens && keys.is_empty() {
         tracing::error!(
-            "NameNode {} signs no block tokens, and this DataNode serves no client without: set cluster.block_tokens alike on all hosts",
+            "NameNode {} does not sign block tokens, but this DataNode requires them from every client: set cluster.block_tokens to the same value on all hosts",
             slot.peer.name
         );
     }
@@ -325,7 +323,7 @@ fn log_failure(slot: &ActorSlot, what: &str, error: Option<&CallError>) {
     let name = &slot.peer.name;
     match error {
         Some(error) => tracing::warn!("{what} to NameNode {name} failed: {error}"),
-        None => tracing::warn!("{what} to NameNode {name} got an unexpected answer"),
+        None => tracing::warn!("{what} to NameNode {name} received an unexpected response"),
     }
 }
 
@@ -349,14 +347,14 @@ async fn apply_claim<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot
         }
         ClaimOutcome::Acknowledged { taken_over: true } => {
             tracing::warn!(
-                "acknowledging {name}, which takes over as active in epoch {} at txid {}",
+                "acknowledging {name}, which is taking over as active in epoch {} at txid {}",
                 claim.epoch,
                 claim.txid
             );
         }
         ClaimOutcome::Ignored => {
             tracing::warn!(
-                "ignoring {name}, which claims to be active in epoch {} at txid {}: a newer claim is known",
+                "ignoring {name}, which claims to be active in epoch {} at txid {}: a newer claim exists",
                 claim.epoch,
                 claim.txid
             );

@@ -82,7 +82,7 @@ async fn save_open_replicas<E: Env>(service: &BlockPoolService<E>) {
     for (dir, open) in open.into_iter().filter(|(_, open)| !open.is_empty()) {
         if let Err(error) = restart_meta::save(service.env.disk(), &dir, expires_ms, open).await {
             tracing::warn!(
-                "cannot remember the open replicas in {}: {error}",
+                "cannot save the list of open replicas in {}: {error}",
                 dir.display()
             );
         }

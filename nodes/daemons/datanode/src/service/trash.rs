@@ -18,7 +18,7 @@ pub(crate) fn empty<E: Env>(service: &Rc<BlockPoolService<E>>, upgrade: TxId) {
                 tracing::info!("removed {count} replicas that were kept for upgrade {upgrade}");
             }
             Err(error) => {
-                tracing::warn!("removing what was kept for upgrade {upgrade}: {error}");
+                tracing::warn!("cannot empty the trash for upgrade {upgrade}: {error}");
                 shard.suspect_volumes();
             }
         }
@@ -69,7 +69,7 @@ async fn restore_one<E: Env>(service: &Rc<BlockPoolService<E>>, rolled_back: Rol
             if let Ok(store) = shard.store() {
                 let count = store.bring_back(upgrade, last_stamp, given_up_stamp).await;
                 if count > 0 {
-                    tracing::info!("upgrade {upgrade} was rolled back: {count} replicas are back");
+                    tracing::info!("upgrade {upgrade} was rolled back: restored {count} replicas");
                 }
             }
             drop(working);

@@ -1,6 +1,7 @@
-//! The part of a nameservice's blocks that one DataNode thread owns and handles all the way from
-//! the network to the disk. Only [`Common`] is shared with other threads. With multiple
-//! nameservices, [`crate::shard::pools`] selects the right shard.
+//! One thread's share of a nameservice: its replica store, its scanners, and its channels.
+//!
+//! A shard handles its blocks all the way from the network to the disk. Only [`Common`] is shared
+//! with other threads. With multiple nameservices, [`pools`] selects the right shard.
 
 pub(crate) mod jobs;
 pub(crate) mod notice;
@@ -80,7 +81,7 @@ pub(crate) struct Shard<E: Env> {
 fn unknown_namenode() -> Fault {
     Fault::new(
         FaultClass::Retry,
-        "this DataNode has not met its NameNode yet; try again",
+        "this DataNode has not connected to its NameNode yet; try again",
     )
 }
 
@@ -175,7 +176,7 @@ impl<E: Env> Shard<E> {
         let owner = shard_of(id, shards);
         if owner != self.index {
             let message = format!(
-                "{id} belongs to shard {owner} of {name}, which has {shards} now, and not to shard {}: ask the NameNode again",
+                "{id} belongs to shard {owner} of {name} (which now has {shards} shards), not shard {}: request the block locations from the NameNode again",
                 self.index
             );
             return Err(Fault::new(FaultClass::WrongShard, message));
@@ -325,7 +326,7 @@ impl<E: Env> Shard<E> {
         streams.count_below(most).ok_or_else(|| {
             let (name, open) = (&self.config.name, streams.get());
             let message = format!(
-                "{name} has {open} block streams open, the limit of datanode.streams_max is {most}"
+                "{name} has {open} open block streams, and the limit is {most} (datanode.streams_max)"
             );
             Fault::new(FaultClass::Busy, message).with_value(100)
         })
@@ -336,7 +337,7 @@ impl<E: Env> Shard<E> {
         let most = self.config.balance_moves_max;
         self.common.moves.count_below(most).ok_or_else(|| {
             let message = format!(
-                "{} runs {most} copies for the balancer already, the limit of datanode.balance_moves_max",
+                "{} is already running the maximum of {most} balancer moves (datanode.balance_moves_max)",
                 self.config.name
             );
             Fault::new(FaultClass::Busy, message).with_value(1_000)

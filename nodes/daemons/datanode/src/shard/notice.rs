@@ -1,5 +1,5 @@
-//! Notices that shards send to the [`BlockPoolService`](crate::service), which runs on
-//! the first thread.
+//! Notices that shards send to the [`BlockPoolService`](crate::service::BlockPoolService), which
+//! runs on the first thread.
 
 use async_channel::{Receiver, Sender};
 use hadal_env::Env;

@@ -3,7 +3,7 @@
 //! replica map (HDFS's `DirectoryScanner`).
 //!
 //! Both run on the event loop of the shard that owns the replicas, and leave most of the volume's
-//! time to clients (see `background`).
+//! time to clients (see [`crate::common::background`]).
 
 use super::Shard;
 use futures_util::future::select;
@@ -150,7 +150,7 @@ async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir: Pat
                             with_scanner(&shard, storage, |scanner| scanner.handle_end(wall_ms));
                         if let Some(late_ms) = late.flatten() {
                             tracing::warn!(
-                                "reading every replica in {} took {late_ms} ms longer than datanode.scan_period: raise datanode.scan_rate",
+                                "scanning all replicas in {} took {late_ms} ms longer than datanode.scan_period: increase datanode.scan_rate",
                                 dir.display()
                             );
                         }
@@ -191,7 +191,10 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
         let reading = match verified {
             Ok(VerifyOutcome::Ok { .. }) => Reading::Sound,
             Ok(VerifyOutcome::Corrupt { chunk }) => {
-                tracing::warn!("chunk {chunk} of {} does not verify", info.block);
+                tracing::warn!(
+                    "chunk {chunk} of {} failed checksum verification",
+                    info.block
+                );
                 Reading::Bad
             }
             Ok(VerifyOutcome::Gone) => Reading::Unknown,
@@ -256,24 +259,24 @@ async fn scan_directories<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir
             }
         };
         for block in &found.missing {
-            tracing::warn!("the file of {block} in {} is gone", dir.display());
+            tracing::warn!("the file for {block} in {} is missing", dir.display());
             shard
                 .report_change(storage, *block, ChangeKind::Deleted)
                 .await;
         }
         for id in &found.short {
-            tracing::warn!("the file of {id} in {} ends early", dir.display());
+            tracing::warn!("the file for {id} in {} is truncated", dir.display());
             suspect(&shard, *id);
         }
         for path in found.extra.iter().take(NAMED_MAX) {
             tracing::warn!(
-                "{} belongs to no known replica ({} such files): the next start of this DataNode adopts or removes it",
+                "{} does not belong to any known replica ({} such files): this DataNode will adopt or remove it at the next startup",
                 path.display(),
                 found.extra.len()
             );
         }
         if let Some(path) = found.lost_extents.first() {
-            let reason = format!("{} is gone", path.display());
+            let reason = format!("{} is missing", path.display());
             return shard.fail_volume(&dir, &reason);
         }
     }

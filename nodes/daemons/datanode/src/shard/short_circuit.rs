@@ -82,11 +82,14 @@ impl LocalReads {
         let Some(file) = file else {
             return Err(Fault::new(
                 FaultClass::NotFound,
-                format!("{block} has no file of its own here, or is being written"),
+                format!(
+                    "{block} does not have its own file on this DataNode, or is still being written"
+                ),
             ));
         };
         let geometry = &file.geometry;
-        let bounded = |value: usize| u32::try_from(value).expect("a group is far below 4 GiB");
+        let bounded =
+            |value: usize| u32::try_from(value).expect("a group is much smaller than 4 GiB");
         let storage = store.get(block.id).map(|info| info.storage);
         let opened = (storage.unwrap_or_default(), file.block);
         let cached = self.issue(now, ticket, file.path, opened)?;
@@ -125,7 +128,7 @@ impl LocalReads {
         if tickets.len() >= TICKETS_MAX {
             return Err(Fault::new(
                 FaultClass::Retry,
-                "too many readers asked for local files and did not open them: read over the network",
+                "too many short-circuit tickets were issued but never used: read over the network instead",
             ));
         }
         let expires = now.after_ms(TICKET_MS);

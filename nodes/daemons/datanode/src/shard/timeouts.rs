@@ -38,8 +38,8 @@ impl<E: Env> Shard<E> {
     /// Returns the fault for an operation on this block that exceeded [`Self::work_timeout_ms`].
     pub(crate) fn busy(&self, block: impl fmt::Display) -> Fault {
         let message = format!(
-            "{} could not serve {block} within {} ms: its disk is slow, or all buffers are in use \
-             (datanode.buffer_pool is their limit)",
+            "{} could not serve {block} within {} ms: its disk is slow, or all buffers are in \
+             use (see datanode.buffer_pool)",
             self.config.name,
             self.work_timeout_ms()
         );

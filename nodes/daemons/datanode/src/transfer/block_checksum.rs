@@ -62,7 +62,7 @@ pub(crate) async fn block_checksum<E: Env>(
         left -= wanted as u64;
     }
     if left > 0 {
-        let message = format!("{block} changed while it was read");
+        let message = format!("{block} changed while it was being read");
         return Err(Fault::new(FaultClass::Retry, message));
     }
     Ok(BlockChecksum {

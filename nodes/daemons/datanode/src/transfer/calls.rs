@@ -129,7 +129,8 @@ pub(crate) async fn transfer<E: Env>(
             check(shard, caller, &pool, block, &token, Access::Read).await?;
             let tickets = shard.identity()?.local.ok_or_else(|| {
                 let name = &shard.config.name;
-                let message = format!("{name} hands out no local files (datanode.local_reads)");
+                let message =
+                    format!("short-circuit reads are disabled on {name} (datanode.local_reads)");
                 Fault::new(FaultClass::Unsupported, message)
             })?;
             let (now, high) = (shard.env.now(), shard.env.random_u64());

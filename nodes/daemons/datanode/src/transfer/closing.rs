@@ -53,9 +53,11 @@ pub(crate) async fn close_recovery<E: Env>(
         let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
         match shard.within(timeout_ms, next.acks.next()).await {
             Some(Ok(Some(ack))) => PipelineError::from_ack(&ack).map_or(Ok(()), Err),
-            Some(Ok(None)) => Err(PipelineError::next("the next node ended the stream")),
+            Some(Ok(None)) => Err(PipelineError::next("the downstream node closed the stream")),
             Some(Err(error)) => Err(PipelineError::next(error.to_string())),
-            None => Err(PipelineError::next("the next node does not acknowledge")),
+            None => Err(PipelineError::next(
+                "timed out waiting for an ack from the downstream node",
+            )),
         }
     };
     let (here, downstream) = futures_util::future::join(finish, downstream).await;

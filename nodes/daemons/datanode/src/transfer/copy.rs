@@ -77,7 +77,7 @@ pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
         ..
     } = work.block;
     if let Err(error) = copy_block(&shard, id, stamp, WriteStage::Copy, &work.targets).await {
-        tracing::warn!("cannot copy {}: {}", work.block, error.fault);
+        tracing::warn!("cannot transfer {}: {}", work.block, error.fault);
         let target = error.target.and_then(|index| work.targets.get(index));
         let target = target.map_or(DatanodeUuid(0), |target| target.datanode);
         let block = work.block;
@@ -116,7 +116,7 @@ pub(crate) async fn copy_block<E: Env>(
     let here = info.block.generation_stamp;
     if here < stamp || here > stamp && stage != WriteStage::TransferRbw {
         let message = format!(
-            "the replica here is {}, stamp {stamp} was asked for",
+            "the local replica is {}, but generation stamp {stamp} was requested",
             info.block
         );
         return Err(Fault::new(FaultClass::StaleReplica, message).into());
@@ -159,7 +159,7 @@ pub(crate) async fn copy_block<E: Env>(
                 && targets.len() == 1
                 && fault.class == FaultClass::AlreadyExists =>
         {
-            tracing::debug!("no copy of {block} is needed: {}", fault.message);
+            tracing::debug!("no need to transfer {block}: {}", fault.message);
             Ok(())
         }
         Err(CopyFailure::Target(target, fault)) => Err(CopyError { fault, target }),
@@ -183,7 +183,7 @@ async fn send<E: Env>(
         Err(CopyFailure::Target(Some(0), fault))
             if had_connection && !has_open(shard) && fault.class == FaultClass::Retry =>
         {
-            tracing::debug!("copying {block} again: {}", fault.message);
+            tracing::debug!("retrying the transfer of {block}: {}", fault.message);
             send_once(shard, block, source, stage, targets).await
         }
         outcome => outcome,
@@ -200,7 +200,7 @@ async fn open_targets<E: Env>(
     others: &[ReplicaTarget],
 ) -> Result<(AppendSender<NetConn<E>>, AckReceiver<NetConn<E>>), CopyFailure> {
     let address = first.address_for(block.id).ok_or_else(|| {
-        let message = format!("{} has the malformed address {}", first.name, first.address);
+        let message = format!("{} has a malformed address: {}", first.name, first.address);
         CopyFailure::Target(Some(0), Fault::new(FaultClass::BadRequest, message))
     })?;
     let header = WriteBlock {
@@ -224,7 +224,7 @@ async fn open_targets<E: Env>(
         open_append(&conn, TransferProtocol::ID, &header).await
     };
     let opened = shard.within(shard.config.stream_timeout_ms, dial).await;
-    let silent = || CopyFailure::lost(format!("{} does not answer", first.name));
+    let silent = || CopyFailure::lost(format!("{} is not responding", first.name));
     let opened = opened.ok_or_else(silent)?;
     opened.map_err(|error| CopyFailure::lost(error.to_string()))
 }
@@ -237,7 +237,10 @@ async fn send_once<E: Env>(
     targets: &[ReplicaTarget],
 ) -> Result<(), CopyFailure> {
     let (first, others) = targets.split_first().ok_or_else(|| {
-        CopyFailure::Here(Fault::new(FaultClass::BadRequest, "a copy needs a target"))
+        CopyFailure::Here(Fault::new(
+            FaultClass::BadRequest,
+            "a transfer needs at least one target",
+        ))
     })?;
     let opened = open_targets(shard, block, source, stage, first, others);
     let (mut sender, mut acks) = opened.await?;
@@ -275,9 +278,10 @@ async fn send_once<E: Env>(
         let ack = shard
             .within(shard.config.stream_timeout_ms, acks.next())
             .await;
-        let silent = || CopyFailure::lost(format!("{} does not acknowledge", first.name));
+        let silent =
+            || CopyFailure::lost(format!("timed out waiting for an ack from {}", first.name));
         match ack.ok_or_else(silent)?.map_err(lost)? {
-            None => return Err(CopyFailure::lost("the target ended the stream")),
+            None => return Err(CopyFailure::lost("the target closed the stream")),
             Some(ack) => {
                 if let Some(broken) = failure_from_ack(&ack) {
                     return Err(broken);
@@ -310,7 +314,7 @@ async fn stream<E: Env, C: Conn>(
         if let Some(reads) = reads {
             reads.end_turn(shard.env.now());
         }
-        let part = part.ok_or_else(|| CopyFailure::Here(shard.busy("a copy")))?;
+        let part = part.ok_or_else(|| CopyFailure::Here(shard.busy("a transfer")))?;
         let Some(part) = part.map_err(CopyFailure::Source)? else {
             break;
         };
@@ -321,7 +325,7 @@ async fn stream<E: Env, C: Conn>(
         let sent = sender.send(FrameKind::Data, 0, part.offset, part.checksums, &mut data);
         match shard.within(shard.send_timeout_ms(), sent).await {
             Some(sent) => sent.map_err(lost)?,
-            None => return Err(CopyFailure::lost("the target accepts no data")),
+            None => return Err(CopyFailure::lost("the target is not accepting data")),
         };
     }
     let last = sender

@@ -32,7 +32,7 @@ pub(crate) async fn open_downstream<E: Env>(
     };
     let address = next.address_for(header.block.id).ok_or_else(|| {
         PipelineError::next(format!(
-            "{} has the malformed address {}",
+            "{} has a malformed address: {}",
             next.name, next.address
         ))
     })?;
@@ -52,7 +52,7 @@ pub(crate) async fn open_downstream<E: Env>(
     let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
     let opened = shard.within(timeout_ms, open).await;
     let opened = opened
-        .ok_or_else(|| PipelineError::next(format!("{} does not answer", next.name)))?
+        .ok_or_else(|| PipelineError::next(format!("{} is not responding", next.name)))?
         .map_err(|error| PipelineError::next(format!("{}: {error}", next.name)))?;
     if let Some(refusal) = opened.first_ack.as_ref().and_then(PipelineError::from_ack) {
         return Err(refusal);

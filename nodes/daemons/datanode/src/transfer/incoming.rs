@@ -61,7 +61,7 @@ async fn open_writer<E: Env>(
         && info.bytes_per_checksum != header.bytes_per_checksum
     {
         let message = format!(
-            "{id} has {} bytes per checksum, the writer has {}",
+            "{id} uses {} bytes per checksum, but the writer uses {}",
             info.bytes_per_checksum, header.bytes_per_checksum
         );
         return Err(PipelineError::here(Fault::new(
@@ -169,7 +169,7 @@ pub(crate) async fn keep_for_recovery<E: Env>(
         let (mark, done) = (removed.mark(), Rc::clone(&removed));
         shard.env.spawn("datanode remove copy", async move {
             if let Err(error) = writer.keep_for_recovery().await {
-                tracing::warn!("cannot remove the rest of a copy of {block}: {error}");
+                tracing::warn!("cannot remove the partial copy of {block}: {error}");
             }
             done.notify();
         });
@@ -205,7 +205,7 @@ async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: Gener
         Err(error) => Err(error),
     };
     if let Err(error) = removed {
-        tracing::warn!("cannot remove the outdated {}: {error}", outdated.block);
+        tracing::warn!("cannot remove outdated replica {}: {error}", outdated.block);
     }
 }
 

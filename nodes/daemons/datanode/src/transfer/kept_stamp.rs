@@ -45,7 +45,10 @@ pub(crate) async fn begin<E: Env>(
         })),
         other => Err(PipelineError::here(Fault::new(
             FaultClass::BadRequest,
-            format!("the NameNode answered BeginAppend with {}", other.name()),
+            format!(
+                "unexpected response to BeginAppend from the NameNode: {}",
+                other.name()
+            ),
         ))),
     }
 }
@@ -66,7 +69,7 @@ pub(crate) async fn confirm<E: Env>(
             Some(Ok(Some(ack))) => ack,
             Some(Err(error)) => return Err(PipelineError::next(error.to_string())),
             Some(Ok(None)) | None => {
-                return Err(PipelineError::next("the next node does not answer"));
+                return Err(PipelineError::next("the downstream node is not responding"));
             }
         };
         if let Some(refusal) = PipelineError::from_ack(&ack) {
@@ -90,7 +93,7 @@ async fn call_active<E: Env>(
     shard: &Shard<E>,
     request: Request,
 ) -> Result<Response, PipelineError> {
-    let mut last = Fault::new(FaultClass::Retry, "the active NameNode does not answer");
+    let mut last = Fault::new(FaultClass::Retry, "the active NameNode is not responding");
     let attempts = async {
         loop {
             match shard.notices.call_active(request.clone()).await {

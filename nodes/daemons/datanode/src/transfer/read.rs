@@ -39,7 +39,7 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
     let mut sender = match stream.accept(&read.reply).await {
         Ok(sender) => sender,
         Err(error) => {
-            tracing::debug!("the reader of {} left: {error}", header.block);
+            tracing::debug!("the reader of {} disconnected: {error}", header.block);
             return;
         }
     };
@@ -69,7 +69,7 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
             Some(Ok(_)) if kind == FrameKind::Data => {}
             Some(Ok(_)) => return sender.finish(),
             Some(Err(error)) => {
-                tracing::debug!("the reader of {} left: {error}", header.block);
+                tracing::debug!("the reader of {} disconnected: {error}", header.block);
                 return;
             }
             // Dropping the sender resets the stream and frees its buffers.
@@ -77,7 +77,7 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
                 if let Some(left_out) = shard.may_log() {
                     let (block, waited_ms) = (header.block, shard.send_timeout_ms());
                     tracing::info!(
-                        "a reader of {block} accepted no data for {waited_ms} ms: closing its stream{left_out}"
+                        "closing the stream to a reader of {block} that has not accepted data for {waited_ms} ms{left_out}"
                     );
                 }
                 return;
@@ -139,7 +139,7 @@ pub(crate) async fn step<E: Env, T>(
     outcome.ok_or_else(|| shard.busy(block))?.map_err(|error| {
         if matches!(error, StoreError::Corrupt { .. } | StoreError::Disk(_)) {
             if let Some(left_out) = shard.may_log() {
-                tracing::warn!("reading {block}: {error}{left_out}");
+                tracing::warn!("cannot read {block}: {error}{left_out}");
             }
             scanner::suspect(shard, block.id);
         }
@@ -166,7 +166,7 @@ pub(crate) async fn open<E: Env>(
     let info = store.get(id).ok_or_else(|| {
         Fault::new(
             FaultClass::NotFound,
-            format!("{id}: no replica of it on {}", shard.config.name),
+            format!("{id}: no replica on {}", shard.config.name),
         )
     })?;
     let visible = info.visible_length;

@@ -190,7 +190,7 @@ async fn admit<E: Env>(
 ) -> Result<(Counted, Option<Counted>), Fault> {
     shard.check_block(&header.pool, header.block.id)?;
     if is_copy(header) {
-        only_datanodes(caller.role, "a copy of a replica")?;
+        only_datanodes(caller.role, "replica transfer")?;
     } else {
         let (token, id) = (&header.token, header.block.id);
         let access = Access::Write(header.block.generation_stamp);
@@ -227,7 +227,9 @@ async fn set_up<E: Env>(
             // that the next node is dead.
             match select(dial, pin!(frames.next_frame())).await {
                 Either::Left((downstream, _)) => downstream,
-                Either::Right(_) => Err(PipelineError::upstream("the writer gave up the setup")),
+                Either::Right(_) => Err(PipelineError::upstream(
+                    "the writer abandoned the pipeline setup",
+                )),
             }
         });
         match select(open, dial).await {
@@ -284,7 +286,7 @@ async fn finalize<E: Env>(
         Ok(block) => block,
         Err(error) => {
             if let Some(left_out) = shard.may_log() {
-                tracing::warn!("cannot finalise {}: {error}{left_out}", header.block);
+                tracing::warn!("cannot finalize {}: {error}{left_out}", header.block);
             }
             if is_copy(header) {
                 discard_copy(shard, header).await;
@@ -429,7 +431,7 @@ async fn rest<E: Env>(
     progress: &Progress,
 ) -> Result<(), PipelineError> {
     if !writer.is_current() {
-        let reason = "a recovery or another writer took the replica over";
+        let reason = "the replica was taken over by a recovery or another writer";
         return Err(PipelineError::upstream(reason));
     }
     let frees_buffers = progress.receiver.borrow_mut().handle_silence();
@@ -483,7 +485,7 @@ async fn ack_loop<E: Env>(
             if deadline(now) > now {
                 continue;
             }
-            return PipelineError::next("the next node does not acknowledge");
+            return PipelineError::next("timed out waiting for an ack from the downstream node");
         };
         let handled = match &ack {
             Ok(Some(ack)) => progress

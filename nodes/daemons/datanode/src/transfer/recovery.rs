@@ -23,7 +23,7 @@ const RECOVERIES_MAX: u32 = 64;
 pub(crate) fn recover<E: Env>(shard: &Rc<Shard<E>>, work: RecoveryWork) {
     let Some(counted) = shard.common.recoveries.count_below(RECOVERIES_MAX) else {
         tracing::warn!(
-            "not recovering {} now: {RECOVERIES_MAX} recoveries run already",
+            "not recovering {} now: {RECOVERIES_MAX} recoveries are already running",
             work.block
         );
         return;
@@ -37,7 +37,7 @@ pub(crate) fn recover<E: Env>(shard: &Rc<Shard<E>>, work: RecoveryWork) {
             }
             Err(Failure::Recovery(error)) => tracing::warn!("{error}"),
             Err(Failure::Commit(reason)) => tracing::warn!(
-                "recovery {} of {} is not committed: {reason}",
+                "recovery {} of {} was not committed: {reason}",
                 work.recovery_id,
                 work.block
             ),
@@ -81,7 +81,7 @@ async fn lead_recovery<E: Env>(shard: &Rc<Shard<E>>, work: &RecoveryWork) -> Res
         .await
         .map_err(Failure::Commit)?;
     tracing::info!(
-        "recovered {} as {} bytes with stamp {}",
+        "recovered {} with length {} and generation stamp {}",
         work.block,
         done.length,
         work.recovery_id
@@ -97,7 +97,7 @@ async fn commit_by_active<E: Env>(
 ) -> Result<(), String> {
     match with_timeout(shard, shard.notices.call_active(commit)).await {
         Some(answer) => answer.map(drop).map_err(|fault| fault.to_string()),
-        None => Err("the NameNode does not answer".into()),
+        None => Err("the NameNode is not responding".into()),
     }
 }
 
@@ -133,7 +133,7 @@ async fn call<E: Env>(
     };
     with_timeout(shard, talk)
         .await
-        .unwrap_or_else(|| Err(lost("no answer in time".into())))
+        .unwrap_or_else(|| Err(lost("timed out waiting for a response".into())))
 }
 
 fn pool_of<E: Env>(shard: &Rc<Shard<E>>) -> BlockPoolId {
@@ -156,7 +156,7 @@ async fn query_location<E: Env>(
         // locations.
         with_timeout(shard, init_replica(shard, block, recovery_id))
             .await
-            .unwrap_or_else(|| Err(Fault::new(FaultClass::Retry, "the disk does not answer")))
+            .unwrap_or_else(|| Err(Fault::new(FaultClass::Retry, "the disk is not responding")))
     } else {
         let request = Request::InitReplicaRecovery {
             pool: pool_of(shard),
@@ -167,7 +167,7 @@ async fn query_location<E: Env>(
             Ok(Response::ReplicaInfo { info }) => Ok(info),
             Ok(other) => Err(Fault::new(
                 FaultClass::BadRequest,
-                format!("answered with {}", other.name()),
+                format!("unexpected response: {}", other.name()),
             )),
             Err(fault) => Err(fault),
         }
@@ -208,7 +208,7 @@ async fn update_location<E: Env>(
     };
     match call(shard, target, block.id, &request).await {
         Ok(Response::Updated { storage }) => Ok(storage),
-        Ok(other) => Err(format!("answered with {}", other.name())),
+        Ok(other) => Err(format!("unexpected response: {}", other.name())),
         Err(fault) => Err(fault.message),
     }
 }

@@ -27,7 +27,7 @@ impl<C: Conn> FrameSource for FrameReceiver<C> {
             .await
             .map_err(|error| PipelineError::upstream(error.to_string()))?;
         frame.ok_or_else(|| {
-            PipelineError::upstream("the writer ended the stream before the end of the block")
+            PipelineError::upstream("the writer closed the stream before the end of the block")
         })
     }
 }

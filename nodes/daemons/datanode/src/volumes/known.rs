@@ -67,7 +67,7 @@ impl KnownVolumes {
         let text = std::str::from_utf8(&buf.as_ref()[..read?]);
         let known = text.ok().and_then(Self::decode);
         if known.is_none() {
-            tracing::warn!("{} is damaged and will be written again", path.display());
+            tracing::warn!("{} is corrupt and will be rewritten", path.display());
         }
         Ok(known.unwrap_or_default())
     }
@@ -113,7 +113,7 @@ impl KnownVolumes {
         for (dir, storage) in &known.0 {
             if !config.dirs.contains(dir) && !here.contains(storage) {
                 tracing::warn!(
-                    "{} is not in datanode.dirs any more: what its volume {storage} holds is not served",
+                    "{} is no longer in datanode.dirs, so the replicas on its volume {storage} will not be served",
                     dir.display()
                 );
             }
@@ -125,12 +125,12 @@ impl KnownVolumes {
                 continue;
             };
             if disk.exists(&dir.join(ACCEPTED)).await.unwrap_or(false) {
-                tracing::info!("{} is a new volume in place of {storage}", dir.display());
+                tracing::info!("{} is a new volume that replaces {storage}", dir.display());
                 continue;
             }
             missing.push(Missing {
                 reason: format!(
-                    "it is empty, but held the volume {storage}: is its disk mounted? If the disk was replaced, accept the new one with `hadal datanode --id {} -acceptVolume {}`, and start this DataNode again",
+                    "it is empty, but used to hold volume {storage}: is its disk mounted? If the disk was replaced, accept the new one with `hadal datanode --id {} -acceptVolume {}` and restart this DataNode",
                     config.name,
                     dir.display()
                 ),
@@ -179,7 +179,7 @@ impl KnownVolumes {
             && let Err(error) = self.write(disk, &path).await
         {
             tracing::warn!(
-                "{error}: this DataNode would not notice a start with all its disks missing; set datanode.state_dir to a directory on another disk"
+                "{error}: this DataNode cannot detect that all of its disks are missing at startup; set datanode.state_dir to a directory on another disk"
             );
         }
     }
@@ -199,7 +199,7 @@ pub fn accept_volume(dir: &Path) -> Result<(), String> {
     let shown = dir.display();
     if volume_dir(dir).join("VERSION").exists() {
         return Err(format!(
-            "{shown} holds a volume: there is nothing to accept"
+            "{shown} already holds a volume, so there is nothing to accept"
         ));
     }
     std::fs::create_dir_all(dir)

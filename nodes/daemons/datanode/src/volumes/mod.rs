@@ -1,4 +1,4 @@
-//! Inspects the data directories at startup.
+//! Inspects the data directories at startup, and records known volumes and restart metadata.
 
 pub(crate) mod known;
 pub(crate) mod restart_meta;
@@ -123,7 +123,7 @@ pub(crate) async fn find<D: Disk>(
             && one != other
         {
             return Err(RunError::Config(format!(
-                "the data of {} belong to the DataNode {one}, those of other nameservices to {other}: datanode.dirs must name directories of one DataNode",
+                "the data for {} belongs to DataNode {one}, but the data for other nameservices belongs to {other}: all directories in datanode.dirs must belong to the same DataNode",
                 config.nameservice
             )));
         }
@@ -233,7 +233,7 @@ async fn open_all<D: Disk>(
     for (dir, path) in damaged {
         // The epoch is always written to every directory in use, so any intact copy has the highest
         // epoch.
-        tracing::warn!("{} is damaged and is written again", path.display());
+        tracing::warn!("{} is corrupt and will be rewritten", path.display());
         found.record.records.retain(|(other, _)| *other != dir);
         let mut record = Record::recreate(disk, &path).await?;
         record.store(&found.epoch.0.to_le_bytes()).await?;
@@ -261,7 +261,7 @@ fn check_same_owner(
         return Ok(());
     }
     Err(RunError::Config(format!(
-        "{} holds data of {} in cluster {}, {} of {} in cluster {}: datanode.dirs must name directories of one DataNode",
+        "{} holds data for {} in cluster {}, but {} holds data for {} in cluster {}: all directories in datanode.dirs must belong to the same DataNode",
         first.display(),
         known.datanode,
         a.cluster_id,

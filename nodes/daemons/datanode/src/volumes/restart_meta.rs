@@ -87,7 +87,7 @@ pub(crate) async fn resume<E: Env>(env: &E, dirs: &[PathBuf], store: &ReplicaSto
             Ok(None) => continue,
             Err(error) => {
                 tracing::warn!(
-                    "cannot read which replicas were open in {}: {error}",
+                    "cannot read the list of open replicas in {}: {error}",
                     dir.display()
                 );
                 continue;
@@ -95,13 +95,13 @@ pub(crate) async fn resume<E: Env>(env: &E, dirs: &[PathBuf], store: &ReplicaSto
         };
         if env.wall_ms() >= expires_ms {
             tracing::info!(
-                "the restart took longer than datanode.restart_replica_expiration: open replicas wait for recovery"
+                "the restart took longer than datanode.restart_replica_expiration, so open replicas will wait for recovery"
             );
             continue;
         }
         for block in open {
             if !store.resume(block.id, block.generation_stamp, block.length) {
-                tracing::info!("the writer of {block} cannot continue: the replica has changed");
+                tracing::info!("the writer of {block} cannot resume: the replica has changed");
             }
         }
     }

@@ -77,7 +77,7 @@ impl ElectionClient {
 
 impl Cluster {
     fn member(&self, name: &str, role: Role) -> NodeId {
-        let last = name.bytes().last().expect("a name");
+        let last = name.bytes().last().expect("the name is not empty");
         let address = SocketAddr::from(([10, 0, 2, last], 8020));
         self.world
             .add_node(name, role, address, |_| Box::pin(pending()))

@@ -108,7 +108,7 @@ async fn claimed(nn: &mut Namenode) -> u64 {
                 let wanted = format!("edit {} ", n + 1);
                 assert!(
                     op.starts_with(wanted.as_bytes()),
-                    "edit {} is another",
+                    "edit {} has the wrong content",
                     n + 1
                 );
             }
@@ -116,7 +116,7 @@ async fn claimed(nn: &mut Namenode) -> u64 {
             return end.txid.0;
         }
     }
-    panic!("no claim got through: {:?}", nn.claim().await);
+    panic!("no claim succeeded: {:?}", nn.claim().await);
 }
 
 /// Writes two segments, drops the writer, and cuts power to every JournalNode.
@@ -169,12 +169,12 @@ fn recovery_copies_from_a_peer() {
                 in_progress: false,
             };
             let Ok(Response::Manifest { manifest }) = nn.call(0, call).await else {
-                panic!("a manifest");
+                panic!("expected a manifest");
             };
             assert_eq!(
                 manifest.segments.last().unwrap().last,
                 TxId(47),
-                "JN0 has the copy"
+                "JN0 should have fetched the segment"
             );
         });
     }
@@ -224,7 +224,7 @@ fn second_process_cannot_open_the_directory() {
     cluster.world.run_for(Duration::from_secs(5));
     assert!(
         cluster.world.is_up(second),
-        "free after the first one ended"
+        "the directory should be free after the first process exits"
     );
 }
 
@@ -328,7 +328,7 @@ fn node_restored_from_old_disk_image_is_a_learner() {
     cluster.world.run_for(Duration::from_secs(5));
     cluster.run(22, |mut nn| async move {
         let Ok(Response::State { state }) = nn.call(2, Call::GetState).await else {
-            panic!("a state");
+            panic!("expected a state");
         };
         assert_eq!(state.standing, Standing::Learner);
         assert_eq!(claimed(&mut nn).await, 6);
@@ -348,7 +348,7 @@ fn corrupt_promises_file_prevents_startup() {
     cluster.world.restart(jn0);
     cluster.world.run_for(Duration::from_secs(2));
     match cluster.world.status(jn0) {
-        Status::Exited { code: 1, reason } => assert!(reason.contains("damaged"), "{reason}"),
+        Status::Exited { code: 1, reason } => assert!(reason.contains("is corrupt"), "{reason}"),
         other => panic!("{other:?}"),
     }
     let error = RunError::PromisesMissing {
@@ -383,7 +383,7 @@ fn missed_segments_are_copied() {
                 in_progress: false,
             };
             let Ok(Response::Manifest { manifest }) = nn.call(jn, call).await else {
-                panic!("a manifest");
+                panic!("expected a manifest");
             };
             assert!(manifest.damaged.is_empty());
             let end = |s: &hadal_proto::qjournal::SegmentState| (s.first, s.last, s.digest_end);
@@ -423,7 +423,10 @@ fn wiped_journalnode_votes_again() {
             world.restart(jns[2]);
             let mut voter = false;
             for _ in 0..200 {
-                assert!(nn.write(1).await, "two voters are enough meanwhile");
+                assert!(
+                    nn.write(1).await,
+                    "two voters should be enough in the meantime"
+                );
                 nn.pause(250).await;
                 if let Ok(Response::State { state }) = nn.call(2, Call::GetState).await {
                     voter = state.standing == Standing::Voter;
@@ -432,9 +435,16 @@ fn wiped_journalnode_votes_again() {
                     break;
                 }
             }
-            assert!(voter, "it votes again: {:?}", nn.writer.lags());
+            assert!(
+                voter,
+                "the wiped node should vote again: {:?}",
+                nn.writer.lags()
+            );
             world.crash(jns[0], Crash::Power);
-            assert!(nn.write(2).await, "it counts");
+            assert!(
+                nn.write(2).await,
+                "the wiped node should count toward the quorum"
+            );
         });
         cluster.run(seed + 100, |mut nn| async move {
             assert!(claimed(&mut nn).await >= 9);

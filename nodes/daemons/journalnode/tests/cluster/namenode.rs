@@ -241,7 +241,7 @@ impl Namenode {
             Event::ClaimFailed { error } => Some(Err(error.clone())),
             _ => None,
         });
-        outcome.await.expect("a claim ends")
+        outcome.await.expect("a claim always succeeds or fails")
     }
 
     pub async fn begin(&mut self) -> bool {
@@ -266,7 +266,7 @@ impl Namenode {
         let ops =
             (0..count).map(|n| format!("edit {} {}", first.0 + n, "x".repeat(n as usize * 700)));
         let epoch = self.writer.epoch();
-        let batch = Batch::frame(epoch, first, before.digest.0, ops).expect("a batch");
+        let batch = Batch::frame(epoch, first, before.digest.0, ops).expect("the batch is valid");
         let last = batch.last();
         let edits = EditBatch {
             first,
@@ -294,7 +294,10 @@ impl Namenode {
         let mut pass = Reader::new(names, namespace_id, TxId(0), zero, until, verify);
         let mut ops = Vec::new();
         loop {
-            match pass.poll_output().expect("a pass has an end") {
+            match pass
+                .poll_output()
+                .expect("a read pass always ends with Done or Failed")
+            {
                 reader::Output::Call { jn, request } => {
                     let outcome = self.ask(jn, &request).await;
                     pass.handle_reply(jn, outcome);

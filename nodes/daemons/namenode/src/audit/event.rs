@@ -236,7 +236,7 @@ fn put_address(line: &mut String, address: IpAddr) {
         IpAddr::V6(address) => {
             for (at, part) in address.segments().into_iter().enumerate() {
                 line.push(if at == 0 { '/' } else { ':' });
-                write!(line, "{part:x}").expect("a string takes everything");
+                write!(line, "{part:x}").expect("writing to a String cannot fail");
             }
         }
     }
@@ -265,7 +265,7 @@ fn put_escaped(line: &mut String, text: &str) {
             _ => {
                 let mut units = [0; 2];
                 for unit in letter.encode_utf16(&mut units) {
-                    write!(line, "\\u{unit:04X}").expect("a string takes everything");
+                    write!(line, "\\u{unit:04X}").expect("writing to a String cannot fail");
                 }
             }
         }

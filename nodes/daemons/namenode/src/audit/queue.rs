@@ -218,7 +218,7 @@ mod tests {
     fn event(at_ms: u64) -> AuditEvent {
         let event =
             AuditEvent::of_operator(at_ms, "ann", [127, 0, 0, 1].into(), &Request::RefreshNodes);
-        event.expect("it is logged")
+        event.expect("RefreshNodes is audited")
     }
 
     fn times(lines: &mut AuditText) -> Vec<u64> {
@@ -229,7 +229,7 @@ mod tests {
     fn dropped_events_are_counted() {
         let log = AuditLog::new(2, OnFull::Drop);
         (0..5).for_each(|at| log.push(&event(at)));
-        assert!(log.room().now_or_never().is_some(), "no call waits");
+        assert!(log.room().now_or_never().is_some(), "calls should not wait");
         let mut taken = AuditText::default();
         assert_eq!(log.take(&mut taken), Some(3));
         assert_eq!((times(&mut taken), log.lost()), (vec![0, 1], 3));
@@ -246,7 +246,10 @@ mod tests {
         log.push(&event(0));
         assert!(log.room().now_or_never().is_some());
         log.push(&event(1));
-        assert!(log.room().now_or_never().is_none(), "it is full");
+        assert!(
+            log.room().now_or_never().is_none(),
+            "the queue should be full"
+        );
         // Simulate a call that was already in progress.
         log.push(&event(2));
         let mut taken = AuditText::default();

@@ -50,7 +50,10 @@ impl<R> Default for AwaitingRole<R> {
 
 impl<R> AwaitingRole<R> {
     /// Queues a call, or hands it back if the queue is full.
-    #[expect(clippy::result_large_err, reason = "what comes back is what went in")]
+    #[expect(
+        clippy::result_large_err,
+        reason = "the error hands the arguments back to the caller"
+    )]
     pub(crate) fn push(
         &self,
         shard: u16,
@@ -117,7 +120,7 @@ mod tests {
         }
         let (call, responder) = awaiting_role
             .push(0, rename(large), 9)
-            .expect_err("no room");
+            .expect_err("the queue is full");
         assert_eq!((call, responder), (rename(large), 9));
         assert!(awaiting_role.push(0, rename(10), 10).is_ok());
     }

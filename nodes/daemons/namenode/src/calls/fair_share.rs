@@ -238,7 +238,7 @@ mod tests {
         let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(0)));
         for _ in 0..30 {
             share.take(&clock, "greedy", |_| {});
-            assert!(!share.is_used_up("greedy"), "nobody else calls");
+            assert!(!share.is_used_up("greedy"), "no other user is active");
         }
         share.take(&clock, "modest", |_| {});
         share.take(&clock, "greedy", |_| {});
@@ -275,7 +275,10 @@ mod tests {
             share.take(&clock, "alone", |_| {});
             !share.is_used_up("alone")
         });
-        assert!(in_a_row.count() < 50, "5 ms are over, and nobody else ran");
+        assert!(
+            in_a_row.count() < 50,
+            "the share should run out after 5 ms without yielding"
+        );
     }
 
     /// Reports that the machine is always short on CPU.
@@ -293,20 +296,24 @@ mod tests {
             share.note_listing(&clock, "lister", Duration::from_millis(took_ms));
         };
         list(1);
-        assert_eq!(share.take_pause("lister"), None, "nobody else calls");
+        assert_eq!(share.take_pause("lister"), None, "no other user is active");
         share.take(&clock, "modest", |_| {});
         // The second listing appears to have taken a very long time.
         list(1);
         list(1_000);
-        let until = share.take_pause("lister").expect("a pause");
+        let until = share.take_pause("lister").expect("a pause is pending");
         let pause = until.since(clock.now());
         assert!(pause > Duration::from_millis(19) && pause <= Duration::from_millis(20));
         for _ in 0..1_000 {
             list(1);
         }
-        let until = share.take_pause("lister").expect("a pause");
+        let until = share.take_pause("lister").expect("a pause is pending");
         assert!(until.since(clock.now()) <= PAUSES_MAX);
-        assert_eq!(share.take_pause("lister"), None, "other callers go on");
+        assert_eq!(
+            share.take_pause("lister"),
+            None,
+            "the user's other callers should continue"
+        );
         assert_eq!(share.take_pause("modest"), None);
     }
 

@@ -14,8 +14,8 @@ use std::sync::Arc;
 /// The age in milliseconds at which a user's groups are refreshed. The old groups are used until
 /// the lookup completes. The lookup may have its own cache that keeps results for longer.
 const FRESH_MS: u64 = 1_000;
-/// If a user has been idle for this many milliseconds, their next call waits up to [`REFRESH_TIMEOUT_MS`]
-/// for fresh groups.
+/// If a user has been idle for this many milliseconds, their next call waits up to
+/// [`REFRESH_TIMEOUT_MS`] for fresh groups.
 const IDLE_MS: u64 = 10_000;
 const REFRESH_TIMEOUT_MS: u64 = 1_000;
 /// The age in milliseconds at which cached groups expire, no matter how slow the directory service
@@ -302,7 +302,11 @@ mod tests {
         let deadline = later.after_ms(REFRESH_TIMEOUT_MS);
         assert_eq!(groups.next("ann", later), Next::LookUp);
         assert_eq!(groups.next("ann", later), Next::WaitUntil(deadline));
-        assert_eq!(groups.next("ann", deadline), Next::Use, "but not for ever");
+        assert_eq!(
+            groups.next("ann", deadline),
+            Next::Use,
+            "the wait should be bounded"
+        );
         groups.under_way.set(1);
         groups.learned("ann".to_owned(), Vec::new(), later);
         assert_eq!(groups.next("ann", later), Next::Use);

@@ -53,10 +53,10 @@ impl ClientPeer {
                 Ok(Cow::Owned(AuditUser::new(&user.name, origin)))
             }
             (None, None) => forbidden(format!(
-                "{peer} is a node, not a user: present the certificate of a user"
+                "{peer} is a node, not a user: present a user certificate"
             )),
             (Some(_), Some(user)) => forbidden(format!(
-                "{peer} cannot speak for {}: only nodes can",
+                "{peer} cannot act on behalf of {}: only nodes can do that",
                 user.name
             )),
         }
@@ -211,7 +211,7 @@ impl CallLog {
             tracing::warn!(
                 %client,
                 call = number.0,
-                "a call took {} ms: {} until the namespace took it, {} there, {} until the answer could leave: {event}{left_out}",
+                "a call took {} ms ({} ms queued, {} ms in the namespace, {} ms waiting to respond): {event}{left_out}",
                 now.ms_since(arrived),
                 began.ms_since(arrived),
                 done.ms_since(began),

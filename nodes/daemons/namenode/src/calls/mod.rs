@@ -1,4 +1,6 @@
-//! The table of calls that have arrived and have not been answered yet.
+//! Tracks calls from arrival to response: fair sharing, group lookup, logging, and block tokens.
+//!
+//! This file defines the table of calls that are waiting for a response.
 
 pub(crate) mod awaiting_role;
 pub(crate) mod fair_share;
@@ -130,7 +132,11 @@ impl Calls {
         if let Some(destination) = self.destinations.borrow_mut().get_mut(&shard) {
             return destination.answers.push((after, answered));
         }
-        debug_assert_eq!(after, TxId(0), "the namesystem holds these answers back");
+        debug_assert_eq!(
+            after,
+            TxId(0),
+            "the namesystem holds back these responses itself"
+        );
         let wake = self.sender.send(env, answered);
         if !wake.is_noop() {
             self.wakes.borrow_mut().push(wake);

@@ -79,8 +79,8 @@ impl Tokens {
     }
 
     /// Signs the tokens in a response for this user. Writers get write tokens and readers get read
-    /// tokens. `requested_block` is the block if the call requested a new generation stamp or an additional
-    /// DataNode, and zero otherwise.
+    /// tokens. `requested_block` is the block if the call requested a new generation stamp or an
+    /// additional DataNode, and zero otherwise.
     pub(crate) fn sign<E: Clock + Random>(
         &self,
         env: &E,

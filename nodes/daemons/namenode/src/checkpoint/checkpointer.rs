@@ -81,11 +81,11 @@ async fn save<E: Env>(node: &Rc<Node<E>>) {
     match saved {
         Ok(Saved::Published(txid)) => policy.handle_saved(now, txid),
         Ok(Saved::Cancelled) => {
-            tracing::info!("the checkpoint was cancelled: this is a standby no more");
+            tracing::info!("checkpoint canceled: this NameNode is no longer a standby");
             policy.handle_cancelled();
         }
         Err(fault) => {
-            tracing::warn!("no checkpoint: {fault}");
+            tracing::warn!("checkpoint failed: {fault}");
             policy.handle_save_failed(now);
         }
     }

@@ -1,4 +1,4 @@
-//! Loads the newest image at startup and saves new images.
+//! Loads the newest image at startup, and saves checkpoints and the rollback image.
 //!
 //! Each section of the container holds namesystem chunks. The container does not preserve chunk
 //! boundaries, so each chunk is prefixed with its length (`u32`, little-endian). Section 0 holds
@@ -62,7 +62,7 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<(Namesystem, LogD
         return Ok((empty, LogDigest::default()));
     };
     for skipped in &found.skipped {
-        tracing::error!("image {} is passed over: {}", skipped.txid, skipped.error);
+        tracing::error!("skipping image {}: {}", skipped.txid, skipped.error);
     }
     let (loaded, digest) = found.image?;
     tracing::info!("image {} loaded", loaded.txid());
@@ -125,7 +125,9 @@ async fn read<D: Disk>(
         let of = piece.as_ref().map(|(id, _)| *id);
         if of != at && !pending.is_empty() {
             let section = at.and_then(section_of);
-            return Err(broken(format!("section {section:?} ends inside a chunk")));
+            return Err(broken(format!(
+                "section {section:?} ends in the middle of a chunk"
+            )));
         }
         at = of;
         let Some((id, piece)) = piece else { break };
@@ -141,7 +143,7 @@ async fn read<D: Disk>(
             let length = u32::from_le_bytes(pending[..4].try_into().expect("four bytes")) as usize;
             if length > CHUNK_MAX {
                 return Err(broken(format!(
-                    "a chunk of {length} bytes is over the cap of {CHUNK_MAX}"
+                    "a chunk of {length} bytes exceeds the limit of {CHUNK_MAX}"
                 )));
             }
             if pending.len() < 4 + length {
@@ -160,7 +162,7 @@ async fn read<D: Disk>(
     let digest: [u8; 16] = log
         .as_ref()
         .try_into()
-        .map_err(|_| broken("the journal's digest is not 16 bytes".into()))?;
+        .map_err(|_| broken("the journal digest is not 16 bytes long".into()))?;
     let loaded = loading.finish().await;
     let loaded = loaded.map_err(|error| broken(error.to_string()))?;
     Ok((loaded, LogDigest(digest)))
@@ -179,7 +181,7 @@ fn section_of(id: SectionId) -> Option<Section> {
 pub(crate) async fn save_namespace<E: Env>(node: Rc<Node<E>>) -> Result<TxId, Fault> {
     if node.images.saving.replace(true) {
         return Err(
-            Fault::new(FaultClass::Busy, "an image is being saved already").with_value(1000),
+            Fault::new(FaultClass::Busy, "an image is already being saved").with_value(1000),
         );
     }
     let saved = save(&node).await;
@@ -201,7 +203,7 @@ async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
             )),
             Some(namesystem) if !namesystem.has_caught_up() => Some(Fault::new(
                 FaultClass::Retry,
-                "the journal is not read to its end yet, and an image would lack edits; try again",
+                "the journal has not been fully read yet, so the image would be missing edits; try again",
             )),
             Some(_) => None,
         }
@@ -210,7 +212,11 @@ async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
         return Err(fault);
     }
     let (view, digest) = node.view_with_digest().ok_or_else(|| {
-        Fault::new(FaultClass::Retry, "edits wait for the journal; try again").with_value(100)
+        Fault::new(
+            FaultClass::Retry,
+            "edits are waiting to be written to the journal; try again",
+        )
+        .with_value(100)
     })?;
     let txid = view.txid();
     let losses = node.edit_log.losses();
@@ -237,7 +243,7 @@ pub(crate) async fn until_committed<E: Env>(
         if node.edit_log.losses() != losses {
             return Err(Fault::new(
                 FaultClass::Retry,
-                "the edits it would hold were discarded with the active role; try again",
+                "the image's edits were discarded when the NameNode lost the active role; try again",
             ));
         }
         let reached = node
@@ -280,7 +286,7 @@ pub(crate) async fn save_standby<E: Env>(
     if node.images.saving.replace(true) {
         return Err(Fault::new(
             FaultClass::Busy,
-            "an image is being saved already",
+            "an image is already being saved",
         ));
     }
     let saved = match node.view_with_digest() {
@@ -369,7 +375,7 @@ pub(crate) async fn fill<E: Env>(
             current = Some(section);
         }
         if section.is_side() || !chunk.is_empty() {
-            let length = u32::try_from(chunk.len()).expect("chunks are far below 4 GiB");
+            let length = u32::try_from(chunk.len()).expect("chunks are much smaller than 4 GiB");
             writer
                 .write(bytes::Bytes::copy_from_slice(&length.to_le_bytes()))
                 .await?;

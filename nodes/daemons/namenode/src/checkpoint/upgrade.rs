@@ -39,7 +39,7 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
             write(&node, snapshot).await;
         }
         if let Err(error) = follow(&node).await {
-            tracing::error!("the files of a rolling upgrade: {error}; trying again");
+            tracing::error!("cannot update the rolling upgrade's files: {error}; retrying");
         }
         let has_failed = node.upgrade.snapshot.borrow().is_some();
         let pause_ms = if has_failed { RETRY_MS } else { POLL_MS };
@@ -58,7 +58,7 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
     let txid = view.txid();
     if node.upgrade.committed.get() != Some((txid, losses)) {
         if let Err(fault) = until_committed(node, txid, losses).await {
-            tracing::warn!("the namespace at txid {txid} is no image for a rollback: {fault}");
+            tracing::warn!("cannot use the namespace at txid {txid} as a rollback image: {fault}");
             return forget(node, txid, losses);
         }
         node.upgrade.committed.set(Some((txid, losses)));
@@ -80,7 +80,7 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
     match written.await {
         Ok(Saved::Published(_)) => {
             tracing::info!(
-                "the rolling upgrade that began at txid {txid} can go back to its image"
+                "saved the rollback image for the rolling upgrade that started at txid {txid}"
             );
             node.upgrade.image.set(Some(txid));
             // The upgrade may have been finalized in the meantime.
@@ -90,11 +90,11 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
         Ok(Saved::Cancelled) => unreachable!("`stop` is always false"),
         // Keep the snapshot so that the write is retried.
         Err(error) => {
-            tracing::error!("no image for a rollback: {error}");
+            tracing::error!("cannot write the rollback image: {error}");
             // Remove the partial file. If the disk is full, other writes need the space.
             let unfinished = dir.join(rollback_ckpt_name(txid));
             if let Err(error) = disk.remove_file(&unfinished).await {
-                tracing::debug!("what was written of it stays: {error}");
+                tracing::debug!("cannot remove the partial rollback image: {error}");
             }
         }
     }
@@ -146,7 +146,7 @@ async fn follow<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
         let written = identity::replace(disk, &node.config.dir, info, version).await;
         written.map_err(|error| error.to_string())?;
         node.upgrade.stored.set(Some(version));
-        tracing::info!("the namespace is stored in format version {version} from now on");
+        tracing::info!("the namespace now uses format version {version}");
     }
     node.upgrade.known.set(Some((version, upgrade)));
     Ok(())
@@ -184,7 +184,10 @@ fn prepare<E: Env>(node: &Rc<Node<E>>, shard: u16, responder: Responder<AdminPro
     let state = node.namesystem.borrow().as_ref().map(Namesystem::state);
     let has_room = journal.digest_of_all(now).is_some() && journal.read(Writer::can_append);
     if state == Some(HaState::Active) && !has_room {
-        let fault = Fault::new(FaultClass::Retry, "edits wait for the journal; try again");
+        let fault = Fault::new(
+            FaultClass::Retry,
+            "edits are waiting to be written to the journal; try again",
+        );
         return responder.answer(Err(fault.with_value(100)));
     }
     let action = UpgradeAction::Prepare;
@@ -197,7 +200,9 @@ fn prepare<E: Env>(node: &Rc<Node<E>>, shard: u16, responder: Responder<AdminPro
             Some(digest) => node.upgrade.save(view, digest, node.edit_log.losses()),
             // The writer had room for this edit, so another NameNode must have taken over since. If
             // the edit is committed anyway, every NameNode will find it in the journal.
-            None => tracing::warn!("no image for a rollback: the journal takes no more edits"),
+            None => tracing::warn!(
+                "cannot write the rollback image: the journal is no longer accepting edits"
+            ),
         }
     }
 }
@@ -207,7 +212,7 @@ async fn status<E: Env>(node: &Rc<Node<E>>) -> Result<Response, Fault> {
         let slot = node.namesystem.borrow();
         let namesystem = slot.as_ref().ok_or_else(|| node.starting())?;
         if namesystem.settled_format().is_none() {
-            let reason = "a change of the rolling upgrade is not committed yet; try again";
+            let reason = "a change to the rolling upgrade is not committed yet; try again";
             return Err(Fault::new(FaultClass::Retry, reason).with_value(100));
         }
         namesystem.upgrade_status()

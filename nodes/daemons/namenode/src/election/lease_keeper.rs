@@ -123,7 +123,7 @@ async fn make_call<E: Env>(keeper: Rc<Keeper<E>>, call: Output) {
                 Err(reason) => controller.handle_peer_failed(now, &peer, id, &reason),
             }
         }
-        order => unreachable!("`next_call` gives calls only: {order:?}"),
+        order => unreachable!("`next_call` only returns calls: {order:?}"),
     }
 }
 
@@ -150,7 +150,7 @@ async fn ask<E: Env>(
         Some(Ok(response)) => Ok(Ok(response)),
         Some(Err(CallError::Fault(fault))) => Ok(Err(fault)),
         Some(Err(error)) => Err(error.to_string()),
-        None => Err(format!("no answer within {} ms", keeper.ttl_ms)),
+        None => Err(format!("no response within {} ms", keeper.ttl_ms)),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Decides which NameNode is active: the failover controller, and the thread that renews the lease.
+//! Elects the active NameNode: the failover controller, and the thread that renews the lease.
 
 pub(crate) mod active_role;
 pub(crate) mod controller;

@@ -46,7 +46,7 @@ pub(crate) async fn run<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
                 tracing::debug!("connected to NameNode {}", member.name);
                 *peer.client.borrow_mut() = Some(client);
                 let error = driver.await;
-                tracing::info!("lost NameNode {}: {error}", member.name);
+                tracing::info!("lost the connection to NameNode {}: {error}", member.name);
                 *peer.client.borrow_mut() = None;
             }
             Err(error) => tracing::debug!("NameNode {}: {error}", member.name),
@@ -66,7 +66,7 @@ async fn check_identity<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
     let same = (own.namespace_id, &own.cluster_id) == (theirs.namespace_id, &theirs.cluster_id);
     let reason = (!same).then(|| {
         format!(
-            "{} at {} is of cluster {}, namespace {}; this is {}, {}: the configuration names NameNodes of two clusters",
+            "{} at {} belongs to cluster {}, namespace {}, but this NameNode belongs to cluster {}, namespace {}: the configuration lists NameNodes from two clusters",
             member.name,
             member.address,
             theirs.cluster_id,
@@ -90,7 +90,7 @@ pub(crate) async fn ask(
     let peer = peers
         .iter()
         .find(|peer| peer.member.name == name)
-        .expect("the controller knows the peers of the configuration");
+        .expect("the controller only calls configured peers");
     let client = peer.client.borrow().clone();
     let Some(client) = client else {
         let foreign = peer.foreign.borrow().clone();

@@ -22,7 +22,7 @@ fn path_of(dir: &Path, name: &str) -> Result<PathBuf, Fault> {
         Err(Fault::new(
             FaultClass::InvalidArgument,
             format!(
-                "`{name}': metasave writes to the NameNode's log directory; give the name of a file there that is no audit log"
+                "`{name}': metasave writes to the NameNode's log directory; specify a plain file name that is not an audit log"
             ),
         ))
     }

@@ -1,4 +1,4 @@
-//! Where calls come in: QUIC listeners, and the in-process entry point for the Hadoop front ends.
+//! Accepts calls over QUIC and from the Hadoop front ends, and delivers them to the namespace.
 
 pub(crate) mod client_calls;
 pub(crate) mod local;

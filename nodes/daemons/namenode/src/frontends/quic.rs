@@ -220,7 +220,7 @@ async fn send_answers<E: Env>(env: E, shard: Arc<NetworkShard>) {
     let mut answers = Vec::new();
     while shard.outbox.take(&mut answers).await {
         let sender = shard.sender.get();
-        let sender = sender.expect("set before the first answer");
+        let sender = sender.expect("the sender is set before the first response");
         // The tasks that write to the streams run on this thread, after this task.
         for answered in answers.drain(..) {
             drop(sender.send(&env, answered));
@@ -245,7 +245,7 @@ async fn next_stream<E: Env>(
         let incoming = match accept(conn).await {
             Ok(incoming) => incoming,
             Err(error) => {
-                tracing::debug!("connection of {} ended: {error}", conn.peer());
+                tracing::debug!("connection from {} closed: {error}", conn.peer());
                 return None;
             }
         };

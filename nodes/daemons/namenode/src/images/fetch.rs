@@ -70,7 +70,7 @@ async fn serve_one<E: Env, C: Conn>(images: &Rc<Images<E>>, stream: ReadResponde
                 sender.finish();
             }
         }
-        Err(error) => tracing::debug!("an image was not fetched to its end: {error:?}"),
+        Err(error) => tracing::debug!("an image fetch did not complete: {error:?}"),
     }
 }
 
@@ -126,7 +126,7 @@ async fn choose<E: Env>(
         return Err(Fault::new(
             FaultClass::InvalidArgument,
             format!(
-                "image {} has {} bytes, not {}",
+                "image {} has only {} bytes, but offset {} was requested",
                 image.info().txid,
                 image.info().length,
                 request.offset
@@ -250,7 +250,7 @@ async fn fetch<E: Env>(
         }
         match attempt_fetch(env, dir, from, namespace_id, txid, &mut partial).await {
             Ok(Some(fetched)) => return Ok(fetched),
-            Ok(None) => reason = "the stream broke off".into(),
+            Ok(None) => reason = "the stream ended prematurely".into(),
             Err(CallError::Fault(fault)) if !fault.is_retriable() => {
                 if let Some((_, copy)) = partial.take() {
                     // A failure to remove the partial file must not mask the original error.
@@ -268,7 +268,7 @@ async fn fetch<E: Env>(
                 reason = error.to_string();
             }
         }
-        tracing::warn!("fetching an image from {}: {reason}", from.name);
+        tracing::warn!("failed to fetch an image from {}: {reason}", from.name);
     }
     if let Some((_, copy)) = partial.take() {
         let _ = copy.abort().await;
@@ -323,7 +323,7 @@ async fn attempt_fetch<E: Env>(
     match partial {
         Some((begun, _)) if *begun == offer => {}
         Some(_) => {
-            let reason = format!("image {} is another one now", offer.txid);
+            let reason = format!("image {} changed during the transfer", offer.txid);
             return Err(CallError::Fault(Fault::new(FaultClass::Corrupt, reason)));
         }
         None => {
@@ -334,12 +334,12 @@ async fn attempt_fetch<E: Env>(
             *partial = Some((offer.clone(), copy));
         }
     }
-    let (_, copy) = partial.as_mut().expect("begun above");
+    let (_, copy) = partial.as_mut().expect("set above");
     let taken = transfer::take(env, &mut frames, copy, &offer).await;
     if !taken.map_err(CallError::Fault)? {
         return Ok(None);
     }
-    let (_, copy) = partial.take().expect("begun above");
+    let (_, copy) = partial.take().expect("set above");
     copy.finish(reply.info.namespace_id, offer.digest.to_le_bytes())
         .await
         .map_err(|error| {

@@ -75,7 +75,7 @@ impl<C: Compute> ImageLoading<C> {
     /// Collects results until at most `limit` work items are in flight.
     async fn take_until(&mut self, limit: usize) -> Result<(), ImageError> {
         while self.in_flight.len() > limit {
-            let done = self.in_flight.next().await.expect("some are under way");
+            let done = self.in_flight.next().await.expect("work is in flight");
             self.loader.take(done)?;
         }
         Ok(())
@@ -95,7 +95,7 @@ pub async fn namesystem_of<C: Compute>(
     for sorting in namesystem.take_sorting() {
         in_flight.push_back(compute.compute(move || sorting.run()));
         if in_flight.len() >= IN_FLIGHT_PER_CORE * compute.parallelism() {
-            let sorted = in_flight.next().await.expect("one was begun");
+            let sorted = in_flight.next().await.expect("work is in flight");
             namesystem.handle_sorted(sorted);
         }
     }

@@ -1,4 +1,6 @@
-//! A NameNode's image directory, in-progress image transfers, and checkpoint policy.
+//! Stores, encodes, and decodes image files, and transfers them between NameNodes.
+//!
+//! This file holds the image directory, the transfers in progress, and the checkpoint policy.
 
 pub(crate) mod fetch;
 pub(crate) mod loading;

@@ -133,7 +133,7 @@ mod tests {
             encoded.push(chunk);
         }
         let expected: Vec<_> = ImageSource::new(namesystem.view()).collect();
-        assert!(encoded == expected, "other chunks, or in another order");
+        assert!(encoded == expected, "the chunks differ or are out of order");
         assert!(cores.0.get() > 20, "{} pieces", cores.0.get());
     }
 }

@@ -344,7 +344,7 @@ fn crash_during_upload_leaves_no_partial_image() {
                     assert_eq!(outcome, UploadOutcome::HasOne(TxId(12)));
                 }
                 if sender && ms == 1_500 {
-                    assert!(seconds < 2, "it started over: {seconds} s");
+                    assert!(seconds < 2, "the upload started over and took {seconds} s");
                 }
                 assert_eq!(pair.found(pair.there), [12]);
             }
@@ -552,7 +552,11 @@ fn bootstrap_copies_identity_and_image_or_changes_nothing() {
         bootstrap(&pair, true),
         Err(BootstrapError::NoNamenode { .. })
     ));
-    assert_eq!(identity(&pair), Some(info(7)), "nothing was touched");
+    assert_eq!(
+        identity(&pair),
+        Some(info(7)),
+        "the directory should be unchanged"
+    );
 }
 
 /// Any section that is truncated but has valid checksums is reported as `BrokenImage`. A flipped

@@ -71,9 +71,10 @@ pub(crate) async fn unless<T>(
     }
 }
 
-/// Returns the rate in bytes per second for a checkpoint image of `length` bytes, capped at `limit`.
-/// The work is spread over a small fraction of the checkpoint period, so that it does not slow down
-/// the active NameNode's clients or other processes on the standby's host. 0 means no limit.
+/// Returns the rate in bytes per second for a checkpoint image of `length` bytes, capped at
+/// `limit`. The work is spread over a small fraction of the checkpoint period, so that it does not
+/// slow down the active NameNode's clients or other processes on the standby's host. 0 means no
+/// limit.
 pub(crate) fn gentle_rate(length: u64, period_ms: u64, limit: u64) -> u64 {
     let spread_ms = (period_ms / SPREAD).max(1);
     let even = length.saturating_mul(1_000) / spread_ms;
@@ -214,10 +215,7 @@ pub(crate) fn check_offer(offer: &ImageOffer) -> Result<(), Fault> {
     } else {
         Err(Fault::new(
             FaultClass::BadRequest,
-            format!(
-                "an image of txid {} and {length} bytes cannot be",
-                offer.txid
-            ),
+            format!("invalid image offer: txid {}, {length} bytes", offer.txid),
         ))
     }
 }
@@ -238,11 +236,17 @@ pub(crate) async fn take<E: Env, C: Conn, D: Disk>(
             Some(Ok(Some(frame))) => frame,
             Some(Ok(None)) => return Ok(false),
             Some(Err(error)) => {
-                tracing::debug!("image {} broke off: {error}", offer.txid);
+                tracing::debug!(
+                    "the transfer of image {} was interrupted: {error}",
+                    offer.txid
+                );
                 return Ok(false);
             }
             None => {
-                tracing::warn!("nothing of image {} came for {SILENCE_MS} ms", offer.txid);
+                tracing::warn!(
+                    "received no data for image {} in {SILENCE_MS} ms",
+                    offer.txid
+                );
                 return Ok(false);
             }
         };
@@ -254,15 +258,16 @@ pub(crate) async fn take<E: Env, C: Conn, D: Disk>(
                 return Ok(true);
             }
             FrameKind::Abort => {
-                let fault = hadal_proto::decode(frame.aux, frames.version())
-                    .unwrap_or_else(|_| Fault::new(FaultClass::Retry, "the sender gave up"));
+                let fault = hadal_proto::decode(frame.aux, frames.version()).unwrap_or_else(|_| {
+                    Fault::new(FaultClass::Retry, "the sender aborted the transfer")
+                });
                 return Err(fault);
             }
             FrameKind::Finish | FrameKind::Flush | FrameKind::Sync => {
                 return Err(Fault::new(
                     FaultClass::BadRequest,
                     format!(
-                        "{:?} at {} does not end an image of {} bytes of which {} arrived",
+                        "unexpected {:?} frame at offset {} in an image of {} bytes, of which {} have arrived",
                         head.kind,
                         head.offset,
                         offer.length,
@@ -284,7 +289,7 @@ async fn take_data<D: Disk>(
         return Err(Fault::new(
             FaultClass::BadRequest,
             format!(
-                "{length} bytes at {} do not follow {} of {}",
+                "unexpected frame of {length} bytes at offset {}: received {} of {} bytes so far",
                 frame.head.offset,
                 copy.offset(),
                 offer.length
@@ -299,7 +304,7 @@ async fn take_data<D: Disk>(
         return Err(Fault::new(
             FaultClass::Corrupt,
             format!(
-                "image {} arrived damaged at byte {}",
+                "image {} was corrupted in transit at byte {}",
                 offer.txid, frame.head.offset
             ),
         ));

@@ -41,7 +41,7 @@ pub(crate) async fn upload<E: Env>(
             FaultClass::AlreadyExists => UploadOutcome::HasOne(TxId(fault.value)),
             FaultClass::Busy => UploadOutcome::Later(fault.value),
             _ => {
-                tracing::warn!("{} refuses image {txid}: {fault}", peer.name);
+                tracing::warn!("{} rejected image {txid}: {fault}", peer.name);
                 UploadOutcome::Failed
             }
         },
@@ -87,9 +87,9 @@ async fn try_upload<E: Env>(
     let mut next_ack = async |limit_ms: u64| -> Result<Ack, Failure> {
         let mut late = pin!(env.sleep_until(env.now().after_ms(limit_ms)));
         match unless(&mut late, acks.next()).await {
-            None => Err(Failure::Broken(format!("no answer within {limit_ms} ms"))),
+            None => Err(Failure::Broken(format!("no response within {limit_ms} ms"))),
             Some(Err(error)) => Err(broken(error)),
-            Some(Ok(None)) => Err(broken("it ended the stream")),
+            Some(Ok(None)) => Err(broken("the receiver closed the stream")),
             Some(Ok(Some(Ack {
                 fault: Some(fault), ..
             }))) => Err(Failure::Refused(fault)),
@@ -100,7 +100,7 @@ async fn try_upload<E: Env>(
     let start = next_ack(RESPONSE_TIMEOUT_MS).await?;
     if start.sequence.is_some() || start.offset > length {
         return Err(broken(
-            "it answered with something else than where to start",
+            "the receiver did not respond with a valid start offset",
         ));
     }
     let rate = images.gentle_rate(length);
@@ -113,7 +113,7 @@ async fn try_upload<E: Env>(
         Err(SendError::Stopped) => return Err(Failure::Stopped),
         Err(SendError::Stalled) => {
             return Err(Failure::Broken(format!(
-                "it took nothing for {} ms",
+                "the receiver accepted no data for {} ms",
                 transfer::STALL_MS
             )));
         }
@@ -128,9 +128,11 @@ async fn try_upload<E: Env>(
     }
     let published = next_ack(PUBLISH_WAIT_MS).await?;
     if published.offset != length {
-        return Err(broken("it published something shorter"));
+        return Err(broken(
+            "the receiver published an image of the wrong length",
+        ));
     }
-    tracing::info!("image {txid} is at {}: {length} bytes", peer.name);
+    tracing::info!("uploaded image {txid} to {}: {length} bytes", peer.name);
     Ok(())
 }
 
@@ -149,7 +151,7 @@ pub(crate) async fn receive<E: Env, C: Conn>(
     let mut arriving = match admitted {
         Ok(arriving) => arriving,
         Err(fault) => {
-            tracing::debug!("an image is refused: {fault}");
+            tracing::debug!("rejected an image: {fault}");
             frames.stop(hadal_quic::code::of(fault.class));
             if acks
                 .send(&Ack::of_stream(0).with_fault(fault))
@@ -170,7 +172,7 @@ pub(crate) async fn receive<E: Env, C: Conn>(
         Ok(None) => return None,
         Ok(Some(offer)) => Ack::of_stream(offer.length),
         Err(fault) => {
-            tracing::warn!("an image could not be taken: {fault}");
+            tracing::warn!("failed to receive an image: {fault}");
             frames.stop(hadal_quic::code::of(fault.class));
             Ack::of_stream(0).with_fault(fault.clone())
         }
@@ -191,7 +193,7 @@ async fn admit<E: Env>(
     if role != Role::Namenode {
         return Err(Fault::new(
             FaultClass::Forbidden,
-            format!("only NameNodes upload images, not a {role}"),
+            format!("only NameNodes may upload images, but the caller has the role {role}"),
         ));
     }
     if !images.ready.get() {
@@ -202,7 +204,7 @@ async fn admit<E: Env>(
         return Err(Fault::new(
             FaultClass::IdentityMismatch,
             format!(
-                "the image is of cluster {}, namespace {}; this is {}, {}",
+                "the image belongs to cluster {}, namespace {}, but this NameNode belongs to cluster {}, namespace {}",
                 header.info.cluster_id,
                 header.info.namespace_id,
                 images.info.cluster_id,
@@ -219,16 +221,16 @@ async fn admit<E: Env>(
     match judged {
         Ok(()) => {}
         Err(Unwanted::HasOne(txid)) => {
-            let reason = format!("there is image {txid} already");
+            let reason = format!("image {txid} already exists");
             return Err(Fault::new(FaultClass::AlreadyExists, reason).with_value(txid.0));
         }
         Err(Unwanted::TooFresh(ms)) => {
-            let reason = "the last image arrived a short while ago";
+            let reason = "another image was received too recently";
             return Err(Fault::new(FaultClass::Busy, reason).with_value(ms));
         }
     }
     if images.receiving.replace(true) {
-        let reason = "another image is arriving";
+        let reason = "another image is being received";
         return Err(Fault::new(FaultClass::Busy, reason).with_value(BUSY_MS));
     }
     let mut arriving = Arriving {
@@ -263,14 +265,16 @@ struct Arriving<E: Env> {
 
 impl<E: Env> Arriving<E> {
     fn partial(&mut self) -> &mut Partial<E> {
-        self.partial.as_mut().expect("until it is finished")
+        self.partial
+            .as_mut()
+            .expect("present until the upload finishes")
     }
 
     async fn abort(&mut self) {
         if let Some(partial) = self.partial.take()
             && let Err(error) = partial.copy.abort().await
         {
-            tracing::debug!("what was received of an image stays: {error}");
+            tracing::debug!("cannot remove the partially received image: {error}");
         }
     }
 
@@ -300,10 +304,10 @@ impl<E: Env> Arriving<E> {
         if offer.txid <= images.policy.borrow().image() {
             self.abort().await;
             let newest = images.policy.borrow().image();
-            let reason = format!("there is image {newest} already");
+            let reason = format!("image {newest} already exists");
             return Err(Fault::new(FaultClass::AlreadyExists, reason).with_value(newest.0));
         }
-        let partial = self.partial.take().expect("taken above");
+        let partial = self.partial.take().expect("checked above");
         publish(&images, partial.copy, &offer)
             .await
             .map_err(|error| {
@@ -317,7 +321,7 @@ impl<E: Env> Arriving<E> {
         let now = images.env.now();
         images.policy.borrow_mut().handle_received(now, offer.txid);
         images.wake.notify();
-        tracing::info!("image {} arrived: {} bytes", offer.txid, offer.length);
+        tracing::info!("received image {}: {} bytes", offer.txid, offer.length);
         Ok(Some(offer))
     }
 }

@@ -174,7 +174,7 @@ impl Drop for Watch<'_> {
 
 fn no_majority(silent: &str) -> Fault {
     let message = format!(
-        "no majority of JournalNodes answers: waiting for {silent}; what was acknowledged is safe, writes go on by themselves when a majority is back"
+        "no majority of JournalNodes is responding: waiting for {silent}; acknowledged edits are safe, and writes will resume automatically when a majority is back"
     );
     Fault::new(FaultClass::JournalUnavailable, message)
 }

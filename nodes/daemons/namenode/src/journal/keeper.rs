@@ -125,7 +125,7 @@ fn execute<E: Env>(keeper: &Rc<Running<E>>, output: Output) {
             keeper.links[jn].push(&keeper.env, stream, TracedHead { head, traces }, records);
         }
         Output::CloseStream { jn, stream } => keeper.links[jn].close_stream(stream),
-        Output::Event(event) => unreachable!("events are for the role loop: {event:?}"),
+        Output::Event(event) => unreachable!("events go to the role loop: {event:?}"),
     }
 }
 

@@ -191,7 +191,7 @@ async fn read_acks<C: Conn>(acks: &mut AckReceiver<C>, mut on_ack: impl FnMut(&A
     loop {
         match acks.next().await {
             Ok(Some(ack)) => on_ack(&ack),
-            Ok(None) => return "ended by the JournalNode".into(),
+            Ok(None) => return "closed by the JournalNode".into(),
             Err(error) => return error.to_string(),
         }
     }

@@ -1,4 +1,4 @@
-//! The edit log and the connections to whatever stores it: JournalNodes or a shared directory.
+//! Writes the edit log to the JournalNodes or to a shared directory.
 
 pub(crate) mod edit_log;
 pub(crate) mod keeper;

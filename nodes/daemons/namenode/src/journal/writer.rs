@@ -38,7 +38,8 @@ struct WriterState {
 }
 
 /// The state that the namespace thread accesses on every turn. It has separate locks, so that
-/// thread never waits while edits are being framed. Code that needs both must lock [`WriterState`] first.
+/// thread never waits while edits are being framed. Code that needs both must lock [`WriterState`]
+/// first.
 #[derive(Default)]
 struct Front {
     /// Submitted groups of encoded edits, each with its first txid.
@@ -280,13 +281,13 @@ impl WriterState {
             .map(|(_, record)| record)
             .collect();
         let batch = Batch::frame(self.writer.epoch(), first, self.digest.0, &records)
-            .expect("edits are numbered without gaps and far below the cap of a record");
+            .expect("edits have consecutive txids and are far below the record size limit");
         self.digest = LogDigest(batch.digest());
         let appended = self.writer.append(
             now,
             EditBatch {
                 first,
-                count: u32::try_from(count).expect("a batch is capped"),
+                count: u32::try_from(count).expect("the batch size is capped"),
                 records: batch.bytes().clone(),
                 digest_end: self.digest,
             },
@@ -296,7 +297,7 @@ impl WriterState {
             // The role was lost. An event notifies the role loop, which drops the tree containing
             // these edits.
             Err(AppendError::NotWriting) => return false,
-            Err(error) => unreachable!("asked before whether it can take edits: {error}"),
+            Err(error) => unreachable!("`can_append` was checked above: {error}"),
         }
         true
     }

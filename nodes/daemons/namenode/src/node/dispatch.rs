@@ -211,7 +211,7 @@ impl<E: Env> Node<E> {
         Fault::new(
             FaultClass::Standby,
             format!(
-                "{} holds no active lease at the moment; ask the active NameNode",
+                "{} does not currently hold the active lease; try the active NameNode",
                 self.config.name
             ),
         )
@@ -254,7 +254,7 @@ impl<E: Env> Node<E> {
                 let outcome = outcome.map(|response| self.with_journal(response));
                 Answered::Admin(responder, outcome)
             }
-            _ => unreachable!("an answer is of the protocol its call came in"),
+            _ => unreachable!("a response uses the same protocol as its call"),
         };
         self.calls.send(&self.env, shard, after, answered);
     }

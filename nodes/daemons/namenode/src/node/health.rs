@@ -40,7 +40,7 @@ impl<E: Env> Node<E> {
         } else if !namesystem.blocks().ready_to_become_active() {
             // Without these reports, an active NameNode would consider blocks missing. A handover
             // waits for them. An election does not, because no NameNode is serving at that point.
-            "storages of live DataNodes have not reported to it yet".into()
+            "some storages on live DataNodes have not reported to it yet".into()
         } else {
             String::new()
         };

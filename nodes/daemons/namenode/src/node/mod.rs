@@ -1,4 +1,6 @@
-//! The state that all tasks on the NameNode's first shard share.
+//! The core of the first shard: its state, call dispatch, and the turn that executes all outputs.
+//!
+//! This file defines the state that all tasks on that shard share.
 
 pub(crate) mod dispatch;
 pub(crate) mod election;

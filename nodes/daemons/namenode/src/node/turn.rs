@@ -48,7 +48,7 @@ impl<E: Env> Node<E> {
             }
             NamesystemOutput::RollSegment { .. } => {
                 if let Err(error) = self.edit_log.writer.roll(self.env.now()) {
-                    tracing::warn!("rolling the edit log: {error}");
+                    tracing::warn!("cannot roll the edit log: {error}");
                 }
             }
             NamesystemOutput::Reply {
@@ -111,7 +111,7 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
             tracing::error!("DataNode {name} reports: {message}");
         }
         NamesystemEvent::RepliesFailed { count } => {
-            tracing::warn!("{count} calls failed: the active role is lost")
+            tracing::warn!("{count} calls failed because this NameNode lost the active role")
         }
         NamesystemEvent::InventedReplicas {
             block,
@@ -119,7 +119,7 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
         } => {
             if let Some(left_out) = limit.admit(now) {
                 tracing::warn!(
-                    "DataNodes have replicas that no NameNode asked for, up to {block} and generation stamp {generation_stamp}: a client made them, as cluster.block_tokens is off. They are kept for a week{left_out}"
+                    "DataNodes have replicas that no NameNode allocated, up to {block} and generation stamp {generation_stamp}: a client was able to create them because cluster.block_tokens is off. They are kept for a week{left_out}"
                 );
             }
         }
@@ -138,7 +138,7 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
             tracing::error!("{message}")
         }
         NamesystemEvent::Block(BlockEvent::Refused { name, reason }) => {
-            tracing::warn!("DataNode {name} is refused: {reason}");
+            tracing::warn!("rejected DataNode {name}: {reason}");
         }
         other => tracing::info!("{other:?}"),
     }

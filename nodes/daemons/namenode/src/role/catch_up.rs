@@ -49,7 +49,7 @@ pub(crate) async fn catch_up<E: Env>(
                 asked.join("; ")
             }
             Err(error @ ReadError::DigestDiffers { .. }) => {
-                panic!("the applied log is not the recovered one: {error}")
+                panic!("the applied log differs from the recovered log: {error}")
             }
         };
         if applied(node) > before {
@@ -97,7 +97,7 @@ async fn pass<E: Env>(
             }
         }
         let answered = calls.next().await;
-        let (jn, outcome) = answered.expect("a pass that is not over waits for an answer");
+        let (jn, outcome) = answered.expect("an unfinished pass has an outstanding call");
         reader.handle_reply(jn, outcome);
     }
 }
@@ -124,7 +124,7 @@ async fn ask<E: Env>(
     let deadline = node.env.now().after_ms(limit_ms);
     let answer = until(&node.env, deadline, answer).await;
     let late = || {
-        let message = format!("no answer within {limit_ms} ms");
+        let message = format!("no response within {limit_ms} ms");
         Err(Fault::new(FaultClass::Retry, message))
     };
     (jn, answer.unwrap_or_else(late))
@@ -139,11 +139,11 @@ pub(crate) fn apply<E: Env>(
     let all = edits.records.clone();
     let mut records = Records::new(edits.records);
     while let Some(record) = records.next() {
-        let record = record.expect("it is verified");
+        let record = record.expect("the records have been verified");
         if let Some(view) = apply_record(node, record.txid, record.op)? {
             let so_far = all.slice(..all.len() - records.left());
             let verified = log_digest(edits.digest_before, edits.first, &so_far);
-            let (_, digest) = verified.expect("it is verified");
+            let (_, digest) = verified.expect("the records have been verified");
             node.upgrade.save(view, digest, node.edit_log.losses());
         }
     }
@@ -166,7 +166,9 @@ fn apply_record<E: Env>(
             source,
         })?;
     let mut slot = node.namesystem.borrow_mut();
-    let namesystem = slot.as_mut().expect("loaded before it follows the journal");
+    let namesystem = slot
+        .as_mut()
+        .expect("the namespace is loaded before the journal is replayed");
     namesystem.replay(node.env.now(), txid, &edit);
     Ok(namesystem.take_rollback_view())
 }

@@ -37,14 +37,14 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, jn: Jn) {
             node.kick();
         }
         Change::Lost(error) => {
-            tracing::warn!("lost JournalNode {}: {error}", peer.name);
+            tracing::warn!("lost the connection to JournalNode {}: {error}", peer.name);
             node.kick();
         }
         Change::Unreachable(error) => {
             let is_untrusted = error.kind == NetErrorKind::Untrusted;
             if logged != Some(is_untrusted) {
                 let (name, address) = (&peer.name, peer.address);
-                tracing::warn!("JournalNode {name} at {address} cannot be reached: {error}");
+                tracing::warn!("cannot connect to JournalNode {name} at {address}: {error}");
                 logged = Some(is_untrusted);
             }
         }
@@ -77,22 +77,22 @@ async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     let foreign = other.map(|info| {
         let name = &node.config.journalnodes[jn].name;
         if is_outdated {
-            return format!("JournalNode {name} holds what came after a rollback");
+            return format!("JournalNode {name} holds the history from after a rollback");
         }
         let (id, cluster) = (info.namespace_id, info.cluster_id);
         format!("JournalNode {name} holds namespace {id} of cluster {cluster}")
     });
     if let Some(what) = &foreign {
-        tracing::error!("{what}, but {dir} namespace {id} of cluster {cluster}");
+        tracing::error!("{what}, but {dir} holds namespace {id} of cluster {cluster}");
     }
     if let Some(foreign) = node.edit_log.note_foreign(jn, foreign) {
         let text = if is_outdated {
             format!(
-                "{dir} holds what was given up when a rolling upgrade was taken back ({foreign}): run `hadal namenode -bootstrapStandby -force` for this NameNode, then start it again"
+                "{dir} holds state that was discarded when a rolling upgrade was rolled back ({foreign}): run `hadal namenode -bootstrapStandby -force` for this NameNode, then restart it"
             )
         } else {
             format!(
-                "{dir} holds namespace {id} of cluster {cluster}, but {foreign}: configure the JournalNodes of its cluster, or give this NameNode the directory of theirs (`hadal namenode -bootstrapStandby -force` fetches it from another NameNode)"
+                "{dir} holds namespace {id} of cluster {cluster}, but {foreign}: either configure the JournalNodes of this directory's cluster, or give this NameNode a directory from their cluster (`hadal namenode -bootstrapStandby -force` fetches one from another NameNode)"
             )
         };
         node.env.stop(crate::error::EXIT_REFUSED, &text);

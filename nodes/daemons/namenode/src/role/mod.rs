@@ -72,7 +72,7 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunErr
     }
     match (node.config.hosts)() {
         Ok(hosts) => namesystem.set_hosts(node.env.now(), hosts),
-        Err(why) => tracing::error!("include and exclude lists are not read: {why}"),
+        Err(why) => tracing::error!("cannot read the include and exclude lists: {why}"),
     }
     tracing::info!("namespace loaded at txid {}", namesystem.applied());
     *node.namesystem.borrow_mut() = Some(namesystem);
@@ -102,7 +102,7 @@ async fn follow_then_serve<E: Env>(
                 Err(mismatch @ (RunError::Gap { .. } | RunError::JournalBehind { .. })),
                 _,
             )) if !node.config.peers.is_empty() => {
-                tracing::error!("not active in epoch {epoch}: {mismatch}");
+                tracing::error!("cannot become active in epoch {epoch}: {mismatch}");
                 claim_failed(node, &mismatch.to_string());
                 return Ok(Tree::Clean);
             }
@@ -111,7 +111,7 @@ async fn follow_then_serve<E: Env>(
         }
     };
     if let Some(reason) = stopped_because {
-        tracing::warn!("claim of epoch {epoch} given up while catching up: {reason}");
+        tracing::warn!("abandoned the claim of epoch {epoch} while catching up: {reason}");
         give_up_claim(node);
         return Ok(Tree::Clean);
     }
@@ -153,9 +153,11 @@ async fn follow_until_claim<E: Env>(
             }
             Order::Follow(state) => {
                 let mut slot = node.namesystem.borrow_mut();
-                let namesystem = slot.as_mut().expect("loaded before it follows");
+                let namesystem = slot
+                    .as_mut()
+                    .expect("the namespace is loaded before following");
                 namesystem.follow_as(node.env.now(), state);
-                tracing::info!("{state} from now on");
+                tracing::info!("transitioned to {state}");
                 node.images.wake.notify();
             }
         }
@@ -194,12 +196,12 @@ pub(crate) async fn claim<E: Env>(node: &Rc<Node<E>>) -> Option<(Epoch, CommitMa
             Some((epoch, end))
         }
         Ok(Err(error)) => {
-            tracing::warn!("claiming the journal: {error}");
+            tracing::warn!("cannot claim the journal: {error}");
             claim_failed(node, &error.to_string());
             None
         }
         Err(reason) => {
-            tracing::warn!("claim given up: {reason}");
+            tracing::warn!("abandoned the claim: {reason}");
             give_up_claim(node);
             None
         }
@@ -228,9 +230,11 @@ fn start_serving<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, end: CommitMark) -> b
     node.edit_log
         .writer
         .update(|writer| writer.begin(now))
-        .expect("the claim just held");
+        .expect("the claim just succeeded");
     let mut slot = node.namesystem.borrow_mut();
-    let namesystem = slot.as_mut().expect("loaded before it serves");
+    let namesystem = slot
+        .as_mut()
+        .expect("the namespace is loaded before serving");
     namesystem.become_active(now, node.env.wall_ms(), epoch, end.txid.next());
     node.edit_log.segment.set(end.txid.next());
     if !node.config.peers.is_empty() {
@@ -251,8 +255,8 @@ fn note_promotion<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, lease_won: Tick, cla
         catch_up_ms: node.env.now().ms_since(claimed),
     };
     let lease = match promotion.lease_ms {
-        Some(ms) => format!("{ms} ms after the last renewal of another NameNode"),
-        None => "with no other NameNode heard of".into(),
+        Some(ms) => format!("{ms} ms after another NameNode's last renewal"),
+        None => "with no known previous holder".into(),
     };
     tracing::info!(
         "active in epoch {epoch}: lease {lease}, claim {} ms, catch-up {} ms",
@@ -286,7 +290,7 @@ async fn serve_until_left<E: Env>(node: &Rc<Node<E>>) -> Tree {
             true
         }
         LeaveReason::EpochTooLow => {
-            tracing::info!("claiming the journal again, in an epoch that DataNodes obey");
+            tracing::info!("claiming the journal again with an epoch that DataNodes will accept");
             true
         }
         LeaveReason::Lost(reason) => {
@@ -305,7 +309,7 @@ async fn serve_until_left<E: Env>(node: &Rc<Node<E>>) -> Tree {
             }
         };
         if let Some(reason) = cut_short {
-            tracing::error!("leaving the active role in order was cut short: {reason}");
+            tracing::error!("graceful exit from the active role was interrupted: {reason}");
         }
     }
     leave(node)
@@ -362,13 +366,13 @@ fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
                 .map(|(name, reason)| format!("{name}: {reason}"))
                 .collect();
             Some(format!(
-                "too many JournalNodes refuse: {}",
+                "too many JournalNodes are rejecting writes: {}",
                 reasons.join("; ")
             ))
         }
         Event::QuorumSlow { silent } => {
             tracing::error!(
-                "no majority of JournalNodes answers, waiting for {}",
+                "no majority of JournalNodes is responding; waiting for {}",
                 silent.join(", ")
             );
             node.edit_log.set_silent(Some(silent));
@@ -378,7 +382,7 @@ fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
             None
         }
         Event::QuorumBack => {
-            tracing::info!("a majority of JournalNodes answers again");
+            tracing::info!("a majority of JournalNodes is responding again");
             node.edit_log.set_silent(None);
             None
         }
@@ -450,7 +454,7 @@ fn leave<E: Env>(node: &Rc<Node<E>>) -> Tree {
     node.turn();
     fail_held(node);
     if dirty {
-        tracing::warn!("edits were applied that may not be committed: loading the namespace again");
+        tracing::warn!("some applied edits may not be committed: reloading the namespace");
         Tree::Dirty
     } else {
         Tree::Clean
@@ -486,7 +490,7 @@ async fn stop_order<E: Env>(node: &Rc<Node<E>>) -> String {
     loop {
         match next_order(node).await {
             Order::StepDown(reason) => return reason.to_string(),
-            Order::Handover { to, .. } => return format!("the role goes to {to}"),
+            Order::Handover { to, .. } => return format!("the role is being handed over to {to}"),
             Order::Claim | Order::Follow(_) => {}
         }
     }

@@ -56,7 +56,7 @@ pub(crate) async fn follow<E: Env>(node: &Rc<Node<E>>, digest: &mut LogDigest) -
                     node.kick();
                 }
                 Output::Missing { from, asked } => tracing::error!(
-                    "edit {from} is missing on the JournalNodes that answer ({}): if it was purged, this NameNode needs a newer image (`hadal namenode -bootstrapStandby -force`)",
+                    "edit {from} is missing from the reachable JournalNodes ({}): if it was purged, this NameNode needs a newer image (`hadal namenode -bootstrapStandby -force`)",
                     asked.join("; ")
                 ),
             }

@@ -109,7 +109,7 @@ async fn find_peer<'a, E: Env>(
     let reasons: Vec<String> = reasons.into_values().collect();
     Err(BootstrapError::NoNamenode {
         reasons: if reasons.is_empty() {
-            "the configuration names no other".into()
+            "no other NameNode is configured".into()
         } else {
             reasons.join("; ")
         },
@@ -123,7 +123,7 @@ async fn describe_when_started<E: Env>(
     peer: &NamenodePeer,
     deadline: Tick,
 ) -> Result<Description, String> {
-    let mut reason = "no answer".to_owned();
+    let mut reason = "no response".to_owned();
     loop {
         match until(env, deadline, describe(env, peer)).await {
             Some(Ok(description)) => return Ok(description),
@@ -174,7 +174,7 @@ async fn check_edits<E: Env>(
                 "answered".into()
             }
             Some(Err(reason)) => reason,
-            None => "no answer".into(),
+            None => "no response".into(),
         };
         asked.push(format!("{}: {reason}", journalnode.name));
     }
@@ -217,7 +217,10 @@ async fn manifest<E: Env>(
     };
     match CallClient::<QjournalProtocol>::call_once(&conn, &request).await {
         Ok(Response::Manifest { manifest }) => Ok(manifest),
-        Ok(other) => Err(format!("{} to GetManifest", other.name())),
+        Ok(other) => Err(format!(
+            "unexpected response to GetManifest: {}",
+            other.name()
+        )),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -120,7 +120,7 @@ pub(crate) async fn format_journalnode<E: Env>(
     };
     match ask(env, journalnode, &request).await? {
         Response::Done => Ok(()),
-        other => Err(format!("{} to Format", other.name())),
+        other => Err(format!("unexpected response to Format: {}", other.name())),
     }
 }
 
@@ -139,7 +139,7 @@ pub(crate) async fn ask<E: Env>(
                 env.sleep_until(env.now().after_ms(RETRY_MS)).await;
             }
             Some(Err((reason, _))) => return Err(reason),
-            None => return Err("no answer".into()),
+            None => return Err("no response".into()),
         }
     }
 }

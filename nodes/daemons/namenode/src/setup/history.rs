@@ -31,7 +31,10 @@ pub(crate) async fn next<E: Env>(
         let name = &journalnode.name;
         match ask(env, journalnode, request).await {
             Ok(Response::State { state }) => Ok(state.info.map(|info| (info, state.last))),
-            Ok(other) => Err(format!("{name}: {} to GetState", other.name())),
+            Ok(other) => Err(format!(
+                "{name}: unexpected response to GetState: {}",
+                other.name()
+            )),
             Err(reason) => Err(format!("{name}: {reason}")),
         }
     });

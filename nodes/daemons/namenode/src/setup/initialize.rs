@@ -83,7 +83,7 @@ pub(crate) async fn begin_journal<E: Env>(
         .writer
         .update(|writer| writer.claim_above(Epoch(known.0 + claims_since)));
     let Some((epoch, end)) = claim(&node).await else {
-        return Err(failed("it could not be claimed; the log says why"));
+        return Err(failed("it could not be claimed (see the log for details)"));
     };
     if end.txid > TxId(0) {
         node.edit_log.resign();
@@ -103,7 +103,9 @@ pub(crate) async fn begin_journal<E: Env>(
         let now = env.now();
         node.edit_log.writer.start_log(digest);
         node.edit_log.writer.update(|writer| {
-            writer.begin_after(mark).expect("it is claimed and empty");
+            writer
+                .begin_after(mark)
+                .expect("the journal is claimed and empty");
             writer.begin(now).expect("just recovered");
         });
         {
@@ -118,7 +120,7 @@ pub(crate) async fn begin_journal<E: Env>(
         match until(&env, now.after_ms(BEGIN_MS), finished).await {
             Some(Ok(())) => {}
             Some(Err(reason)) => return Err(failed(&reason)),
-            None => return Err(failed("no answer in time")),
+            None => return Err(failed("timed out waiting for a response")),
         }
     }
     node.edit_log.resign();

@@ -1,4 +1,4 @@
-//! The startup options that prepare or repair a NameNode instead of running it, such as `-format`.
+//! Startup options that prepare or repair a NameNode instead of running it, such as `-format`.
 
 pub(crate) mod bootstrap;
 pub(crate) mod format;

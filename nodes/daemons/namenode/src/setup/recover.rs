@@ -117,7 +117,7 @@ async fn read<E: Env>(
     if damage.applied > image {
         match checkpoint::save_standby(&node, &|| false).await {
             Ok(Saved::Published(_)) => {}
-            Ok(Saved::Cancelled) => unreachable!("nobody cancels it"),
+            Ok(Saved::Cancelled) => unreachable!("the save is never canceled"),
             Err(fault) => return Err(RecoverError::NotSaved(fault)),
         }
     }

@@ -209,10 +209,17 @@ fn deposed_shared_directory_writer_commits_nothing() {
         first.begin().await;
         assert_eq!(first.write(4).await, Some(TxId(4)));
         let mut second = Namenode::on("host2", &env, "nn2");
-        let end = second.claim().await.expect("fenced, says the operator");
-        assert_eq!(end.txid, TxId(4), "everything committed is there");
+        let end = second
+            .claim()
+            .await
+            .expect("the old writer is assumed to be fenced");
+        assert_eq!(end.txid, TxId(4), "all committed edits should be present");
         assert_eq!(second.writer.epoch(), Epoch(2));
-        assert_eq!(first.write(1).await, None, "nothing is committed any more");
+        assert_eq!(
+            first.write(1).await,
+            None,
+            "the deposed writer should not commit"
+        );
         let fenced = |event: &Event| matches!(event, Event::Fenced { by: Epoch(2) });
         assert!(first.events.iter().any(fenced), "{:?}", first.events);
         second.begin().await;
@@ -220,7 +227,10 @@ fn deposed_shared_directory_writer_commits_nothing() {
         let (_, ops) = Namenode::new(&env, "nn3").sees(4).await;
         assert_eq!(ops, [Bytes::from("edit 5")]);
         // The deposed writer cannot reclaim its old epoch either. Its next claim gets a higher one.
-        assert_eq!(first.claim().await.expect("a new claim").txid, TxId(5));
+        assert_eq!(
+            first.claim().await.expect("a new claim succeeds").txid,
+            TxId(5)
+        );
         assert_eq!(first.writer.epoch(), Epoch(3));
         assert_eq!(second.write(1).await, None);
     });
@@ -306,7 +316,7 @@ fn claim_fails_on_corrupt_committed_edit_but_not_on_torn_tail() {
     let damage = |at: u64| {
         move |env: SimEnv| async move {
             let listed = store_journal::list(env.disk(), &edits_dir(Path::new(DIR))).await;
-            let first = listed.expect("a directory")[0].first;
+            let first = listed.expect("the directory can be listed")[0].first;
             let name = format!("edits_inprogress_{:020}", first.0);
             let path = edits_dir(Path::new(DIR)).join(name);
             let file = env
@@ -345,7 +355,7 @@ fn claim_fails_on_corrupt_committed_edit_but_not_on_torn_tail() {
     fixture.run(|env| async move {
         let refused = Namenode::new(&env, "nn2").claim().await;
         let refused = refused.expect_err("committed edits are lost");
-        assert!(refused.contains("damaged from txid 2 on"), "{refused}");
+        assert!(refused.contains("corrupt starting at txid 2,"), "{refused}");
     });
 }
 
@@ -377,7 +387,11 @@ fn after_a_failed_write_all_later_calls_fail() {
             let fault = refused.expect_err("its disk failed");
             assert_eq!(fault.class, FaultClass::DiskFailed, "{fault}");
         }
-        assert_eq!(disk.forget_planned(), 0, "the fault struck");
+        assert_eq!(
+            disk.forget_planned(),
+            0,
+            "the fault should have been triggered"
+        );
         let head = BatchHead {
             epoch: Epoch(1),
             segment: TxId(1),

@@ -60,7 +60,9 @@ async fn lock<E: Env>(
         match env.disk().lock(path).await {
             Ok(lock) => return Ok(Some(lock)),
             Err(error) if !error.is_locked() => {
-                tracing::warn!("{error}: only fencing keeps other NameNodes from writing there");
+                tracing::warn!(
+                    "{error}: only fencing prevents other NameNodes from writing to this directory"
+                );
                 return Ok(None);
             }
             Err(_) if env.now() < deadline => {
@@ -68,7 +70,7 @@ async fn lock<E: Env>(
             }
             Err(_) => {
                 let message = format!(
-                    "{} is locked by another NameNode on this host: make that one standby, or fence it",
+                    "{} is locked by another NameNode on this host: transition it to standby, or fence it",
                     dir.display()
                 );
                 return Err(Fault::new(FaultClass::Forbidden, message));
@@ -141,7 +143,7 @@ impl<E: Env> Writing<E> {
             return Ok(());
         }
         let message = format!(
-            "{} is of epoch {} now, this NameNode writes in epoch {}",
+            "{} is now at epoch {}, but this NameNode is writing in epoch {}",
             self.dir.display(),
             there.promised,
             own.promised
@@ -158,7 +160,7 @@ impl<E: Env> Writing<E> {
         let mut replies = drained.replies.into_iter();
         let reply = replies.find_map(|(of, reply)| (of == ticket).then_some(reply));
         reply.unwrap_or_else(|| {
-            let message = format!("{} gave no answer", self.dir.display());
+            let message = format!("{} did not respond", self.dir.display());
             Err(Fault::new(FaultClass::Internal, message))
         })
     }
@@ -278,14 +280,14 @@ async fn decide_tails<D: Disk>(journal: &Journal<D>, found: &mut Loaded) -> Resu
         let info = match info.end {
             Some(End::Doubtful(from)) if !info.finalized && info.digest_before.is_some() => {
                 tracing::error!(
-                    "segment {first} cannot be read from txid {from} on, behind what is known to be committed: it is cut there"
+                    "segment {first} is unreadable starting at txid {from}, which is past the last known commit: truncating it there"
                 );
                 let cut = journal.cut(first, TxId(from.0 - 1)).await;
                 cut.map_err(|error| fault(&error))?
             }
             Some(End::Doubtful(from) | End::Damaged(from)) => {
                 let message = format!(
-                    "segment {first} is damaged from txid {from} on, which is committed: restore the file from a copy of the directory"
+                    "segment {first} is corrupt starting at txid {from}, which is committed: restore the file from a backup of the directory"
                 );
                 return Err(Fault::new(FaultClass::Corrupt, message));
             }
