@@ -1,56 +1,56 @@
-// The page of a DataNode.
+// The DataNode web UI.
 
 import { badge, bar, el, fact } from './dom.js';
-import { bytes, count, many, percent } from './format.js';
-import { nodePage, verdict } from './node.js';
+import { bytes, count, percent, plural } from './format.js';
+import { banner, nodePage } from './node.js';
 
-function volume(one) {
-  const share = one.used / (one.used + one.remaining || 1);
-  return el('tr', { 'data-key': one.dir },
-    el('th', { scope: 'row' }, el('code', null, one.dir)),
-    el('td', { class: 'number usage', 'data-name': 'Used' }, bar(share, `${percent(share)} used`, share > 0.9 ? 'bad' : share > 0.8 ? 'warn' : ''), `${bytes(one.used)} of ${bytes(one.used + one.remaining)}`),
-    el('td', { class: 'number', 'data-name': 'Free' }, bytes(one.remaining)),
-    el('td', { class: 'number', 'data-name': 'Replicas' }, count(one.blocks)));
+function volumeRow(volume) {
+  const fraction = volume.used / (volume.used + volume.remaining || 1);
+  return el('tr', { 'data-key': volume.dir },
+    el('th', { scope: 'row' }, el('code', null, volume.dir)),
+    el('td', { class: 'number usage', 'data-name': 'DFS used' }, bar(fraction, `${percent(fraction)} used`, fraction > 0.9 ? 'bad' : fraction > 0.8 ? 'warn' : ''), `${bytes(volume.used)} of ${bytes(volume.used + volume.remaining)}`),
+    el('td', { class: 'number', 'data-name': 'Remaining' }, bytes(volume.remaining)),
+    el('td', { class: 'number', 'data-name': 'Replicas' }, count(volume.blocks)));
 }
 
-// Each nameservice has a block pool, and an active NameNode of its own.
-function judge(state) {
+// Each nameservice has its own block pool and its own active NameNode.
+function health(state) {
   if (state.absent) return ['busy', 'Not serving yet', state.absent];
   const active = state.namenodes.filter((namenode) => namenode.active);
-  const obeyed = new Set(active.map((namenode) => namenode.pool));
-  const alone = state.namenodes.filter((namenode) => !obeyed.has(namenode.pool));
-  if (active.length === 0) return ['warn', 'No active NameNode', 'This DataNode obeys nobody until one is active. It goes on serving readers.'];
-  if (alone.length > 0) return ['warn', 'A nameservice has no active NameNode', `None of ${alone.map((namenode) => namenode.name).join(', ')} is active. Readers of its blocks are served.`];
-  if (state.failed.length > 0) return ['warn', `${many(state.failed.length, 'volume')} failed`, 'The others are in use.'];
-  return ['good', 'All is well', `Takes orders from ${active.map((namenode) => namenode.name).join(' and ')}.`];
+  const activePools = new Set(active.map((namenode) => namenode.pool));
+  const withoutActive = state.namenodes.filter((namenode) => !activePools.has(namenode.pool));
+  if (active.length === 0) return ['warn', 'No active NameNode', 'This DataNode still serves reads, but accepts no commands until a NameNode becomes active.'];
+  if (withoutActive.length > 0) return ['warn', 'A nameservice has no active NameNode', `Not active: ${withoutActive.map((namenode) => namenode.name).join(', ')}. This DataNode still serves reads for that nameservice.`];
+  if (state.failed.length > 0) return ['warn', plural(state.failed.length, 'failed volume'), 'The remaining volumes are still in use.'];
+  return ['good', 'Healthy', `Accepting commands from ${active.map((namenode) => namenode.name).join(' and ')}.`];
 }
 
-function pool(one) {
-  return el('tr', { 'data-key': one.id },
-    el('th', { scope: 'row' }, one.nameservice || el('code', null, one.id)),
-    el('td', { 'data-name': 'Id' }, el('code', null, one.id)),
-    el('td', { class: 'number', 'data-name': 'Used' }, bytes(one.used)),
-    el('td', { class: 'number', 'data-name': 'Replicas' }, count(one.blocks)));
+function poolRow(pool) {
+  return el('tr', { 'data-key': pool.id },
+    el('th', { scope: 'row' }, pool.nameservice || el('code', null, pool.id)),
+    el('td', { 'data-name': 'Block pool ID' }, el('code', null, pool.id)),
+    el('td', { class: 'number', 'data-name': 'DFS used' }, bytes(pool.used)),
+    el('td', { class: 'number', 'data-name': 'Replicas' }, count(pool.blocks)));
 }
 
 nodePage('datanode', (state) => [
-  verdict(state.name, judge(state)),
+  banner(state.name, health(state)),
   !state.absent && [
     el('section', { class: 'card wide' }, el('h2', null, 'Volumes'),
       el('table', { class: 'stack' },
-        el('thead', null, el('tr', null, ['Directory', 'Used', 'Free', 'Replicas'].map((name, at) => el('th', { scope: 'col', class: at > 0 && 'number' }, name)))),
-        el('tbody', null, state.volumes.map(volume))),
-      state.failed.length > 0 && el('ul', { class: 'concerns' }, state.failed.map((failed) => el('li', null, badge('bad', 'failed'), ' ', el('code', null, failed.dir), el('p', null, failed.reason))))),
+        el('thead', null, el('tr', null, ['Directory', 'DFS used', 'Remaining', 'Replicas'].map((name, index) => el('th', { scope: 'col', class: index > 0 && 'number' }, name)))),
+        el('tbody', null, state.volumes.map(volumeRow))),
+      state.failed.length > 0 && el('ul', { class: 'issues' }, state.failed.map((failed) => el('li', null, badge('bad', 'failed'), ' ', el('code', null, failed.dir), el('p', null, failed.reason))))),
     state.pools.length > 1 && el('section', { class: 'card wide' }, el('h2', null, 'Block pools'),
       el('table', { class: 'stack' },
-        el('thead', null, el('tr', null, ['Nameservice', 'Id', 'Used', 'Replicas'].map((name, at) => el('th', { scope: 'col', class: at > 1 && 'number' }, name)))),
-        el('tbody', null, state.pools.map(pool)))),
+        el('thead', null, el('tr', null, ['Nameservice', 'Block pool ID', 'DFS used', 'Replicas'].map((name, index) => el('th', { scope: 'col', class: index > 1 && 'number' }, name)))),
+        el('tbody', null, state.pools.map(poolRow)))),
     el('div', { class: 'cards' },
-      el('section', { class: 'card' }, el('h2', null, 'At work'),
-        el('dl', { class: 'facts' }, fact('Open block streams', count(state.streams)), fact('Copies to other DataNodes', count(state.copies)))),
+      el('section', { class: 'card' }, el('h2', null, 'Activity'),
+        el('dl', { class: 'facts' }, fact('Open block streams', count(state.streams)), fact('Transfers to other DataNodes', count(state.copies)))),
       el('section', { class: 'card' }, el('h2', null, 'NameNodes'),
         el('table', null, el('tbody', null, state.namenodes.map((namenode) => el('tr', { 'data-key': namenode.name },
           el('th', { scope: 'row' }, namenode.name),
-          el('td', null, namenode.registered ? badge('good', namenode.active ? 'registered, gives orders' : 'registered') : badge('bad', 'not registered')))))))),
+          el('td', null, namenode.registered ? badge('good', namenode.active ? 'registered, active' : 'registered') : badge('bad', 'not registered')))))))),
   ],
 ]);

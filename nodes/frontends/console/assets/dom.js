@@ -1,4 +1,4 @@
-// Makes and updates parts of the page. Text is only ever put in as text: names of files come from anybody.
+// Helpers for building and updating the DOM. Strings are always inserted as text, never as HTML, because any user can choose file names.
 
 const SVG = 'http://www.w3.org/2000/svg';
 
@@ -11,73 +11,73 @@ function fill(node, attributes, children) {
   return node;
 }
 
-/** An element. Children are elements or texts; `null` and `false` are left out. */
+/** Creates an HTML element. Children are elements or strings; `null` and `false` are skipped. */
 export function el(tag, attributes, ...children) {
   return fill(document.createElement(tag), attributes, children);
 }
 
-/** An element of a drawing. */
+/** Creates an SVG element. */
 export function svg(tag, attributes, ...children) {
   return fill(document.createElementNS(SVG, tag), attributes, children);
 }
 
-/** Shows these children in `parent`. What is there already stays, so that focus, selection and scrolling do. */
+/** Renders `children` in `parent`. Existing nodes are patched in place, which preserves focus, selection and scroll position. */
 export function show(parent, ...children) {
   patchChildren(parent, children.flat(Infinity).filter((child) => child != null && child !== false));
 }
 
-function patchChildren(parent, wanted) {
-  wanted.forEach((child, at) => {
-    const known = parent.childNodes[at];
-    if (!known) parent.append(child);
+function patchChildren(parent, desired) {
+  desired.forEach((child, index) => {
+    const existing = parent.childNodes[index];
+    if (!existing) parent.append(child);
     else if (typeof child === 'string') {
-      if (known.nodeType !== Node.TEXT_NODE) known.replaceWith(child);
-      else if (known.data !== child) known.data = child;
-    } else if (known.nodeName !== child.nodeName || known.dataset?.key !== child.dataset?.key) {
-      known.replaceWith(child);
+      if (existing.nodeType !== Node.TEXT_NODE) existing.replaceWith(child);
+      else if (existing.data !== child) existing.data = child;
+    } else if (existing.nodeName !== child.nodeName || existing.dataset?.key !== child.dataset?.key) {
+      existing.replaceWith(child);
     } else if (child.nodeType === Node.TEXT_NODE) {
-      if (known.data !== child.data) known.data = child.data;
+      if (existing.data !== child.data) existing.data = child.data;
     } else {
-      patch(known, child);
+      patch(existing, child);
     }
   });
-  while (parent.childNodes.length > wanted.length) parent.lastChild.remove();
+  while (parent.childNodes.length > desired.length) parent.lastChild.remove();
 }
 
-function patch(known, wanted) {
-  for (const { name } of [...known.attributes]) {
-    if (!wanted.hasAttribute(name)) known.removeAttribute(name);
+function patch(existing, desired) {
+  for (const { name } of [...existing.attributes]) {
+    if (!desired.hasAttribute(name)) existing.removeAttribute(name);
   }
-  for (const { name, value } of wanted.attributes) {
-    if (known.getAttribute(name) !== value) known.setAttribute(name, value);
+  for (const { name, value } of desired.attributes) {
+    if (existing.getAttribute(name) !== value) existing.setAttribute(name, value);
   }
-  patchChildren(known, [...wanted.childNodes]);
+  patchChildren(existing, [...desired.childNodes]);
 }
 
-/** Runs `actions[name]` for clicks on elements with `data-do="name"` below `root`. */
+/** Runs `actions[name]` when an element with `data-action="name"` inside `root` is clicked. */
 export function onClick(root, actions) {
   root.addEventListener('click', (event) => {
-    const target = event.target.closest('[data-do]');
-    const action = target && root.contains(target) && actions[target.dataset.do];
+    const target = event.target.closest('[data-action]');
+    const action = target && root.contains(target) && actions[target.dataset.action];
     if (action) action(target.dataset, target, event);
   });
 }
 
-/** A word for a state, with a sign for those who do not see its colour. */
+/** Creates a status badge. It includes a symbol, so that the status is not conveyed by color alone. */
 export function badge(level, text, title) {
-  const sign = { good: '●', busy: '◐', warn: '▲', bad: '✕', off: '○' }[level];
-  return el('span', { class: `badge ${level}`, title }, el('i', { 'aria-hidden': 'true' }, sign), text);
+  const symbol = { good: '●', busy: '◐', warn: '▲', bad: '✕', off: '○' }[level];
+  return el('span', { class: `badge ${level}`, title }, el('i', { 'aria-hidden': 'true' }, symbol), text);
 }
 
-/** A share of a whole, as a bar. */
-export function bar(share, label, level = '') {
-  const width = Math.max(0, Math.min(1, share || 0)) * 100;
+/** Creates a bar that is filled to `fraction` (0 to 1). */
+export function bar(fraction, label, level = '') {
+  const width = Math.max(0, Math.min(1, fraction || 0)) * 100;
   return svg('svg', { class: `bar ${level}`, viewBox: '0 0 100 1', preserveAspectRatio: 'none', role: 'img', 'aria-label': label },
     svg('rect', { class: 'whole', width: 100, height: 1 }),
     svg('rect', { class: 'part', width: width.toFixed(2), height: 1 }));
 }
 
-/** A name and its value, in a list of them. */
+/** Creates a name-value entry for a description list. */
 export function fact(name, value, note) {
   return el('div', { class: 'fact' }, el('dt', null, name), el('dd', null, value), note && el('dd', { class: 'note' }, note));
 }

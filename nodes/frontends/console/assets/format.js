@@ -1,30 +1,30 @@
-// Numbers for people.
+// Human-readable formatting for numbers, sizes and times.
 
-const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
+const integer = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 });
 const exact = new Intl.NumberFormat('en', { minimumSignificantDigits: 3, maximumSignificantDigits: 3 });
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB'];
 
-export const count = (value) => (value == null ? '–' : whole.format(value));
+export const count = (value) => (value == null ? '–' : integer.format(value));
 
-/** `1 block`, `2 blocks`. */
-export const many = (value, one, more = `${one}s`) => `${count(value)} ${value === 1 ? one : more}`;
+/** Formats a count with its noun: `1 block`, `2 blocks`. */
+export const plural = (value, singular, pluralForm = `${singular}s`) => `${count(value)} ${value === 1 ? singular : pluralForm}`;
 
 export function bytes(value) {
   if (value == null) return '–';
   let unit = 0;
-  let rest = value;
-  while (rest >= 1024 && unit < UNITS.length - 1) {
-    rest /= 1024;
+  let scaled = value;
+  while (scaled >= 1024 && unit < UNITS.length - 1) {
+    scaled /= 1024;
     unit += 1;
   }
-  return `${rest >= 100 || unit === 0 ? whole.format(rest) : (Number.isInteger(rest) ? whole : exact).format(rest)} ${UNITS[unit]}`;
+  return `${scaled >= 100 || unit === 0 ? integer.format(scaled) : (Number.isInteger(scaled) ? integer : exact).format(scaled)} ${UNITS[unit]}`;
 }
 
-export const percent = (share) => {
-  const value = share * 100;
-  if (value > 0 && value < 0.1) return '< 0.1 %';
-  return `${value.toFixed(value < 10 ? 1 : 0)} %`;
+export const percent = (fraction) => {
+  const value = fraction * 100;
+  if (value > 0 && value < 0.1) return '< 0.1%';
+  return `${value.toFixed(value < 10 ? 1 : 0)}%`;
 };
 
 export function duration(ms) {
@@ -33,12 +33,12 @@ export function duration(ms) {
   if (ms < 1) return `${short.format(ms * 1000)} µs`;
   if (ms < 1000) return `${short.format(ms)} ms`;
   if (ms < 90_000) return `${short.format(ms / 1000)} s`;
-  if (ms < 5_400_000) return `${whole.format(ms / 60_000)} min`;
-  if (ms < 129_600_000) return `${whole.format(ms / 3_600_000)} h`;
-  return `${whole.format(ms / 86_400_000)} days`;
+  if (ms < 5_400_000) return `${integer.format(ms / 60_000)} min`;
+  if (ms < 129_600_000) return `${integer.format(ms / 3_600_000)} h`;
+  return `${integer.format(ms / 86_400_000)} days`;
 }
 
-export const rate = (value) => (value >= 10 || value === 0 ? whole.format(value) : short.format(value));
+export const rate = (value) => (value >= 10 || value === 0 ? integer.format(value) : short.format(value));
 
 const pad = (value) => String(value).padStart(2, '0');
 
@@ -52,5 +52,5 @@ export function date(ms) {
   return `${at.getFullYear()}-${pad(at.getMonth() + 1)}-${pad(at.getDate())} ${pad(at.getHours())}:${pad(at.getMinutes())}`;
 }
 
-/** The time today, else the date with it. */
-export const when = (ms) => (new Date(ms).toDateString() === new Date().toDateString() ? time(ms) : date(ms));
+/** Formats a timestamp as a time if it is from today, and as a date and time otherwise. */
+export const timestamp = (ms) => (new Date(ms).toDateString() === new Date().toDateString() ? time(ms) : date(ms));

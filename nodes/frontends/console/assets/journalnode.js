@@ -1,25 +1,25 @@
-// The page of a JournalNode.
+// The JournalNode web UI.
 
 import { el, fact } from './dom.js';
 import { count } from './format.js';
-import { nodePage, verdict } from './node.js';
+import { banner, nodePage } from './node.js';
 
 const STANDINGS = {
-  voter: ['good', 'All is well', 'It keeps edits, and its word counts towards majorities.'],
-  learner: ['busy', 'Learns', 'It may have forgotten promises, as after a new disk. It does not vote before it has everything.'],
-  unconfirmed: ['busy', 'Started', 'It does not vote before others confirm that its disk is no old copy.'],
-  unformatted: ['warn', 'Has no journal yet', 'A NameNode gives it one: hadal namenode -format, or -initializeSharedEdits.'],
+  voter: ['good', 'Healthy', 'This JournalNode stores edits and counts toward the quorum.'],
+  learner: ['busy', 'Catching up', 'This JournalNode may have lost its promised epoch, for example after a disk replacement. It does not vote until it has caught up.'],
+  unconfirmed: ['busy', 'Awaiting confirmation', 'This JournalNode does not vote until its peers confirm that its disk is not an old copy.'],
+  unformatted: ['warn', 'Not formatted', 'To format this JournalNode, run hadal namenode with -format or -initializeSharedEdits on a NameNode.'],
 };
 
 nodePage('journalnode', (state) => [
-  verdict(state.name, state.absent ? ['bad', 'Does not answer', state.absent] : STANDINGS[state.standing]),
+  banner(state.name, state.absent ? ['bad', 'Not responding', state.absent] : STANDINGS[state.standing]),
   !state.absent && el('div', { class: 'cards' },
     el('section', { class: 'card' }, el('h2', null, 'Edits'),
       el('dl', { class: 'facts' },
-        fact('Last one on its disk', count(state.written)),
-        fact('Last one known to be on a majority', count(state.committed)))),
+        fact('Last written txid', count(state.written)),
+        fact('Last known committed txid', count(state.committed)))),
     el('section', { class: 'card' }, el('h2', null, 'Epochs'),
       el('dl', { class: 'facts' },
-        fact('Obeys no writer below', count(state.promised)),
-        fact('Of the last writer', count(state.writer))))),
+        fact('Last promised epoch', count(state.promised)),
+        fact('Last writer epoch', count(state.writer))))),
 ]);

@@ -1,45 +1,45 @@
-// The last lines of a node's own log, which it keeps in memory.
+// Shows the most recent lines of a node's log, which the node keeps in memory.
 
 import { badge, el, onClick, show } from './dom.js';
-import { many, when } from './format.js';
-import { Refused, latest, repeat } from './source.js';
+import { plural, timestamp } from './format.js';
+import { ResponseError, latestOnly, poll } from './source.js';
 
 const LEVELS = { error: 'bad', warn: 'warn' };
 const ROWS = 100;
 
-/** The log with its tools, as part of a page. `ask(query)` gets the lines. Returns what refreshes it, and what ends that. */
-export function logView(root, heading, ask, ...tools) {
+/** Adds a log viewer and its toolbar to `root`. `fetchLines(query)` loads the lines. Returns functions to refresh the view and to stop polling. */
+export function logView(root, heading, fetchLines, ...tools) {
   const level = el('select', { 'aria-label': 'Level' },
-    el('option', { value: 'all' }, 'All lines'),
-    el('option', { value: 'info' }, 'No debugging'),
+    el('option', { value: 'all' }, 'All levels'),
+    el('option', { value: 'info' }, 'Info and above'),
     el('option', { value: 'warn' }, 'Warnings and errors'),
     el('option', { value: 'error' }, 'Errors'));
-  const search = el('input', { type: 'search', placeholder: 'Words in the line', 'aria-label': 'Search the log' });
+  const search = el('input', { type: 'search', placeholder: 'Search', 'aria-label': 'Search the log' });
   const body = el('tbody');
-  const foot = el('p', { class: 'pager', role: 'status' });
+  const footer = el('p', { class: 'pager', role: 'status' });
   root.append(
-    el('div', { class: 'bar-of-tools' }, el(heading, null, 'Log'), tools, level, search),
-    el('table', { class: 'log' }, el('thead', null, el('tr', null, ['Time', 'Level', 'Line'].map((name) => el('th', { scope: 'col' }, name)))), body),
-    foot);
+    el('div', { class: 'toolbar' }, el(heading, null, 'Log'), tools, level, search),
+    el('table', { class: 'log' }, el('thead', null, el('tr', null, ['Time', 'Level', 'Message'].map((name) => el('th', { scope: 'col' }, name)))), body),
+    footer);
 
   let rows = ROWS;
-  const fetch = latest(ask);
+  const fetchLatest = latestOnly(fetchLines);
   async function refresh() {
-    // Lines that somebody copies must not move.
+    // Do not refresh while text is selected, so that lines stay in place while the user copies them.
     const selection = getSelection();
     if (!selection.isCollapsed && body.contains(selection.anchorNode)) return;
     try {
-      const lines = await fetch({ level: level.value, search: search.value, rows });
+      const lines = await fetchLatest({ level: level.value, search: search.value, rows });
       if (!lines) return;
       show(body, lines.map((line) => el('tr', { 'data-key': line.number },
-        el('td', null, el('time', { datetime: new Date(line.atMs).toISOString() }, when(line.atMs))),
+        el('td', null, el('time', { datetime: new Date(line.atMs).toISOString() }, timestamp(line.atMs))),
         el('td', null, LEVELS[line.level] ? badge(LEVELS[line.level], line.level) : line.level),
         el('td', null, el('code', null, line.text)))));
-      show(foot, lines.length === 0 ? 'No such line.' : `${many(lines.length, 'line')}, the newest first`,
-        lines.length === rows && el('button', { 'data-do': 'older' }, 'Show more'));
+      show(footer, lines.length === 0 ? 'No matching lines.' : `${plural(lines.length, 'line')}, newest first`,
+        lines.length === rows && el('button', { 'data-action': 'older' }, 'Show more'));
     } catch (error) {
       show(body);
-      show(foot, el('span', { class: 'problem' }, error instanceof Refused ? error.message : 'The node does not answer.'));
+      show(footer, el('span', { class: 'problem' }, error instanceof ResponseError ? error.message : 'The node is not responding.'));
     }
   }
   onClick(root, {
@@ -50,21 +50,21 @@ export function logView(root, heading, ask, ...tools) {
   });
   level.addEventListener('change', refresh);
   search.addEventListener('input', refresh);
-  return { refresh, end: repeat(refresh, () => 3000) };
+  return { refresh, stop: poll(refresh, () => 3000) };
 }
 
-/** The page with the logs of the NameNodes. */
+/** The Log page, which shows the log of any NameNode. */
 export function log(root, app) {
-  const node = el('select', { 'aria-label': 'NameNode' }, el('option', { value: '' }, 'The active NameNode'));
-  const known = () => app.state?.namenodes.find(({ name }) => name === node.value);
-  const { refresh, end } = logView(root, 'h1', (query) => app.source.get('log', query, known()), node);
+  const node = el('select', { 'aria-label': 'NameNode' }, el('option', { value: '' }, 'Active NameNode'));
+  const selectedNode = () => app.state?.namenodes.find(({ name }) => name === node.value);
+  const { refresh, stop } = logView(root, 'h1', (query) => app.source.get('log', query, selectedNode()), node);
   node.addEventListener('change', refresh);
   return {
-    end,
+    stop,
     update(state) {
       const chosen = node.value;
       const others = state.namenodes.filter(({ page }) => page).map(({ name }) => el('option', { value: name, 'data-key': name }, name));
-      show(node, el('option', { value: '' }, 'The active NameNode'), others);
+      show(node, el('option', { value: '' }, 'Active NameNode'), others);
       node.value = chosen;
     },
   };

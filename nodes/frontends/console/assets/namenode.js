@@ -1,7 +1,7 @@
-// The console of a NameNode: which page is shown, and the overview that all of them share.
+// The entry point of the NameNode UI. Routes between pages and polls the overview data that they share.
 
 import { badge, el, show } from './dom.js';
-import { Source, repeat } from './source.js';
+import { Source, poll } from './source.js';
 import { activity } from './activity.js';
 import { datanodes } from './datanodes.js';
 import { files } from './files.js';
@@ -16,55 +16,58 @@ const main = document.getElementById('main');
 const live = document.getElementById('live');
 const source = new Source();
 
-/** What every page may use. `state` is the last overview, `null` before the first. */
+/** Shared by all pages. `state` is the latest overview, or `null` until the first one arrives. */
 const app = { source, state: null };
 
-/** The page that is shown: `update(state)` for each overview, `go(rest)` when only the rest of the address changes, `end()`. */
+/**
+ * The current page. Its optional hooks are `update(state)` for each new overview, `navigate(subpath)` when only the subpath changes,
+ * `disconnected()` when no NameNode responds, and `stop()` when the user leaves the page.
+ */
 let page = null;
 
 function route() {
   const [name = '', ...rest] = location.hash.replace(/^#\/?/, '').split('/');
-  const known = Object.hasOwn(PAGES, name) ? name : '';
-  const tail = rest.map(decodeURIComponent).join('/');
+  const pageName = Object.hasOwn(PAGES, name) ? name : '';
+  const subpath = rest.map(decodeURIComponent).join('/');
   for (const link of document.querySelectorAll('#nav a')) {
-    const isHere = link.getAttribute('href') === `#/${known}`;
-    if (isHere) {
+    const isCurrent = link.getAttribute('href') === `#/${pageName}`;
+    if (isCurrent) {
       link.setAttribute('aria-current', 'page');
       document.title = `${link.textContent} · Hadal`;
     } else {
       link.removeAttribute('aria-current');
     }
   }
-  if (page?.name === known && page.go) {
-    page.go(tail);
+  if (page?.name === pageName && page.navigate) {
+    page.navigate(subpath);
     return;
   }
-  page?.end?.();
-  const root = el('div', { class: `page ${known || 'overview'}` });
+  page?.stop?.();
+  const root = el('div', { class: `page ${pageName || 'overview'}` });
   main.replaceChildren(root);
-  page = { name: known, ...PAGES[known](root, app, tail) };
+  page = { name: pageName, ...PAGES[pageName](root, app, subpath) };
   if (app.state) page.update?.(app.state);
 }
 
-function told(state) {
-  const why = state.name === state.active ? `${state.name} is active and knows most.` : 'The numbers are those of a NameNode that is not active: it may know less.';
-  show(live, badge(state.name === state.active ? 'good' : 'warn', `live from ${state.name}`, why));
+function showConnection(state) {
+  const tooltip = state.name === state.active ? `${state.name} is the active NameNode and has the most complete view.` : 'This NameNode is not active, so its data may be incomplete.';
+  show(live, badge(state.name === state.active ? 'good' : 'warn', `Connected to ${state.name}`, tooltip));
 }
 
 async function refresh() {
   try {
     let state = await source.get('overview');
-    if (source.know(state)) state = await source.get('overview');
+    if (source.updateNamenodes(state)) state = await source.get('overview');
     app.state = state;
-    told(state);
+    showConnection(state);
     page?.update?.(state);
   } catch {
-    show(live, badge('bad', 'no NameNode answers'));
-    page?.lost?.();
+    show(live, badge('bad', 'No NameNode responding'));
+    page?.disconnected?.();
   }
 }
 
-// The part behind # names the page that is shown, so this link must not change it.
+// The URL fragment selects the page, so the skip link must not change it.
 document.querySelector('.skip').addEventListener('click', (event) => {
   event.preventDefault();
   main.focus();
@@ -75,5 +78,5 @@ window.addEventListener('hashchange', () => {
   window.scrollTo(0, 0);
 });
 route();
-// While nobody is active things change quickly.
-repeat(refresh, () => (app.state?.active ? 1500 : 500));
+// Poll faster while no NameNode is active, because the state changes quickly during a failover.
+poll(refresh, () => (app.state?.active ? 1500 : 500));

@@ -1,36 +1,36 @@
-// What the pages of DataNodes and JournalNodes have in common.
+// Code shared by the DataNode and JournalNode pages.
 
 import { badge, el, show } from './dom.js';
 import { logView } from './log.js';
-import { Source, repeat } from './source.js';
+import { Source, poll } from './source.js';
 
-/** Keeps the page of a node up to date: `draw(state)` makes its parts of the answer to `path`. */
+/** Polls `path` and keeps a node's page up to date. `draw(state)` builds the page content from each response. */
 export function nodePage(path, draw) {
   const live = document.getElementById('live');
   const nav = document.getElementById('nav');
   const source = new Source();
-  const state = el('div');
+  const content = el('div');
   const log = el('section', { class: 'page node-log' });
-  const foot = el('footer');
-  document.getElementById('main').replaceChildren(state, log, foot);
+  const footer = el('footer');
+  document.getElementById('main').replaceChildren(content, log, footer);
   logView(log, 'h2', (query) => source.get('log', query));
-  repeat(async () => {
-    let now;
+  poll(async () => {
+    let state;
     try {
-      now = await source.get(path);
+      state = await source.get(path);
     } catch {
-      show(live, badge('bad', 'this node does not answer'));
+      show(live, badge('bad', 'Node not responding'));
       return;
     }
-    document.title = `${now.name} · Hadal`;
-    show(live, badge('good', `live from ${now.name}`));
-    show(nav, Object.entries(now.pages).filter(([, page]) => page).map(([name, page]) => el('a', { href: `${page}/` }, name)));
-    show(state, draw(now));
-    show(foot, now.cluster && `Cluster ${now.cluster}, version ${now.software}. `, el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'Hadoop’s beans'));
+    document.title = `${state.name} · Hadal`;
+    show(live, badge('good', `Connected to ${state.name}`));
+    show(nav, Object.entries(state.pages).filter(([, page]) => page).map(([name, page]) => el('a', { href: `${page}/` }, name)));
+    show(content, draw(state));
+    show(footer, state.cluster && `Cluster ${state.cluster}, version ${state.software}. `, el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX'));
   }, () => 2000);
 }
 
-/** The first thing on such a page. */
-export function verdict(name, [level, title, text]) {
-  return el('section', { class: `verdict ${level}` }, el('h1', null, name, ': ', title), el('p', { class: 'lead' }, text));
+/** Creates the status banner at the top of the page. */
+export function banner(name, [level, title, text]) {
+  return el('section', { class: `banner ${level}` }, el('h1', null, name, ': ', title), el('p', { class: 'lead' }, text));
 }

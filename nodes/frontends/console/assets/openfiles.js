@@ -1,72 +1,72 @@
-// Files that are open for write, and those whose writer is gone. Only superusers see their names.
+// The Open files page, which lists files that are open for writing or in lease recovery. Only superusers can see their names.
 
 import { badge, el, onClick, show } from './dom.js';
-import { count, many } from './format.js';
-import { Refused, latest, repeat } from './source.js';
+import { count, plural } from './format.js';
+import { ResponseError, latestOnly, poll } from './source.js';
 import { userField } from './user.js';
 
 const STATES = {
   writing: ['good', 'being written'],
-  recovering: ['busy', 'lease recovery', 'Its writer is gone. The DataNodes agree on the length of its last block.'],
+  recovering: ['busy', 'lease recovery', 'The writer is gone, and the DataNodes are agreeing on the length of the last block.'],
   truncating: ['busy', 'being truncated'],
 };
 
 export function openFiles(root, app) {
   const user = userField(() => load());
-  const directory = el('input', { type: 'search', placeholder: 'Directory, as in /data', 'aria-label': 'Directory' });
+  const directory = el('input', { type: 'search', placeholder: 'Directory, such as /data', 'aria-label': 'Directory' });
   const summary = el('p', { class: 'note' });
   const body = el('tbody');
-  const foot = el('p', { class: 'pager', role: 'status' });
+  const footer = el('p', { class: 'pager', role: 'status' });
   root.append(
-    el('div', { class: 'bar-of-tools' }, el('h1', null, 'Open files'), user.element, directory),
+    el('div', { class: 'toolbar' }, el('h1', null, 'Open files'), user.element, directory),
     summary,
-    el('table', { class: 'stack open-files' }, el('thead', null, el('tr', null, ['File', 'State', 'Writer'].map((name) => el('th', { scope: 'col' }, name)))), body),
-    foot);
+    el('table', { class: 'stack open-files' }, el('thead', null, el('tr', null, ['File', 'State', 'Lease holder'].map((name) => el('th', { scope: 'col' }, name)))), body),
+    footer);
   let files = [];
   let next = null;
-  let isLong = false;
-  let isRefused = false;
+  let hasLoadedMore = false;
+  let isRejected = false;
 
-  const isNamed = () => 'user.name' in user.query();
-  const ask = latest((after) => app.source.get('open-files', { after, path: directory.value.trim(), ...user.query() }));
+  const hasUserName = () => 'user.name' in user.query();
+  const fetchFiles = latestOnly((after) => app.source.get('open-files', { after, path: directory.value.trim(), ...user.query() }));
   async function load(after = 0) {
-    if (!isNamed()) {
+    if (!hasUserName()) {
       show(body);
-      show(foot, 'Only superusers see which files these are. Say who you are.');
+      show(footer, 'Only superusers can list open files. Enter your user name above.');
       return;
     }
     try {
-      const found = await ask(after);
+      const found = await fetchFiles(after);
       if (!found) return;
       files = after ? [...files, ...found.files] : found.files;
       next = found.next;
-      isLong = after > 0;
-      isRefused = false;
+      hasLoadedMore = after > 0;
+      isRejected = false;
     } catch (error) {
       files = [];
       next = null;
-      isRefused = error instanceof Refused;
+      isRejected = error instanceof ResponseError;
       show(body);
-      show(foot, el('span', { class: 'problem' }, isRefused ? error.message : 'The NameNode does not answer.'));
+      show(footer, el('span', { class: 'problem' }, isRejected ? error.message : 'The NameNode is not responding.'));
       return;
     }
     show(body, files.map((file) => {
-      const isOwn = file.state === 'writing';
+      const isHeldByClient = file.state === 'writing';
       return el('tr', { 'data-key': file.path },
         el('th', { scope: 'row' }, el('code', null, file.path)),
         el('td', { 'data-name': 'State' }, badge(...STATES[file.state])),
-        el('td', { 'data-name': 'Writer' }, isOwn ? el('code', { title: file.holder }, file.holder.slice(0, 12)) : 'the NameNode'));
+        el('td', { 'data-name': 'Lease holder' }, isHeldByClient ? el('code', { title: file.holder }, file.holder.slice(0, 12)) : 'NameNode'));
     }));
-    show(foot, files.length === 0 ? 'No file is open for write.' : `${many(files.length, 'file')}${next == null ? '' : ', and more'}`,
-      next != null && el('button', { 'data-do': 'more' }, 'Show more'));
+    show(footer, files.length === 0 ? 'No files are open for writing.' : `${next == null ? '' : 'First '}${plural(files.length, 'file')}`,
+      next != null && el('button', { 'data-action': 'more' }, 'Show more'));
   }
   onClick(root, { more: () => load(next) });
   directory.addEventListener('change', () => load());
   return {
-    // What somebody had shown further down stays, and nobody is refused twice.
-    end: repeat(() => (isLong || isRefused ? null : load()), () => 5000),
+    // Skip the refresh if it would discard extra rows that the user loaded, or repeat a rejected request.
+    stop: poll(() => (hasLoadedMore || isRejected ? null : load()), () => 5000),
     update({ name, files: counts }) {
-      show(summary, counts && `${count(counts.open)} open for write, ${count(counts.inRecovery)} of them in lease recovery. Lease recovery closed ${many(counts.recovered, 'file')} since ${name} started.`);
+      show(summary, counts && `${plural(counts.open, 'file')} open for writing, ${count(counts.inRecovery)} in lease recovery. Lease recovery has closed ${plural(counts.recovered, 'file')} since ${name} started.`);
     },
   };
 }

@@ -1,113 +1,114 @@
-// Is all well? If not: what is wrong, and what it means.
+// The Overview page, which summarizes cluster health and explains any problems.
 
 import { badge, bar, el, fact, show, svg } from './dom.js';
-import { bytes, count, duration, many, percent, when } from './format.js';
+import { bytes, count, duration, percent, plural, timestamp } from './format.js';
 
 const majority = (nodes) => Math.floor(nodes.length / 2) + 1;
 
-/** Everything that somebody should know, the worst first. */
-export function concerns(state) {
-  const found = [];
-  const add = (level, title, text, link, share) => found.push({ level, title, text, link, share });
+/** Returns the issues that an operator should know about, most severe first. */
+export function findIssues(state) {
+  const issues = [];
+  const add = (level, title, text, link, progress) => issues.push({ level, title, text, link, progress });
   const { blocks, datanodes, journalnodes, namenodes } = state;
-  const silentJournals = journalnodes.filter((node) => node.why);
-  const answering = journalnodes.length - silentJournals.length;
+  const downJournalnodes = journalnodes.filter((node) => node.why);
+  const responding = journalnodes.length - downJournalnodes.length;
   const names = (nodes) => nodes.map((node) => node.name).join(', ');
   if (state.absent) add('busy', `${state.name} is starting`, state.absent);
-  if (journalnodes.length > 0 && answering < majority(journalnodes)) {
-    add('bad', 'No majority of JournalNodes answers', `Nothing can be written until ${majority(journalnodes)} of ${journalnodes.length} answer. Silent: ${names(silentJournals)}. What was acknowledged is safe.`);
+  if (journalnodes.length > 0 && responding < majority(journalnodes)) {
+    add('bad', 'JournalNode quorum lost', `Writes are blocked until ${majority(journalnodes)} of ${journalnodes.length} JournalNodes respond. Not responding: ${names(downJournalnodes)}. Acknowledged writes are safe.`);
   } else if (!state.active && !state.absent) {
-    add('bad', 'No NameNode is active', 'Files cannot be read or written until one takes over. Usually that takes less than a second.');
+    add('bad', 'No NameNode is active', 'Files cannot be read or written until a NameNode takes over, which usually takes less than a second.');
   }
-  if (state.trouble) add('bad', `${state.name} is not well`, state.trouble);
+  if (state.trouble) add('bad', `${state.name} is unhealthy`, state.trouble);
   if (blocks?.missing > 0) {
-    add('bad', `${many(blocks.missing, 'block')} without a good replica`, 'Parts of files cannot be read. If a DataNode is down, its return brings them back.', ['#/activity', 'Which files?']);
+    add('bad', plural(blocks.missing, 'missing block'), 'Parts of some files cannot be read because no valid replica is available. Blocks on a DataNode that is down become readable again when it returns.', ['#/activity', 'Show affected files']);
   }
   if (state.safeMode) {
     const { safe, total, message } = state.safeMode;
-    add('warn', 'Safe mode is on: files can be read, not changed', message, null, total > 0 && [safe / total, `${count(safe)} of ${many(total, 'block')} reported`]);
+    add('warn', 'Safe mode is on: the file system is read-only', message, null, total > 0 && [safe / total, `${count(safe)} of ${plural(total, 'block')} reported`]);
   }
   if (datanodes.dead > 0) {
-    add('warn', `${many(datanodes.dead, 'DataNode')} ${datanodes.dead === 1 ? 'is' : 'are'} dead`, 'What was there is copied from other replicas.', ['#/datanodes', 'Show DataNodes']);
+    add('warn', `${plural(datanodes.dead, 'DataNode')} ${datanodes.dead === 1 ? 'is' : 'are'} dead`, 'The affected blocks are re-replicated from the remaining replicas.', ['#/datanodes', 'Show DataNodes']);
   }
-  if (datanodes.refused > 0) add('warn', `${many(datanodes.refused, 'DataNode')} refused`, 'They asked to join, and may not.', ['#/datanodes', 'Show DataNodes']);
-  if (datanodes.failedVolumes > 0) add('warn', `${many(datanodes.failedVolumes, 'volume')} failed`, 'Their DataNodes go on without them.', ['#/datanodes', 'Show DataNodes']);
-  if (silentJournals.length > 0 && answering >= majority(journalnodes)) {
-    add('warn', `${names(silentJournals)} ${silentJournals.length === 1 ? 'does' : 'do'} not answer`, `Edits still reach ${answering} of ${journalnodes.length} JournalNodes. ${answering - majority(journalnodes) === 0 ? 'If one more is lost, nothing can be written.' : ''}`);
+  if (datanodes.refused > 0) add('warn', plural(datanodes.refused, 'refused DataNode'), 'A refused DataNode tried to register but is not allowed to join the cluster.', ['#/datanodes', 'Show DataNodes']);
+  if (datanodes.failedVolumes > 0) add('warn', plural(datanodes.failedVolumes, 'failed volume'), 'The affected DataNodes keep running on their remaining volumes.', ['#/datanodes', 'Show DataNodes']);
+  if (downJournalnodes.length > 0 && responding >= majority(journalnodes)) {
+    add('warn', `${names(downJournalnodes)} ${downJournalnodes.length === 1 ? 'is' : 'are'} not responding`, `Edits still reach ${responding} of ${journalnodes.length} JournalNodes. ${responding - majority(journalnodes) === 0 ? 'If one more fails, writes will be blocked.' : ''}`);
   }
-  const silentNames = namenodes.filter((node) => node.state === 'silent');
-  if (silentNames.length > 0) {
-    const isSpare = namenodes.some((node) => node.state === 'standby');
-    add('warn', `${names(silentNames)} ${silentNames.length === 1 ? 'does' : 'do'} not answer`, isSpare ? 'Another NameNode stands by.' : 'No NameNode could take over now.');
+  const downNamenodes = namenodes.filter((node) => node.state === 'silent');
+  if (downNamenodes.length > 0) {
+    const hasStandby = namenodes.some((node) => node.state === 'standby');
+    add('warn', `${names(downNamenodes)} ${downNamenodes.length === 1 ? 'is' : 'are'} not responding`, hasStandby ? 'A standby NameNode is still available.' : 'No standby NameNode is available to take over.');
   }
-  if (state.active && namenodes.length > 1 && silentNames.length === 0 && !namenodes.some((node) => node.state === 'standby')) {
-    add('busy', 'Nobody stands by', 'Another NameNode is starting, or just lost the active role.');
+  if (state.active && namenodes.length > 1 && downNamenodes.length === 0 && !namenodes.some((node) => node.state === 'standby')) {
+    add('busy', 'No standby NameNode', 'Another NameNode is starting or has just lost the active role.');
   }
   if (blocks?.underReplicated > 0) {
-    const copying = blocks.copying > 0 ? `${count(blocks.copying)} are being copied now.` : 'They are copied as soon as there is a DataNode for them.';
-    add('warn', `${many(blocks.underReplicated, 'block')} with too few replicas`, copying);
+    const progress = blocks.copying > 0 ? `Replication is in progress for ${plural(blocks.copying, 'block')}.` : 'Replication will start as soon as a suitable DataNode is available.';
+    add('warn', plural(blocks.underReplicated, 'under-replicated block'), progress);
   }
   if (state.upgrade) {
-    add('busy', `Rolling upgrade since ${when(state.upgrade.startedMs)}`, state.upgrade.hasImage
-      ? 'Restart the nodes with the new software, one after the other. Finalize the upgrade when you do not want to go back any more.'
-      : 'The namespace is being saved for a rollback. Wait for that before you restart a node with the new software.');
+    add('busy', `Rolling upgrade in progress since ${timestamp(state.upgrade.startedMs)}`, state.upgrade.hasImage
+      ? 'Restart the nodes with the new version, one at a time. Finalize the upgrade once you no longer need to roll back.'
+      : 'The rollback image is being saved. Wait for it to finish before you restart any node with the new version.');
   }
-  if (datanodes.stale > 0) add('busy', `${many(datanodes.stale, 'DataNode')} late`, 'No heartbeat lately. It may be busy, or about to be dead.', ['#/datanodes', 'Show DataNodes']);
+  if (datanodes.stale > 0) add('busy', plural(datanodes.stale, 'stale DataNode'), 'A stale DataNode has missed recent heartbeats. It may be busy, or it may soon be marked dead.', ['#/datanodes', 'Show DataNodes']);
   const order = ['bad', 'warn', 'busy'];
-  return found.sort((a, b) => order.indexOf(a.level) - order.indexOf(b.level));
+  return issues.sort((a, b) => order.indexOf(a.level) - order.indexOf(b.level));
 }
 
-function verdict(state, found) {
-  const worst = found[0]?.level;
-  const others = state.namenodes.filter((node) => node.state === 'standby').map((node) => node.name);
-  const standby = others.length ? `${others.join(' and ')} ${others.length === 1 ? 'stands' : 'stand'} by` : 'nobody stands by';
-  const title = !worst ? 'All is well' : worst === 'bad' ? 'Needs attention now' : worst === 'warn' ? 'Running, with warnings' : 'Running';
-  const line = state.active ? `${state.active} is active, ${standby}.` : 'Nobody is active.';
-  return el('section', { class: `verdict ${worst ?? 'good'}`, 'aria-label': 'State of the cluster' },
+function banner(state, issues) {
+  const worst = issues[0]?.level;
+  const standbys = state.namenodes.filter((node) => node.state === 'standby').map((node) => node.name);
+  const standby = standbys.length ? `${standbys.join(' and ')} ${standbys.length === 1 ? 'is' : 'are'} on standby` : 'there is no standby';
+  const title = !worst ? 'Healthy' : worst === 'bad' ? 'Needs immediate attention' : worst === 'warn' ? 'Running with warnings' : 'Running';
+  const line = state.active ? `${state.active} is active, and ${standby}.` : 'No NameNode is active.';
+  return el('section', { class: `banner ${worst ?? 'good'}`, 'aria-label': 'Cluster status' },
     el('h1', null, title),
     el('p', { class: 'lead' }, line),
-    found.length > 0 && el('ul', { class: 'concerns' }, found.map((concern) => el('li', { class: concern.level },
-      badge(concern.level, concern.title),
-      concern.share && el('div', { class: 'progress' }, bar(...concern.share), concern.share[1]),
-      concern.text && el('p', null, concern.text, concern.link && ' ', concern.link && el('a', { href: concern.link[0] }, concern.link[1]))))));
+    issues.length > 0 && el('ul', { class: 'issues' }, issues.map((issue) => el('li', { class: issue.level },
+      badge(issue.level, issue.title),
+      issue.progress && el('div', { class: 'progress' }, bar(...issue.progress), issue.progress[1]),
+      issue.text && el('p', null, issue.text, issue.link && ' ', issue.link && el('a', { href: issue.link[0] }, issue.link[1]))))));
 }
 
 const LEVELS = { active: 'good', standby: 'good', observer: 'good', starting: 'busy', initializing: 'busy', silent: 'bad' };
+const LABELS = { silent: 'not responding' };
 
 function namenodes(state) {
   return el('section', { class: 'card' },
     el('h2', null, 'NameNodes'),
     el('table', null,
       el('thead', null, el('tr', null, el('th', null, 'Name'), el('th', null, 'State'), el('th', { class: 'number' }, 'Lease'))),
-      el('tbody', null, state.namenodes.map((known) => {
-        // What is known of the others is some seconds old.
-        const isDeposed = known.state === 'active' && state.active && known.name !== state.active;
-        const node = isDeposed ? { ...known, state: 'was active' } : known;
-        const isHere = node.name === state.name;
-        const lease = isHere && node.state === 'active' ? (state.leaseLeftMs == null ? 'needs none' : `${duration(state.leaseLeftMs)} left`) : '';
+      el('tbody', null, state.namenodes.map((reported) => {
+        // The other NameNodes' states can be a few seconds out of date.
+        const isDeposed = reported.state === 'active' && state.active && reported.name !== state.active;
+        const node = isDeposed ? { ...reported, state: 'previously active' } : reported;
+        const isSelf = node.name === state.name;
+        const lease = isSelf && node.state === 'active' ? (state.leaseLeftMs == null ? 'not required' : `${duration(state.leaseLeftMs)} left`) : '';
         return el('tr', { 'data-key': node.name },
-          el('th', { scope: 'row' }, node.page && !isHere ? el('a', { href: `${node.page}/` }, node.name) : node.name),
-          el('td', null, badge(LEVELS[node.state] ?? 'busy', node.state, node.why)),
+          el('th', { scope: 'row' }, node.page && !isSelf ? el('a', { href: `${node.page}/` }, node.name) : node.name),
+          el('td', null, badge(LEVELS[node.state] ?? 'busy', LABELS[node.state] ?? node.state, node.why)),
           el('td', { class: 'number' }, lease || (node.state === 'active' ? 'held' : '–')));
       }))),
-    el('p', { class: 'note' }, `Epoch ${count(state.epoch)}. It rises with every failover.`));
+    el('p', { class: 'note' }, `Epoch ${count(state.epoch)}. The epoch increases with every failover.`));
 }
 
 function storage(state) {
   const { total, used, remaining } = state.capacity;
-  const other = Math.max(0, total - used - remaining);
-  const share = used + remaining > 0 ? used / (used + remaining) : 0;
+  const nonDfs = Math.max(0, total - used - remaining);
+  const fraction = used + remaining > 0 ? used / (used + remaining) : 0;
   const { live, stale, dead, leaving } = state.datanodes;
   return el('section', { class: 'card' },
     el('h2', null, 'Storage'),
-    el('p', { class: 'big' }, bytes(remaining), el('small', null, ' free')),
-    bar(share, `${percent(share)} used`, share > 0.9 ? 'bad' : share > 0.8 ? 'warn' : ''),
-    el('p', { class: 'note' }, `${bytes(used)} used (${percent(share)}), ${bytes(other)} taken by others or reserved`),
+    el('p', { class: 'big' }, bytes(remaining), el('small', null, ' DFS remaining')),
+    bar(fraction, `${percent(fraction)} used`, fraction > 0.9 ? 'bad' : fraction > 0.8 ? 'warn' : ''),
+    el('p', { class: 'note' }, `DFS used: ${bytes(used)} (${percent(fraction)}). Non-DFS used or reserved: ${bytes(nonDfs)}.`),
     el('dl', { class: 'facts' },
-      fact('DataNodes live', count(live)),
-      stale > 0 && fact('late', count(stale)),
-      fact('dead', count(dead)),
-      leaving > 0 && fact('leaving', count(leaving))));
+      fact('Live nodes', count(live)),
+      stale > 0 && fact('Stale nodes', count(stale)),
+      fact('Dead nodes', count(dead)),
+      leaving > 0 && fact('Leaving or out of service', count(leaving))));
 }
 
 function namespace(state) {
@@ -117,14 +118,14 @@ function namespace(state) {
     el('h2', null, 'Files and blocks'),
     el('dl', { class: 'facts' },
       fact('Files and directories', count(files.inodes)),
-      fact('Open for write', el('a', { href: '#/open-files' }, count(files.open))),
-      files.inRecovery > 0 && fact('In lease recovery', count(files.inRecovery)),
+      fact('Open files', el('a', { href: '#/open-files' }, count(files.open))),
+      files.inRecovery > 0 && fact('Files in lease recovery', count(files.inRecovery)),
       fact('Blocks', count(blocks.total)),
-      fact('Too few replicas', count(blocks.underReplicated)),
-      fact('Missing', count(blocks.missing)),
-      fact('With a corrupt replica', count(blocks.corrupt)),
-      fact('Replicas to delete', count(blocks.deleting)),
-      fact('Memory for them', bytes(state.memory))));
+      fact('Under-replicated blocks', count(blocks.underReplicated)),
+      fact('Missing blocks', count(blocks.missing)),
+      fact('Blocks with corrupt replicas', count(blocks.corrupt)),
+      fact('Replicas pending deletion', count(blocks.deleting)),
+      fact('Namespace memory', bytes(state.memory))));
 }
 
 function journal(state) {
@@ -132,17 +133,17 @@ function journal(state) {
   return el('section', { class: 'card wide' },
     el('h2', null, 'Journal'),
     edits && el('dl', { class: 'facts' },
-      fact('Last edit', count(edits.written)),
-      fact('Last image at', count(edits.image)),
-      edits.behindMs > 0 && fact('This NameNode is behind', `${many(edits.behind, 'edit')}, ${duration(edits.behindMs)}`)),
-    state.journalnodes.length === 0 ? el('p', { class: 'note' }, 'Edits go to a shared directory.')
+      fact('Last written txid', count(edits.written)),
+      fact('Last checkpoint txid', count(edits.image)),
+      edits.behindMs > 0 && fact('Lag on this NameNode', `${plural(edits.behind, 'edit')}, ${duration(edits.behindMs)}`)),
+    state.journalnodes.length === 0 ? el('p', { class: 'note' }, 'Edits are written to a shared directory.')
       : el('table', { class: 'stack' },
-        el('thead', null, el('tr', null, ['JournalNode', 'State', 'Edits behind', 'Committed', 'Segments'].map((name, at) => el('th', { class: at > 1 && 'number' }, name)))),
+        el('thead', null, el('tr', null, ['JournalNode', 'State', 'Edits behind', 'Committed txid', 'Segments'].map((name, index) => el('th', { class: index > 1 && 'number' }, name)))),
         el('tbody', null, state.journalnodes.map((node) => el('tr', { 'data-key': node.name },
           el('th', { scope: 'row' }, node.page ? el('a', { href: `${node.page}/` }, node.name) : node.name),
-          el('td', { 'data-name': 'State' }, node.why ? badge('bad', 'silent', node.why) : node.votes ? badge('good', 'votes') : badge('busy', 'learns', 'It catches up with the others and does not vote yet.')),
+          el('td', { 'data-name': 'State' }, node.why ? badge('bad', 'not responding', node.why) : node.votes ? badge('good', 'voter') : badge('busy', 'learner', 'This JournalNode is catching up from its peers and does not vote yet.')),
           el('td', { class: 'number', 'data-name': 'Edits behind' }, node.behind == null ? '–' : count(node.behind)),
-          el('td', { class: 'number', 'data-name': 'Committed' }, count(node.committed)),
+          el('td', { class: 'number', 'data-name': 'Committed txid' }, count(node.committed)),
           el('td', { class: 'number', 'data-name': 'Segments' }, count(node.segments)))))));
 }
 
@@ -150,34 +151,34 @@ function failovers(state) {
   const changes = [...state.changes].reverse().slice(0, 20);
   return el('section', { class: 'card wide' },
     el('h2', null, 'Failovers'),
-    changes.length === 0 ? el('p', { class: 'note' }, `Nobody since ${state.name} started.`)
+    changes.length === 0 ? el('p', { class: 'note' }, `No NameNode has been active since ${state.name} started.`)
       : el('ol', { class: 'timeline' }, changes.map((change) => el('li', { 'data-key': change.atMs },
-        el('time', { datetime: new Date(change.atMs).toISOString() }, when(change.atMs)),
-        el('span', null, el('b', null, change.active), told(change, state), change.gapMs > 0 && el('small', null, ` nobody was active for at most ${duration(change.gapMs)}`)),
+        el('time', { datetime: new Date(change.atMs).toISOString() }, timestamp(change.atMs)),
+        el('span', null, el('b', null, change.active), describeChange(change, state), change.gapMs > 0 && el('small', null, ` (no active NameNode for up to ${duration(change.gapMs)})`)),
         change.phases && phases(change.phases)))));
 }
 
-function told({ active, before }, { name }) {
-  if (!before) return ` was active when ${name} began to look`;
-  return before === active ? ' lost the role and took it again' : ` took over from ${before}`;
+function describeChange({ active, before }, { name }) {
+  if (!before) return ` was the first active NameNode seen by ${name}`;
+  return before === active ? ' lost the active role and regained it' : ` took over from ${before}`;
 }
 
-/** How a NameNode became active, one phase after the other. */
+/** Shows how long each phase of a failover took. */
 function phases({ epoch, leaseMs, claimMs, catchUpMs }) {
   const parts = [
-    ['lease', leaseMs, 'until the lease of the one before had run out and this one had it'],
-    ['claim', claimMs, 'until a majority of JournalNodes obeyed it'],
-    ['catch-up', catchUpMs, 'until it had applied the last edits'],
+    ['lease', leaseMs, 'Time for the previous lease to expire and for this NameNode to acquire it'],
+    ['claim', claimMs, 'Time for a majority of JournalNodes to accept the new epoch'],
+    ['catch-up', catchUpMs, 'Time to apply the remaining edits'],
   ].filter(([, ms]) => ms != null);
-  const whole = parts.reduce((sum, [, ms]) => sum + ms, 0) || 1;
+  const total = parts.reduce((sum, [, ms]) => sum + ms, 0) || 1;
   let from = 0;
   return el('div', { class: 'phases' },
     svg('svg', { viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': 'true' }, parts.map(([name, ms]) => {
-      const width = (ms / whole) * 100;
+      const width = (ms / total) * 100;
       from += width;
       return svg('rect', { class: name, x: from - width, width, height: 1 });
     })),
-    parts.map(([name, ms, meaning]) => el('span', { class: name, title: meaning }, el('i', { 'aria-hidden': 'true' }), `${name} `, el('b', null, duration(ms)))),
+    parts.map(([name, ms, tooltip]) => el('span', { class: name, title: tooltip }, el('i', { 'aria-hidden': 'true' }), `${name} `, el('b', null, duration(ms)))),
     el('span', null, `epoch ${epoch}`));
 }
 
@@ -185,14 +186,14 @@ export function overview(root) {
   return {
     update(state) {
       show(root,
-        verdict(state, concerns(state)),
+        banner(state, findIssues(state)),
         el('div', { class: 'cards' }, namenodes(state), storage(state), namespace(state), journal(state), failovers(state)),
-        el('footer', null, state.cluster ? `Cluster ${state.cluster}, version ${state.software}. ` : '', el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'Hadoop’s beans')));
+        el('footer', null, state.cluster ? `Cluster ${state.cluster}, version ${state.software}. ` : '', el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX')));
     },
-    lost() {
-      show(root, el('section', { class: 'verdict bad' },
-        el('h1', null, 'No NameNode answers'),
-        el('p', { class: 'lead' }, 'This page tries again by itself.')));
+    disconnected() {
+      show(root, el('section', { class: 'banner bad' },
+        el('h1', null, 'No NameNode is responding'),
+        el('p', { class: 'lead' }, 'Retrying automatically…')));
     },
   };
 }

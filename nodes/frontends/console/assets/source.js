@@ -1,100 +1,100 @@
-// Where the numbers come from: the active NameNode, which knows most, or else one that answers.
+// Fetches the UI's data from the active NameNode, which has the most complete view, or else from any NameNode that responds.
 
 const TIMEOUT_MS = 4000;
-/** A NameNode that did not answer is left alone for so long, unless none does. */
-const LEFT_ALONE_MS = 10_000;
+/** How long to skip a NameNode after it fails to respond, unless all of them have failed. */
+const BACKOFF_MS = 10_000;
 
-/** What stands before the path in questions for a NameNode. */
+/** Returns the URL prefix for requests to a NameNode. */
 const base = (node) => (node.page === location.origin ? '' : node.page);
 
 export class Source {
   constructor() {
-    /** The page of the NameNode that is asked; empty: this page's own. */
+    /** The base URL of the NameNode being queried. Empty means the one that served this page. */
     this.base = '';
     this.others = [];
-    /** When a NameNode last did not answer, by its page. */
-    this.silent = new Map();
+    /** The time of each NameNode's last failed request, keyed by base URL. */
+    this.failedAt = new Map();
   }
 
-  /** What a NameNode told about all of them. Returns whether another one is to be asked from now on. */
-  know({ name, active, namenodes }) {
+  /** Updates the list of NameNodes from an overview. Returns whether requests now go to a different NameNode. */
+  updateNamenodes({ name, active, namenodes }) {
     const bases = namenodes.filter((node) => node.page).map(base);
     this.others = bases.filter((other) => other !== '');
     const best = namenodes.find((node) => node.name === active && node.page);
-    if (!best || active === name || this.isSilent(base(best))) return false;
-    const isOther = this.base !== base(best);
+    if (!best || active === name || this.isBackingOff(base(best))) return false;
+    const hasChanged = this.base !== base(best);
     this.base = base(best);
-    return isOther;
+    return hasChanged;
   }
 
-  isSilent(base) {
-    return Date.now() - (this.silent.get(base) ?? -Infinity) < LEFT_ALONE_MS;
+  isBackingOff(base) {
+    return Date.now() - (this.failedAt.get(base) ?? -Infinity) < BACKOFF_MS;
   }
 
-  /** Asks the best NameNode that answers, or only `node`. */
+  /** Queries `node` if given. Otherwise tries the NameNodes in order of preference until one responds. */
   async get(path, query, node) {
     const search = new URLSearchParams(query ?? {}).toString();
     const url = `/api/${path}${search && `?${search}`}`;
-    if (node) return ask(base(node) + url);
+    if (node) return fetchJson(base(node) + url);
     const all = [...new Set([this.base, '', ...this.others])];
-    const hopeful = all.filter((base) => !this.isSilent(base));
+    const candidates = all.filter((base) => !this.isBackingOff(base));
     let failure;
-    for (const base of hopeful.length ? hopeful : all) {
+    for (const base of candidates.length ? candidates : all) {
       try {
-        const answer = await ask(base + url);
+        const result = await fetchJson(base + url);
         this.base = base;
-        this.silent.delete(base);
-        return answer;
+        this.failedAt.delete(base);
+        return result;
       } catch (error) {
-        if (error instanceof Refused) throw error;
+        if (error instanceof ResponseError) throw error;
         failure = error;
-        this.silent.set(base, Date.now());
+        this.failedAt.set(base, Date.now());
       }
     }
     throw failure;
   }
 }
 
-/** The node answered that it does not do this. */
-export class Refused extends Error {}
+/** The node responded with an error status. */
+export class ResponseError extends Error {}
 
-async function ask(url) {
+async function fetchJson(url) {
   const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
-  const answer = await response.json().catch(() => ({}));
-  if (!response.ok) throw new Refused(answer.reason ?? `${response.status} ${response.statusText}`);
-  return answer;
+  const result = await response.json().catch(() => ({}));
+  if (!response.ok) throw new ResponseError(result.reason ?? `${response.status} ${response.statusText}`);
+  return result;
 }
 
-/** As `ask`, but without an answer if it was asked again meanwhile. */
-export function latest(ask) {
-  let turn = 0;
-  return async (...question) => {
-    turn += 1;
-    const mine = turn;
+/** Wraps `request` so that a call resolves to `null` if a newer call has superseded it. */
+export function latestOnly(request) {
+  let latestId = 0;
+  return async (...args) => {
+    latestId += 1;
+    const id = latestId;
     try {
-      const answer = await ask(...question);
-      return mine === turn ? answer : null;
+      const result = await request(...args);
+      return id === latestId ? result : null;
     } catch (error) {
-      if (mine === turn) throw error;
+      if (id === latestId) throw error;
       return null;
     }
   };
 }
 
-/** Runs `step` again and again while the page is seen, `pause()` milliseconds apart. Returns what ends it. */
-export function repeat(step, pause) {
+/** Runs `step` every `interval()` milliseconds while the page is visible. Returns a function that stops polling. */
+export function poll(step, interval) {
   let timer;
-  let isOver = false;
+  let isStopped = false;
   const run = async () => {
     clearTimeout(timer);
     if (!document.hidden) await step();
-    if (!isOver) timer = setTimeout(run, pause());
+    if (!isStopped) timer = setTimeout(run, interval());
   };
   const wake = () => !document.hidden && run();
   document.addEventListener('visibilitychange', wake);
   run();
   return () => {
-    isOver = true;
+    isStopped = true;
     clearTimeout(timer);
     document.removeEventListener('visibilitychange', wake);
   };

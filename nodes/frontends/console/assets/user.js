@@ -1,10 +1,10 @@
-// Who the user is. Nobody checks it: these are the rules of HDFS without Kerberos.
+// The user name to send with requests. As in HDFS without Kerberos, it is not authenticated.
 
 import { el } from './dom.js';
 
 const KEY = 'hadal.user';
 
-function remembered() {
+function storedName() {
   try {
     return localStorage.getItem(KEY) ?? '';
   } catch {
@@ -12,16 +12,16 @@ function remembered() {
   }
 }
 
-/** A field for the name, and the part of a question that tells it. */
-export function userField(changed) {
-  const input = el('input', { type: 'text', size: 12, placeholder: 'dr.who', autocomplete: 'username', autocapitalize: 'none', spellcheck: 'false', value: remembered() });
+/** Returns the user name field and a function that builds the matching query parameter. */
+export function userField(onChange) {
+  const input = el('input', { type: 'text', size: 12, placeholder: 'dr.who', autocomplete: 'username', autocapitalize: 'none', spellcheck: 'false', value: storedName() });
   input.addEventListener('change', () => {
     try {
       localStorage.setItem(KEY, input.value.trim());
     } catch {
-      // It is remembered for as long as the page is open.
+      // Without local storage, the name only lasts until the page is closed.
     }
-    changed?.();
+    onChange?.();
   });
   return {
     element: el('label', { class: 'user' }, 'User ', input),

@@ -1,7 +1,7 @@
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 tests:
-  - name: a DataNode that dies is told once, by the active NameNode's view
+  - name: a dead DataNode fires one alert, based on the active NameNode's view
     interval: 15s
     input_series:
       - {series: 'hadal_namenode_state{instance="nn1",state="active"}', values: 1x40}
@@ -18,7 +18,7 @@ tests:
           - exp_labels: {severity: warning, instance: nn1, datanode: dn1}
             exp_annotations:
               summary: DataNode dn1 is dead
-              description: Its blocks are copied from other replicas.
+              description: Its blocks are re-replicated from the remaining replicas.
       - {eval_time: 5m, alertname: HadalNoActiveNamenode, exp_alerts: []}
       - {eval_time: 5m, alertname: HadalNoStandby, exp_alerts: []}
   - name: a cluster without an active NameNode
@@ -33,8 +33,8 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: No NameNode is active
-              description: Files can be neither read nor written. Look whether a majority of JournalNodes answers.
-  - name: a cluster of which nothing is heard
+              description: Files cannot be read or written. Check that a majority of JournalNodes are responding.
+  - name: a cluster that reports no metrics
     interval: 15s
     alert_rule_test:
       - eval_time: 5m
@@ -43,17 +43,17 @@ tests:
           - exp_labels: {severity: critical, state: active}
             exp_annotations:
               summary: No NameNode is active
-              description: Files can be neither read nor written. Look whether a majority of JournalNodes answers.
-  - name: a certificate with ten days left, and one with sixty
+              description: Files cannot be read or written. Check that a majority of JournalNodes are responding.
+  - name: one certificate that expires in 10 days and one that expires in 60
     interval: 15s
     input_series:
       - {series: 'hadal_certificate_expiry_seconds{instance="dn1"}', values: 864000x40}
       - {series: 'hadal_certificate_expiry_seconds{instance="dn2"}', values: 5184000x40}
     alert_rule_test:
       - eval_time: 5m
-        alertname: HadalCertificateEnds
+        alertname: HadalCertificateExpiring
         exp_alerts:
           - exp_labels: {severity: warning, instance: dn1}
             exp_annotations:
-              summary: The certificate of dn1 ends in 9d 23h 55m 0s
-              description: Nobody accepts the node after that. `hadal tls renew` makes a new one, and no restart is needed.
+              summary: The certificate for dn1 expires in 9d 23h 55m 0s
+              description: Once it expires, clients and other nodes will reject this node. Run `hadal tls renew` to issue a new certificate. No restart is needed.

@@ -1,6 +1,6 @@
-# Alert rules for Prometheus. `promtool test rules alerts-test.yml` tries them.
+# Prometheus alerting rules. Test them with `promtool test rules alerts-test.yml`.
 #
-# Every NameNode tells its own view. What only the active one judges is asked of that one.
+# Each NameNode exports its own view of the cluster. Rules that depend on the active NameNode's view select that instance.
 groups:
   - name: hadal
     rules:
@@ -10,69 +10,69 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No NameNode is active
-          description: Files can be neither read nor written. Look whether a majority of JournalNodes answers.
+          description: Files cannot be read or written. Check that a majority of JournalNodes are responding.
       - alert: HadalNoStandby
         expr: sum(hadal_namenode_state{state="standby"}) < 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: No NameNode stands by
-          description: If the active NameNode fails now, nobody takes over.
+          summary: No standby NameNode is available
+          description: If the active NameNode fails now, no other NameNode can take over.
       - alert: HadalNodeUnhealthy
         expr: hadal_namenode_healthy == 0 or hadal_datanode_healthy == 0 or hadal_journalnode_healthy == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is not well"
-          description: Its /healthz tells why.
+          summary: "{{ $labels.instance }} is unhealthy"
+          description: Check the node's /healthz endpoint for the reason.
       - alert: HadalDatanodeDead
         expr: hadal_namenode_datanode_up == 0 and on(instance) hadal_namenode_state{state="active"} == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "DataNode {{ $labels.datanode }} is dead"
-          description: Its blocks are copied from other replicas.
+          description: Its blocks are re-replicated from the remaining replicas.
       - alert: HadalMissingBlocks
         expr: hadal_namenode_missing_blocks > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} blocks have no good replica"
-          description: Parts of files cannot be read. `hadal fsck / -list-corruptfileblocks` names the files.
+          summary: "{{ $value }} blocks are missing"
+          description: Parts of some files cannot be read because no valid replica is available. Run `hadal fsck / -list-corruptfileblocks` to list the files.
       - alert: HadalUnderReplicated
         expr: hadal_namenode_under_replicated_blocks > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} blocks have had too few replicas for an hour"
-          description: There may be too few DataNodes for the replication that files ask for, or no room left on them.
+          summary: "{{ $value }} blocks have been under-replicated for an hour"
+          description: There may be too few DataNodes for the files' replication factor, or the DataNodes may be out of space.
       - alert: HadalVolumeFailed
         expr: hadal_datanode_failed_volumes > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} volumes of {{ $labels.instance }} failed"
-          description: The DataNode goes on without them. Replace the disks and restart it.
+          summary: "{{ $value }} volumes have failed on {{ $labels.instance }}"
+          description: The DataNode keeps running without them. Replace the disks and restart the DataNode.
       - alert: HadalSafeMode
         expr: hadal_namenode_safe_mode == 1 and on(instance) hadal_namenode_state{state="active"} == 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Safe mode has been on for ten minutes
-          description: Files can be read, not changed. `hadal dfsadmin -safemode get` tells what it waits for.
+          summary: Safe mode has been on for 10 minutes
+          description: The file system is read-only. Run `hadal dfsadmin -safemode get` to see what the NameNode is waiting for.
       - alert: HadalJournalnodeDown
         expr: min by (journalnode) (hadal_namenode_journalnode_up) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "JournalNode {{ $labels.journalnode }} does not answer"
-          description: Without a majority of JournalNodes nothing can be written.
+          summary: "JournalNode {{ $labels.journalnode }} is not responding"
+          description: Writes require a majority of JournalNodes.
       - alert: HadalStandbyBehind
         expr: hadal_namenode_behind_seconds > 60
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is a minute behind the journal"
-          description: A failover to it would take longer.
+          summary: "{{ $labels.instance }} is more than a minute behind the journal"
+          description: A failover to this NameNode would take longer.
       - alert: HadalAlmostFull
         expr: hadal_namenode_used_bytes / (hadal_namenode_used_bytes + hadal_namenode_remaining_bytes) > 0.9 and on(instance) hadal_namenode_state{state="active"} == 1
         for: 10m
@@ -85,17 +85,17 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "One call in a hundred takes {{ $value | humanizeDuration }} on {{ $labels.instance }}"
-          description: Look at the load of its event loop and at the disks of the JournalNodes.
+          summary: "99th percentile call latency is {{ $value | humanizeDuration }} on {{ $labels.instance }}"
+          description: Check the load on the NameNode's event loop and on the JournalNodes' disks.
       - alert: HadalAuditLogIncomplete
         expr: increase(hadal_namenode_lost_audit_lines_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The audit log of {{ $labels.instance }} lacks lines"
-          description: The NameNode's own log tells why. The disk may be full.
-      - alert: HadalCertificateEnds
+          summary: "The audit log on {{ $labels.instance }} is missing lines"
+          description: Check the NameNode's log for the cause. The disk may be full.
+      - alert: HadalCertificateExpiring
         expr: hadal_certificate_expiry_seconds - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
-          description: Nobody accepts the node after that. `hadal tls renew` makes a new one, and no restart is needed.
+          summary: "The certificate for {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: Once it expires, clients and other nodes will reject this node. Run `hadal tls renew` to issue a new certificate. No restart is needed.

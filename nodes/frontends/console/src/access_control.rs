@@ -83,12 +83,12 @@ pub(crate) async fn guard(
     let refuse = |reason: String| {
         if let Some(left_out) = access_control.refusal_limit.admit(uptime()) {
             let address = client.address;
-            tracing::info!("a request from {address} is refused: {reason}{left_out}");
+            tracing::info!("rejected a request from {address}: {reason}{left_out}");
         }
         (StatusCode::FORBIDDEN, format!("{reason}\n")).into_response()
     };
     if !may_connect(&access_control.access.networks, client.address) {
-        return refuse(format!("clients from {} are not let in", client.address));
+        return refuse(format!("clients from {} are not allowed", client.address));
     }
     let checked = access_control
         .hosts

@@ -302,7 +302,11 @@ mod tests {
         let last = changes.last().unwrap();
         assert_eq!((&*last.before, &*last.active), ("nn1", "nn2"));
         assert_eq!((last.at_ms, last.gap_ms), (2_600, Some(1_600)));
-        assert_eq!(changes.len(), 2, "the first one is known to be active");
+        assert_eq!(
+            changes.len(),
+            2,
+            "the first active NameNode should also count as a change"
+        );
     }
 
     #[test]
@@ -322,7 +326,7 @@ mod tests {
         history.note_promotion(1_002, "nn2", &promotion(2));
         history.note_promotion(5_000, "nn2", &promotion(3));
         let seen = history.changes().into_iter().map(|change| {
-            let phases = change.phases.expect("all told");
+            let phases = change.phases.expect("every change has phases");
             (change.at_ms, change.before, change.active, phases.claim_ms)
         });
         let expected = [

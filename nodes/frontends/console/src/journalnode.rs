@@ -147,7 +147,7 @@ pub(crate) mod tests {
         let journal = beans
             .iter()
             .find(|bean| bean["name"] == "Hadoop:service=JournalNode,name=Journal-hadal");
-        let journal = journal.expect("a bean of the journal");
+        let journal = journal.expect("the journal bean exists");
         assert_eq!(journal["LastWrittenTxId"], 90);
         assert_eq!(journal["CurrentLagTxns"], 0);
     }

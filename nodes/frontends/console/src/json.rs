@@ -9,8 +9,8 @@ pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
-        let text =
-            serde_json::to_string(&self.0).expect("only maps with other keys than texts fail");
+        let text = serde_json::to_string(&self.0)
+            .expect("serialization only fails for maps with non-string keys");
         ([(CONTENT_TYPE, "application/json")], text).into_response()
     }
 }

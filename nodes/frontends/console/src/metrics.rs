@@ -30,7 +30,7 @@ pub(crate) fn answer(node: impl Collector, transport: TransportMetrics) -> Respo
     let written = encode_registry(&mut text, &own)
         .and_then(|()| encode_registry(&mut text, &process))
         .and_then(|()| encode_eof(&mut text));
-    written.expect("a string takes everything");
+    written.expect("writing to a String cannot fail");
     ([(CONTENT_TYPE, TYPE)], text).into_response()
 }
 
@@ -119,12 +119,12 @@ impl Out<'_> {
             *ran.entry(name).or_default() += seconds;
         }
         let rows = ran.iter().map(|(name, seconds)| (name.as_str(), *seconds));
-        let help = "Processor time of a thread. A shard is one: near 1 per second, its calls begin to wait";
+        let help = "CPU time per thread. Each shard is one thread, and its calls start to queue as the rate approaches 1";
         self.counters("thread_cpu", Some(Unit::Seconds), help, "thread", rows)
     }
 
     fn build(&mut self, software: &str) -> Result<(), Error> {
-        let help = "Version of the software";
+        let help = "Software version";
         let kind = MetricType::Info;
         let mut metric = self.0.encode_descriptor("build", help, None, kind)?;
         metric.encode_info(&[("version", software)])
@@ -147,14 +147,14 @@ impl Collector for NamenodeMetrics {
             HaState::Observer,
         ];
         let states = states.map(|known| (known.to_string(), flag(known == state)));
-        let help = "1 for the state that this NameNode is in";
+        let help = "1 for this NameNode's current state";
         let rows = states.iter().map(|(name, is)| (name.as_str(), *is));
         out.family("namenode_state", None, help, "state", rows)?;
         let no_problems = snapshot
             .own
             .as_ref()
             .is_ok_and(|own| own.trouble.is_empty());
-        let help = "1 while this NameNode answers and finds nothing wrong";
+        let help = "1 if this NameNode is responding and reports no problems";
         out.gauge("namenode_healthy", help, no_problems.into())?;
         let Ok(own) = &snapshot.own else {
             return Ok(());
@@ -166,7 +166,7 @@ impl Collector for NamenodeMetrics {
             MetricType::Counter,
             "namenode_lost_audit_lines",
             None,
-            "Lines that the audit log lacks",
+            "Lines lost from the audit log",
             own.stats.lost_audit_lines as f64,
         )?;
         calls(out, &own.stats.calls)
@@ -186,23 +186,23 @@ fn numbers(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
     )?;
     out.gauge(
         "namenode_safe_blocks",
-        "Blocks with enough replicas reported",
+        "Blocks with enough reported replicas",
         stats.safe_blocks,
     )?;
     out.gauge(
         "namenode_complete_blocks",
-        "Blocks that are written to their end",
+        "Blocks that have been completely written",
         stats.total_blocks,
     )?;
     out.gauge("namenode_blocks", "Blocks", fs.blocks)?;
     out.gauge(
         "namenode_missing_blocks",
-        "Blocks without a good replica",
+        "Blocks with no valid replica",
         stats.missing,
     )?;
     out.gauge(
         "namenode_under_replicated_blocks",
-        "Blocks with fewer replicas than they should have",
+        "Blocks with fewer replicas than their replication factor",
         stats.under_replicated,
     )?;
     out.gauge(
@@ -212,18 +212,18 @@ fn numbers(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
     )?;
     out.gauge(
         "namenode_pending_replication_blocks",
-        "Blocks that are being copied",
+        "Blocks being replicated",
         stats.pending_replication,
     )?;
     out.gauge(
         "namenode_pending_deletion_replicas",
-        "Replicas to be deleted",
+        "Replicas pending deletion",
         stats.pending_deletion,
     )?;
     out.gauge("namenode_inodes", "Files and directories", stats.inodes)?;
     out.gauge(
         "namenode_open_files",
-        "Files open for write",
+        "Files open for writing",
         stats.open_files,
     )?;
     let requests = stats.requests.iter();
@@ -231,21 +231,30 @@ fn numbers(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
         .map(|shard| (shard.shard.to_string(), shard.requests as f64))
         .collect();
     let rows = requests.iter().map(|(shard, count)| (&**shard, *count));
-    let help = "Calls of clients and DataNodes, by the shard that accepted them; 0 is that of the namespace";
+    let help =
+        "Client and DataNode calls, by the shard that accepted them (0 is the namespace shard)";
     out.counters("namenode_requests", None, help, "shard", rows)?;
     out.gauge(
         "namenode_leases_in_recovery",
-        "Open files whose writer is gone",
+        "Open files undergoing lease recovery",
         stats.leases_in_recovery,
     )?;
     out.bytes(
         "namenode_namespace_memory",
-        "Memory for files, blocks and their locations, about",
+        "Approximate memory used by files, blocks, and block locations",
         fs.tree_bytes + fs.map_bytes,
     )?;
-    out.bytes("namenode_capacity", "Of all live DataNodes", fs.capacity)?;
-    out.bytes("namenode_used", "Taken by replicas", fs.used)?;
-    out.bytes("namenode_remaining", "Free for replicas", fs.remaining)?;
+    out.bytes(
+        "namenode_capacity",
+        "Total capacity of all live DataNodes",
+        fs.capacity,
+    )?;
+    out.bytes("namenode_used", "Space used by replicas", fs.used)?;
+    out.bytes(
+        "namenode_remaining",
+        "Space available for replicas",
+        fs.remaining,
+    )?;
     let states = [
         DatanodeState::Live,
         DatanodeState::Stale,
@@ -274,11 +283,11 @@ fn numbers(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
     let alive = alive
         .into_iter()
         .map(|(name, is_alive)| (name, flag(is_alive)));
-    let help = "1 for a DataNode that this NameNode hears of, 0 for a dead one";
+    let help = "1 if this NameNode considers the DataNode alive, 0 if it is dead";
     out.family("namenode_datanode_up", None, help, "datanode", alive)?;
     let failed = nodes.iter().filter(|node| node.failed_volumes > 0);
     let failed = failed.map(|node| (node.name.as_str(), f64::from(node.failed_volumes)));
-    let help = "Volumes that a DataNode lost; only of those that lost any";
+    let help = "Failed volumes per DataNode (only reported for DataNodes that have any)";
     out.family(
         "namenode_datanode_failed_volumes",
         None,
@@ -291,12 +300,12 @@ fn numbers(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
 fn journal(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Result<(), Error> {
     out.gauge(
         "namenode_epoch",
-        "Epoch that it writes or follows: one more with every failover",
+        "Epoch that this NameNode is writing in or following, which increases with every failover",
         stats.epoch.0,
     )?;
     out.gauge(
         "namenode_applied_txid",
-        "Last edit applied",
+        "Last applied edit",
         stats.last_applied.0,
     )?;
     out.gauge(
@@ -311,40 +320,40 @@ fn journal(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
     )?;
     out.gauge(
         "namenode_format_version",
-        "Version of the format in which the namespace is stored",
+        "Format version of the stored namespace",
         stats.format.0.into(),
     )?;
     out.gauge(
         "namenode_rolling_upgrade",
-        "1 while a rolling upgrade is open, so that a rollback is possible",
+        "1 while a rolling upgrade is in progress and can be rolled back",
         stats.upgrade.is_some().into(),
     )?;
     out.gauge(
         "namenode_behind_edits",
-        "Committed edits that a standby has not applied",
+        "Committed edits that this standby has not applied yet",
         stats.behind_txids,
     )?;
     let behind = stats.behind_ms as f64 / 1000.0;
     out.seconds(
         "namenode_behind",
-        "For how long a standby has been behind",
+        "How long this standby has been lagging",
         behind,
     )?;
     if let Some(left_ms) = stats.lease_left_ms {
         let left = left_ms as f64 / 1000.0;
         out.seconds(
             "namenode_lease_remaining",
-            "What is left of the lease as the active; 0 without",
+            "Time remaining on the active lease, or 0 if this NameNode does not hold it",
             left,
         )?;
     }
     let up = snapshot.journalnodes.iter();
     let up = up.map(|seen| (seen.member.name.as_str(), flag(seen.answer.is_ok())));
-    let help = "1 for a JournalNode that answers this NameNode";
+    let help = "1 if the JournalNode is responding to this NameNode";
     out.family("namenode_journalnode_up", None, help, "journalnode", up)?;
     let lags = stats.journal_lag.iter();
     let lags = lags.filter_map(|lag| Some((lag.name.as_str(), lag.behind? as f64)));
-    let help = "Edits that a JournalNode has not acknowledged to the active";
+    let help = "Edits that the JournalNode has not yet acknowledged to the active NameNode";
     out.family(
         "namenode_journalnode_behind_edits",
         None,
@@ -355,7 +364,7 @@ fn journal(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
 }
 
 fn calls(out: &mut Out<'_>, calls: &[CallTimes]) -> Result<(), Error> {
-    let help = "Clients' calls, from their arrival to the answer";
+    let help = "Client call latency, from arrival to response";
     let kind = MetricType::Histogram;
     let unit = Some(&Unit::Seconds);
     let mut family = out
@@ -383,7 +392,7 @@ pub(crate) struct DatanodeMetrics(pub(crate) Option<DatanodeInfo>);
 impl Collector for DatanodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let out = &mut Out(encoder);
-        let help = "1 while this DataNode answers and serves a namespace";
+        let help = "1 if this DataNode is responding and serving a namespace";
         out.gauge("datanode_healthy", help, self.0.is_some().into())?;
         let Some(info) = &self.0 else {
             return Ok(());
@@ -396,12 +405,12 @@ impl Collector for DatanodeMetrics {
         )?;
         out.gauge(
             "datanode_copies",
-            "Copies to other DataNodes under way",
+            "In-progress replica transfers to other DataNodes",
             info.copies.into(),
         )?;
         out.gauge(
             "datanode_failed_volumes",
-            "Data directories that failed",
+            "Failed data directories",
             info.failed.len() as u64,
         )?;
         let volumes = |value: fn(&hadal_proto::datanode::StorageReport) -> u64| {
@@ -412,28 +421,28 @@ impl Collector for DatanodeMetrics {
         out.family(
             "datanode_capacity",
             bytes(),
-            "Of a volume",
+            "Capacity of the volume",
             "dir",
             volumes(|v| v.capacity),
         )?;
         out.family(
             "datanode_used",
             bytes(),
-            "Taken by replicas",
+            "Space used by replicas",
             "dir",
             volumes(|v| v.used),
         )?;
         out.family(
             "datanode_remaining",
             bytes(),
-            "Free for replicas",
+            "Space available for replicas",
             "dir",
             volumes(|v| v.remaining),
         )?;
         out.family(
             "datanode_replicas",
             None,
-            "Replicas on a volume",
+            "Replicas on the volume",
             "dir",
             volumes(|v| v.blocks),
         )?;
@@ -444,20 +453,20 @@ impl Collector for DatanodeMetrics {
         out.family(
             "datanode_pool_used",
             bytes(),
-            "Taken by the replicas of a block pool",
+            "Space used by the block pool's replicas",
             "pool",
             pools(|pool| pool.used),
         )?;
         out.family(
             "datanode_pool_replicas",
             None,
-            "Replicas of a block pool",
+            "Replicas in the block pool",
             "pool",
             pools(|pool| pool.blocks),
         )?;
         let served = info.namenodes.iter();
         let served = served.map(|served| (served.name.as_str(), flag(served.registered)));
-        let help = "1 for a NameNode with which this DataNode is registered";
+        let help = "1 if this DataNode is registered with the NameNode";
         out.family("datanode_registered", None, help, "namenode", served)
     }
 }
@@ -469,7 +478,7 @@ pub(crate) struct JournalnodeMetrics(pub(crate) Option<JournalState>);
 impl Collector for JournalnodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let out = &mut Out(encoder);
-        let help = "1 while this JournalNode answers";
+        let help = "1 if this JournalNode is responding";
         out.gauge("journalnode_healthy", help, self.0.is_some().into())?;
         out.build(env!("CARGO_PKG_VERSION"))?;
         let Some(state) = &self.0 else {
@@ -477,22 +486,22 @@ impl Collector for JournalnodeMetrics {
         };
         out.gauge(
             "journalnode_votes",
-            "1 while it counts towards majorities, 0 while it learns from the others",
+            "1 if this JournalNode counts toward majorities, 0 while it is catching up from its peers",
             (state.standing == Standing::Voter).into(),
         )?;
         out.gauge(
             "journalnode_promised_epoch",
-            "Epoch below which it obeys no writer",
+            "Promised epoch, below which writers are rejected",
             state.promised.0,
         )?;
         out.gauge(
             "journalnode_written_txid",
-            "Last edit on its disk",
+            "Last edit on this JournalNode's disk",
             state.last.0,
         )?;
         out.gauge(
             "journalnode_committed_txid",
-            "Last edit that it knows to be on a majority of JournalNodes",
+            "Last edit known to be on a majority of JournalNodes",
             state.committed.txid.0,
         )
     }
@@ -525,12 +534,12 @@ impl TransportMetrics {
 impl Collector for TransportMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let out = &mut Out(encoder);
-        let help = "When the node's certificate expires, since 1970";
+        let help = "Expiration time of the node's certificate, in seconds since the Unix epoch";
         out.seconds("certificate_expiry", help, self.expires_s as f64)?;
         let help = "Smoothed round-trip time to another node";
         let rows = self.by_peer(|path| path.round_trip.as_secs_f64());
         out.family("peer_round_trip", Some(Unit::Seconds), help, "peer", rows)?;
-        let help = "Bytes that may be in flight to another node";
+        let help = "Bytes allowed in flight to another node";
         let rows = self.by_peer(|path| path.congestion_window as f64);
         out.family(
             "peer_congestion_window",
@@ -539,13 +548,13 @@ impl Collector for TransportMetrics {
             "peer",
             rows,
         )?;
-        let help = "Largest UDP payload that is known to reach another node";
+        let help = "Largest UDP payload known to reach another node";
         let rows = self.by_peer(|path| path.mtu.into());
         out.family("peer_mtu", Some(Unit::Bytes), help, "peer", rows)?;
         let help = "Packets sent to another node";
         let rows = self.by_peer(|path| path.sent_packets as f64);
         out.counters("peer_sent_packets", None, help, "peer", rows)?;
-        let help = "Packets to another node that were declared lost";
+        let help = "Packets sent to another node that were declared lost";
         let rows = self.by_peer(|path| path.lost_packets as f64);
         out.counters("peer_lost_packets", None, help, "peer", rows)
     }
@@ -563,33 +572,33 @@ impl Collector for ProcessMetrics {
             counter,
             "cpu",
             Some(Unit::Seconds),
-            "Processor time",
+            "Total CPU time",
             usage.cpu_seconds,
         )?;
         out.one(
             counter,
             "disk_read",
             Some(Unit::Bytes),
-            "Read from disks",
+            "Bytes read from disk",
             usage.disk_read_bytes as f64,
         )?;
         out.one(
             counter,
             "disk_written",
             Some(Unit::Bytes),
-            "Written to disks",
+            "Bytes written to disk",
             usage.disk_written_bytes as f64,
         )?;
         out.bytes("resident_memory", "Resident memory", usage.resident_bytes)?;
         out.gauge("open_fds", "Open file descriptors", usage.open_files)?;
         if let Some(limit) = usage.open_files_max {
-            out.gauge("max_fds", "Most file descriptors that may be open", limit)?;
+            out.gauge("max_fds", "Maximum number of open file descriptors", limit)?;
         }
         out.gauge("threads", "Threads", usage.threads)?;
         out.threads(&Threads::now())?;
         out.seconds(
             "start_time",
-            "When the process started, since 1970",
+            "Process start time, in seconds since the Unix epoch",
             usage.started,
         )
     }

@@ -60,7 +60,7 @@ struct Watched<T> {
 
 impl<T: Clone> Watched<T> {
     fn new(member: Member) -> Self {
-        let answer = Mutex::new(Err("it was not asked yet".into()));
+        let answer = Mutex::new(Err("not polled yet".into()));
         Self { member, answer }
     }
 
@@ -131,7 +131,7 @@ impl Watch {
             identity: options.identity.clone(),
             member,
             known: Mutex::new(Known {
-                own: Err(Absent::Starting("it was not asked yet".into())),
+                own: Err(Absent::Starting("not polled yet".into())),
                 active: String::new(),
             }),
             peers,
@@ -357,7 +357,7 @@ impl Source for Arc<Watch> {
 /// Returns the error message for a failed call or an unexpected response.
 fn unexpected(answer: Result<Response, ClientError>) -> String {
     match answer {
-        Ok(response) => format!("it answered {}", response.name()),
+        Ok(response) => format!("unexpected response: {}", response.name()),
         Err(ClientError::Unreachable { reason, .. }) => reason,
         Err(error) => error.to_string(),
     }

@@ -75,7 +75,10 @@ mod tests {
             book.handle_sent(sent);
         }
         book.handle_ack(1);
-        assert!(book.poll_due().is_empty(), "received is not flushed");
+        assert!(
+            book.poll_due().is_empty(),
+            "the packets were received but not flushed"
+        );
         book.handle_ack(3);
         assert_eq!(book.poll_due(), [0, 1]);
         assert_eq!(book.oldest(), Some(2));

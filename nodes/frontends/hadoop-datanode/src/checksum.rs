@@ -34,7 +34,8 @@ async fn compute<E: Sockets>(
 ) -> Result<OpBlockChecksumResponseProto, Fault> {
     let (base, options) = (&op.header, op.block_checksum_options.unwrap_or_default());
     if options.stripe_length() > 0 {
-        let message = "UnsupportedOperation: checksums of stripes, which only erasure coding needs";
+        let message =
+            "UnsupportedOperation: striped checksums, which are only needed for erasure coding";
         return Err(Fault::new(FaultClass::Unsupported, message));
     }
     let block = base.block.block();
@@ -57,7 +58,7 @@ async fn compute<E: Sockets>(
         }),
         other => Err(Fault::new(
             FaultClass::Internal,
-            format!("the DataNode answered with {}", other.name()),
+            format!("unexpected response from the DataNode: {}", other.name()),
         )),
     }
 }

@@ -58,7 +58,7 @@ impl Chunker {
         assert_eq!(
             received % u64::from(chunk),
             tail.len() as u64,
-            "the tail is what it should be"
+            "the tail must hold exactly the bytes after the last chunk boundary"
         );
         Self {
             client,
@@ -82,7 +82,7 @@ impl Chunker {
         }
         if offset > self.received {
             let message = format!(
-                "a packet for byte {offset} of a block that has {} bytes",
+                "received a packet at offset {offset}, but the block has only {} bytes",
                 self.received
             );
             return Err(Fault::new(FaultClass::BadRequest, message));
@@ -96,7 +96,7 @@ impl Chunker {
         } else {
             if let Err(bad) = self.client.verify(&packet.data, &packet.checksums) {
                 let at = offset + bad as u64 * u64::from(self.client.chunk());
-                let message = format!("the data at byte {at} do not match their checksum");
+                let message = format!("the data at byte {at} does not match its checksum");
                 return Err(Fault::new(FaultClass::Corrupt, message));
             }
             let known = usize::try_from(self.received - offset).unwrap_or(usize::MAX);
@@ -195,7 +195,7 @@ mod tests {
             assert_eq!(piece.checksums, checksums_of(&piece.data, chunk));
             replica.truncate(piece.offset as usize);
             replica.extend_from_slice(&piece.data);
-            assert!(replica.len() as u64 >= known, "bytes went missing");
+            assert!(replica.len() as u64 >= known, "the replica must not shrink");
         }
     }
 
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(
             pieces[0].data.as_ptr(),
             sent.data.as_ptr(),
-            "no byte was copied"
+            "the data should not be copied"
         );
         let mut replica = Vec::new();
         store(&pieces, 512, &mut replica);

@@ -28,7 +28,7 @@ const LARGE_PACKET: usize = 1 << 20;
 pub(crate) enum ClientError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("the client left")]
+    #[error("the client disconnected")]
     Left,
     #[error(transparent)]
     Format(#[from] TransferError),
@@ -51,7 +51,7 @@ impl<E: Sockets> Client<E> {
     /// Builds the response for a failed operation. Token errors are also logged.
     pub(crate) fn failed(&self, status: Status, reason: String) -> BlockOpResponseProto {
         if status == Status::ErrorAccessToken {
-            self.log(format_args!("is refused: {reason}"));
+            self.log(format_args!("was rejected: {reason}"));
         }
         BlockOpResponseProto::new(status, reason)
     }

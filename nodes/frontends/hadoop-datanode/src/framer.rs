@@ -101,7 +101,11 @@ impl Framer {
         if self.frames.is_empty() {
             self.push(FrameKind::Flush, 0, Bytes::new(), Vec::new());
         }
-        let head = &mut self.frames.back_mut().expect("there is a frame").head;
+        let head = &mut self
+            .frames
+            .back_mut()
+            .expect("the frame queue is not empty")
+            .head;
         head.flags |= flags;
         if head.kind == FrameKind::Data && !Planted::AckUnflushedPackets.is_on() {
             head.flags |= FLAG_HFLUSH;

@@ -67,9 +67,9 @@ pub(crate) async fn serve<E: Sockets>(
                             };
                             front_end.send(block, job).await;
                         }
-                        Err(error) => {
-                            front_end.log(format_args!("cannot hand over a connection: {error}"))
-                        }
+                        Err(error) => front_end.log(format_args!(
+                            "cannot move a connection to another shard: {error}"
+                        )),
                     }
                     return;
                 }
@@ -88,7 +88,7 @@ pub(crate) async fn serve<E: Sockets>(
                 return linger(client.env(), &client.stream, LINGER_BYTES, LINGER_MS).await;
             }
             Err(error @ (ClientError::Format(_) | ClientError::Rpc(_))) => {
-                return client.log(format_args!("is refused: {error}"));
+                return client.log(format_args!("was rejected: {error}"));
             }
             Err(error) => return tracing::debug!("{}: {error}", client.stream.peer_addr()),
         }
@@ -108,7 +108,7 @@ async fn perform<E: Sockets>(
             .await_pool(&header.block.pool())
             .await;
     }
-    let not_here = "short-circuit reads need the Unix socket in dfs.domain.socket.path";
+    let not_here = "short-circuit reads require the Unix socket at dfs.domain.socket.path";
     // Box the larger futures, because a reader's connection gets a new task every time it moves to
     // another shard.
     match operation {
@@ -131,7 +131,7 @@ async fn perform<E: Sockets>(
         }
         Operation::Unsupported(name) => {
             let message =
-                format!("UnsupportedOperation: {name} is not served by Hadal's DataNodes");
+                format!("UnsupportedOperation: {name} is not supported by Hadal DataNodes");
             let response = BlockOpResponseProto::new(Status::ErrorUnsupported, message);
             client.send_message(&response).await?;
         }

@@ -23,7 +23,7 @@ pub(crate) async fn find_dead(env: &impl Sockets, targets: &[SocketAddr]) -> Opt
     )
     .await;
     let index = closed.iter().position(|is_closed| *is_closed)?;
-    let message = format!("no DataNode listens on {}", targets[index]);
+    let message = format!("no DataNode is listening on {}", targets[index]);
     Some(Failure::of(
         index + 1,
         Fault::new(FaultClass::Retry, message),

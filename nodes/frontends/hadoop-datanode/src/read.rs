@@ -58,7 +58,7 @@ pub(crate) async fn read_block<E: Sockets>(
     };
     if !matches!(verdict.status(), Status::ChecksumOk | Status::Success) {
         client.log(format_args!(
-            "read {block}, and says {:?}",
+            "read {block} and reported {:?}",
             verdict.status()
         ));
     }
@@ -199,7 +199,7 @@ impl Packets {
             offset_in_block: i64::try_from(self.position).unwrap_or(i64::MAX),
             seqno: self.number,
             last_packet_in_block: length == 0,
-            data_len: i32::try_from(length).expect("packets are small"),
+            data_len: i32::try_from(length).expect("the packet length fits in an i32"),
             sync_block: None,
         };
         self.number += 1;

@@ -99,7 +99,7 @@ async fn serve_calls<E: Sockets>(client: &Client<E>, input: &mut Input) -> Resul
                         message,
                     }) => {
                         if class == exception::ACCESS_CONTROL {
-                            client.log(format_args!("is refused: {message}"));
+                            client.log(format_args!("was rejected: {message}"));
                         }
                         put_failure(&mut out, &call.header, code, class, &message);
                     }
@@ -147,7 +147,7 @@ impl Exception {
     fn unexpected(response: &str) -> Self {
         Self::new(
             exception::IO,
-            format!("the DataNode answered with {response}"),
+            format!("unexpected response from the DataNode: {response}"),
         )
     }
 }
@@ -341,7 +341,7 @@ impl<E: Sockets> Session<'_, E> {
     async fn command(&self, request: admin::Request) -> CallResult {
         self.check_superuser().await?;
         let (user, address) = (self.user.effective_user(), self.origin.address);
-        tracing::info!("{user} at {address} requests {}", request.name());
+        tracing::info!("{user} at {address} requested {}", request.name());
         self.operate(request).await?;
         respond(&EmptyProto {})
     }

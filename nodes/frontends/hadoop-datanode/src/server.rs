@@ -81,7 +81,7 @@ impl<E: Sockets> FrontEnd<E> {
                 }
                 let Some(admission) = all.admit((), limit).zip(hosts.admit(host, limit / 2)) else {
                     this.log(format_args!(
-                        "a client from {host} is refused: there are too many connections"
+                        "rejected a client from {host}: too many connections"
                     ));
                     continue;
                 };
@@ -116,7 +116,9 @@ impl<E: Sockets> FrontEnd<E> {
                     let serving = operations::serve(client, buffer.into(), Some(operation));
                     self.env().spawn("hadoop connection", serving);
                 }
-                Err(error) => self.log(format_args!("cannot take over a connection: {error}")),
+                Err(error) => self.log(format_args!(
+                    "cannot take over a connection from another shard: {error}"
+                )),
             },
             Job::VisibleLength { pool, block, reply } => {
                 drop(reply.send(self.shard.visible_length(&pool, block)));

@@ -75,7 +75,7 @@ impl DomainSocket {
                 Ok(_) => {
                     return Err(io::Error::new(
                         io::ErrorKind::AddrInUse,
-                        "another process is listening there",
+                        "another process is already listening on the socket",
                     ));
                 }
                 Err(_) => fs::remove_file(path)?,
@@ -142,7 +142,7 @@ impl<E: Sockets> Registry<E> {
             let (user, mut stream) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!("accepting short-circuit readers: {error}");
+                    tracing::warn!("cannot accept a short-circuit connection: {error}");
                     env.sleep_until(env.now().after_ms(ACCEPT_PAUSE_MS)).await;
                     continue;
                 }
@@ -159,7 +159,7 @@ impl<E: Sockets> Registry<E> {
             let this = Rc::clone(&self);
             env.spawn("short-circuit connection", async move {
                 if let Err(error) = this.serve(&mut stream).await {
-                    tracing::debug!("short-circuit connection of uid {user}: {error}");
+                    tracing::debug!("short-circuit connection from uid {user}: {error}");
                 }
                 drop(counted);
             });

@@ -34,7 +34,10 @@ pub(crate) async fn targets_of<E: Sockets>(
         return Ok(Vec::new());
     }
     if nodes.len() > TARGETS_MAX {
-        let message = format!("{} targets; {TARGETS_MAX} are accepted", nodes.len());
+        let message = format!(
+            "too many targets: {} (the limit is {TARGETS_MAX})",
+            nodes.len()
+        );
         return Err(Failure::here(Fault::new(
             FaultClass::InvalidArgument,
             message,
@@ -50,7 +53,7 @@ pub(crate) async fn targets_of<E: Sockets>(
         let target = node.target(storage.unwrap_or_default());
         let address = target.as_ref().and_then(|target| target.address_for(block));
         target.zip(address).ok_or_else(|| {
-            let message = format!("{} is no DataNode of Hadal", link(node));
+            let message = format!("{} is not a Hadal DataNode", link(node));
             failed(index, FaultClass::BadRequest, message)
         })
     });
@@ -75,7 +78,7 @@ pub(crate) async fn targets_of<E: Sockets>(
                 None => Err(failed(
                     index,
                     FaultClass::Retry,
-                    format!("{address} does not answer"),
+                    format!("{address} is not responding"),
                 )),
             }
         });

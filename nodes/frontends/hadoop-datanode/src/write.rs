@@ -145,7 +145,7 @@ impl<E: Sockets> Pipeline<'_, E> {
             // a timeout.
             silent_ms += PROBE_INTERVAL_MS;
             if silent_ms >= timeout_ms {
-                let message = format!("nothing was acknowledged for {timeout_ms} ms");
+                let message = format!("no acknowledgment received for {timeout_ms} ms");
                 return Failure::here(Fault::new(FaultClass::Retry, message));
             }
         }
@@ -156,7 +156,7 @@ impl<E: Sockets> Pipeline<'_, E> {
         let failure = blame(self.client, failure);
         let (address, node) = (self.client.stream.peer_addr(), failure.node);
         tracing::debug!(
-            "the pipeline of {address} failed at node {node}: {}",
+            "the pipeline for {address} failed at node {node}: {}",
             failure.reason
         );
         match self.phase.replace(Phase::Failed) {
@@ -272,7 +272,7 @@ async fn translate<E: Sockets>(
         }
         other => {
             let message = format!(
-                "UnsupportedOperation: WRITE_BLOCK with stage {other:?} from '{}'; only clients write here, not DataNodes of HDFS",
+                "UnsupportedOperation: WRITE_BLOCK with stage {other:?} from '{}'; Hadal accepts writes from clients, but not from HDFS DataNodes",
                 request.header.client_name
             );
             return Err(Failure::here(Fault::new(FaultClass::Unsupported, message)));
@@ -343,7 +343,7 @@ async fn replica_end<E: Sockets>(
     }
     let Some(part) = read.next().await?.filter(|part| part.data.len() >= wanted) else {
         let message = format!(
-            "the replica of {} ends before byte {length}, which was acknowledged",
+            "the replica of {} is shorter than the acknowledged length of {length} bytes",
             header.block
         );
         return Err(Fault::new(FaultClass::StaleReplica, message));

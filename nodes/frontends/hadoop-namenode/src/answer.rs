@@ -77,7 +77,7 @@ macro_rules! parts {
         match $outcome {
             $pattern => $value,
             other => {
-                let message = format!("unexpected answer of the NameNode: {}", other.name());
+                let message = format!("unexpected response from the NameNode: {}", other.name());
                 return Err($crate::answer::Failure::new(
                     hadal_hadoop::exception::IO,
                     message,

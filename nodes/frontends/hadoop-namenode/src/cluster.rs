@@ -104,7 +104,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             Ok(RollingUpgradeAction::Query) => UpgradeAction::Query,
             Ok(RollingUpgradeAction::Start) => UpgradeAction::Prepare,
             Ok(RollingUpgradeAction::Finalize) => UpgradeAction::Finalize,
-            Err(_) => return Err(Failure::unsupported("this action of rollingUpgrade")),
+            Err(_) => return Err(Failure::unsupported("this rollingUpgrade action")),
         };
         let request = admin::Request::RollingUpgrade { action };
         let answer = self.operate(request).await?;
@@ -232,7 +232,7 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn set_safe_mode(&self) -> CallResult {
         let args: SetSafeModeRequestProto = self.request()?;
         if args.checked.unwrap_or(false) && self.service_state().await? != HaState::Active {
-            let message = "safe mode is asked of the active NameNode, which this is not";
+            let message = "this safe mode request requires the active NameNode, but this NameNode is not active";
             return Err(Failure::new(exception::STANDBY, message));
         }
         let action = match SafeModeAction::try_from(args.action) {
@@ -240,7 +240,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             Ok(SafeModeAction::Enter) => admin::SafeModeAction::Enter,
             Ok(SafeModeAction::Leave) => admin::SafeModeAction::Leave,
             Ok(SafeModeAction::ForceExit) => admin::SafeModeAction::ForceExit,
-            Err(_) => return Err(Failure::unsupported("this action of setSafeMode")),
+            Err(_) => return Err(Failure::unsupported("this setSafeMode action")),
         };
         let request = admin::Request::SafeMode { action };
         let answer = match action {

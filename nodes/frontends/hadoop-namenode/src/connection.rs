@@ -43,7 +43,7 @@ const LINGER_BYTES: usize = 1 << 20;
 pub(crate) enum ClientError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("the client left")]
+    #[error("the client disconnected")]
     Left,
     #[error("the client is too slow")]
     Slow,
@@ -122,11 +122,11 @@ async fn handshake<E: Sockets>(
                     Err(refusal) => break refusal.to_string(),
                 }
             }
-            _ => break "a connection begins with its context".into(),
+            _ => break "the connection must start with a connection context".into(),
         }
     };
     front_end.log(format_args!(
-        "a client from {} is refused: {refusal}",
+        "rejected a client from {}: {refusal}",
         origin.address
     ));
     Err(ClientError::Refused(refusal))
@@ -291,7 +291,7 @@ impl Finished {
                     );
                 }
                 tracing::debug!(
-                    "{} of {} failed: {class}: {message}",
+                    "{} from user {} failed: {class}: {message}",
                     method.method_name,
                     session.user.name
                 );

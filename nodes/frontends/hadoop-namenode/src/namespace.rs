@@ -105,7 +105,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             },
             _ => {
                 return Err(illegal_argument(
-                    "`startAfter` is not from a listing of these paths",
+                    "`startAfter` does not come from a listing of these paths",
                 ));
             }
         };

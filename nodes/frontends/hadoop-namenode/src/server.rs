@@ -48,9 +48,9 @@ impl<D: 'static> Server<D> {
             while let Ok((socket, admission)) = inbox.recv().await {
                 match running.env.attach(socket) {
                     Ok(stream) => running.serve(stream, admission),
-                    Err(error) => {
-                        running.log(format_args!("cannot take over a connection: {error}"))
-                    }
+                    Err(error) => running.log(format_args!(
+                        "cannot take over a connection from another shard: {error}"
+                    )),
                 }
             }
         });
@@ -68,7 +68,9 @@ impl<E: Sockets> FrontEnd<E> {
                 match this.env.detach(stream) {
                     // Shards only stop when the process exits.
                     Ok(socket) => drop(inbox.send((socket, admission)).await),
-                    Err(error) => this.log(format_args!("cannot hand over a connection: {error}")),
+                    Err(error) => this.log(format_args!(
+                        "cannot move a connection to another shard: {error}"
+                    )),
                 }
             }
         });
@@ -92,7 +94,7 @@ impl<E: Sockets> FrontEnd<E> {
                     );
                 }
                 None => self.log(format_args!(
-                    "{peer} is refused: its host has {limit} connections"
+                    "rejected {peer}: its host has reached the limit of {limit} connections"
                 )),
             }
         }
@@ -102,7 +104,7 @@ impl<E: Sockets> FrontEnd<E> {
         let this = Rc::clone(self);
         self.env.spawn("hadoop connection", async move {
             if let Err(error) = connection::serve(&this, &stream).await {
-                tracing::debug!("connection of {} ended: {error}", stream.peer_addr());
+                tracing::debug!("connection from {} closed: {error}", stream.peer_addr());
             }
             drop(admission);
         });

@@ -64,7 +64,7 @@ fn uuids(nodes: &[DatanodeInfoProto]) -> Vec<DatanodeUuid> {
 }
 
 fn foreign(what: &str, text: &str) -> Failure {
-    let message = format!("{what} {text} is none of Hadal's");
+    let message = format!("{what} {text} does not belong to Hadal");
     Failure::new(exception::ILLEGAL_ARGUMENT, message)
 }
 
@@ -370,9 +370,8 @@ impl<E: Sockets> RpcCall<'_, E> {
         let args: ReportBadBlocksRequestProto = self.request()?;
         for bad in &args.blocks {
             let (user, block) = (&self.session.user.name, bad.b.block());
-            self.front_end.log(format_args!(
-                "{user} reports replicas of {block} as corrupt"
-            ));
+            self.front_end
+                .log(format_args!("{user} reported corrupt replicas of {block}"));
         }
         response(&EmptyProto {})
     }

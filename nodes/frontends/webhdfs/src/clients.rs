@@ -49,7 +49,7 @@ impl Clients {
         }
         if open.len() == CLIENTS_MAX {
             let oldest = (0..open.len()).min_by_key(|at| open[*at].used);
-            open.swap_remove(oldest.expect("there are some"));
+            open.swap_remove(oldest.expect("the cache is full, so it is not empty"));
         }
         let options = ClientOptions {
             proxied: Some(user.clone()),

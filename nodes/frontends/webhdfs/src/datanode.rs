@@ -48,7 +48,9 @@ fn nameservice_of<'a>(
     let mut all = nameservices.iter();
     let found = all.find(|nameservice| nameservice.authority.eq_ignore_ascii_case(named));
     found.ok_or_else(|| {
-        let why = format!("`{named}' is no nameservice of this DataNode: ask a NameNode");
+        let why = format!(
+            "this DataNode does not serve nameservice `{named}'; send the request to a NameNode"
+        );
         RemoteException::parameter(NAMESERVICE, why)
     })
 }
@@ -71,7 +73,10 @@ async fn answer(
         Operation::Append => transfer::append(dfs, path, upload).await,
         Operation::GetFileChecksum => transfer::checksum(&dfs, path).await,
         _ => {
-            let message = format!("Invalid operation {}: ask a NameNode", parameters.op());
+            let message = format!(
+                "Invalid operation {}: send this request to a NameNode",
+                parameters.op()
+            );
             Err(RemoteException::new(ILLEGAL_ARGUMENT, message))
         }
     }

@@ -114,7 +114,7 @@ impl Datanodes {
         let Response::Datanodes { nodes, .. } = report.await? else {
             return Err(RemoteException::new(
                 IO,
-                "no list of DataNodes was answered",
+                "the NameNode did not return a list of DataNodes",
             ));
         };
         let nodes: Arc<[Datanode]> = nodes.iter().filter_map(Datanode::of).collect();
@@ -144,7 +144,7 @@ impl Datanodes {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let next = best.map(|nodes| nodes[turn % nodes.len()]);
         next.ok_or_else(|| {
-            let message = "Failed to find datanode, suggest to check cluster health: none is live that has an HTTP server";
+            let message = "Failed to find datanode, suggest to check cluster health: no live DataNode has an HTTP server";
             RemoteException::new(IO, message)
         })
     }

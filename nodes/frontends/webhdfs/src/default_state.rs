@@ -106,7 +106,9 @@ impl PathRequest<'_> {
             return Ok(QuotaChange::Keep);
         };
         let change = text.parse().ok().and_then(|sent| quota_change(sent).ok());
-        change.ok_or_else(|| RemoteException::parameter(name, format!("\"{text}\" is not a quota")))
+        change.ok_or_else(|| {
+            RemoteException::parameter(name, format!("\"{text}\" is not a valid quota"))
+        })
     }
 }
 

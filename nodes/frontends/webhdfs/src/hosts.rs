@@ -54,7 +54,9 @@ impl Hosts {
         if is_change && let Some(origin) = origin {
             let site = origin.split_once("://").map(|(_, site)| site);
             if site.is_none() || site != host {
-                return Err(format!("pages of {origin} cannot change anything here"));
+                return Err(format!(
+                    "cross-origin requests from {origin} are not allowed to make changes"
+                ));
             }
         }
         // Browsers send `Origin` with every mutating request and `Accept-Language` with every
@@ -68,7 +70,7 @@ impl Hosts {
         };
         match host {
             Some(host) if must_be_known && !self.owns(host) => Err(format!(
-                "this server does not know that it is called {host}: use its address, or add the name to hadoop.host_names"
+                "{host} is not a known name for this server: use the server's IP address, or add the name to hadoop.host_names"
             )),
             _ => Ok(()),
         }

@@ -283,9 +283,9 @@ mod tests {
                 "boolean" => value.is_boolean(),
                 "array" => value.is_array(),
                 "object" => value.is_object(),
-                other => panic!("no type {other}"),
+                other => panic!("unknown type {other}"),
             };
-            assert!(is_right, "{name} is {value}, not of type {kind}");
+            assert!(is_right, "{name} is {value}, expected type {kind}");
         }
     }
 

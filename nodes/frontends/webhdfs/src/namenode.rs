@@ -202,8 +202,9 @@ impl Namenode {
         if admitted.parameters.flag("noredirect", false)? {
             return Ok(json::answer(&json::location(&url)).into_response());
         }
-        let location = HeaderValue::try_from(url)
-            .map_err(|error| RemoteException::new(IO, format!("no URL for {address}: {error}")))?;
+        let location = HeaderValue::try_from(url).map_err(|error| {
+            RemoteException::new(IO, format!("cannot build a URL for {address}: {error}"))
+        })?;
         Ok((
             StatusCode::TEMPORARY_REDIRECT,
             [(header::LOCATION, location)],
@@ -226,7 +227,7 @@ impl Namenode {
         };
         if !is_second {
             let host = admitted.host.as_deref().ok_or_else(|| {
-                let message = "the request has no Host header: there is no URL for the data";
+                let message = "cannot build the data URL because the request has no Host header";
                 RemoteException::new(ILLEGAL_ARGUMENT, message)
             })?;
             return self.redirect(admitted, host, &[(DATA, "true")]);

@@ -171,7 +171,7 @@ impl PathRequest<'_> {
                 "TO_TRASH" => to_trash = true,
                 "NONE" => {}
                 _ => {
-                    let why = format!("{option} is not a rename option");
+                    let why = format!("{option} is not a valid rename option");
                     return Err(RemoteException::parameter("renameoptions", why));
                 }
             }
@@ -231,7 +231,7 @@ pub(crate) fn done() -> Result<Response, RemoteException> {
 
 /// Creates the error for a NameNode response that does not match the request.
 pub(crate) fn unexpected(response: &client::Response) -> RemoteException {
-    let message = format!("unexpected answer from the NameNode: {}", response.name());
+    let message = format!("unexpected response from the NameNode: {}", response.name());
     RemoteException::new(IO, message)
 }
 

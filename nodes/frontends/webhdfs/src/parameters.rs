@@ -21,7 +21,10 @@ const ESCAPED_IN_PATHS: &AsciiSet = &ESCAPED.remove(b'/');
 pub(crate) fn file_path(url_path: &str) -> Result<String, RemoteException> {
     let path = url_path.strip_prefix(PREFIX).unwrap_or(url_path);
     let path = percent_decode_str(path).decode_utf8().map_err(|_| {
-        RemoteException::new(ILLEGAL_ARGUMENT, format!("the path {path} is not UTF-8"))
+        RemoteException::new(
+            ILLEGAL_ARGUMENT,
+            format!("the path {path} is not valid UTF-8"),
+        )
     })?;
     Ok(format!("/{}", path.strip_prefix('/').unwrap_or(&path)))
 }
@@ -42,7 +45,7 @@ impl Parameters {
             let spaced = text.replace('+', " ");
             let decoded = percent_decode_str(&spaced).decode_utf8();
             decoded.map(String::from).map_err(|_| {
-                let message = format!("the parameter {text} is not UTF-8");
+                let message = format!("the parameter {text} is not valid UTF-8");
                 RemoteException::new(ILLEGAL_ARGUMENT, message)
             })
         };
@@ -134,7 +137,7 @@ impl Parameters {
 
     pub(crate) fn replication(&self) -> Result<Option<u16>, RemoteException> {
         let copies = self.number("replication", i16::MAX as u64)?;
-        Ok(copies.map(|copies| u16::try_from(copies).expect("within the range")))
+        Ok(copies.map(|copies| u16::try_from(copies).expect("the range was checked above")))
     }
 
     pub(crate) fn permission(&self, name: &str) -> Result<Option<u16>, RemoteException> {

@@ -52,7 +52,7 @@ pub(crate) struct Nameservice {
 
 impl Nameservice {
     pub(crate) fn new(options: Options) -> Self {
-        tracing::info!("WebHDFS is open: {}", options.access);
+        tracing::info!("WebHDFS is enabled: {}", options.access);
         Self {
             clients: Clients::new(options.client, options.identity),
             access: options.access,
@@ -71,7 +71,7 @@ impl Nameservice {
         let user = user.inspect_err(|refusal| {
             if let Some(left_out) = self.refusal_limit.admit(uptime()) {
                 let (address, reason) = (origin.address, &refusal.message);
-                tracing::info!("a request from {address} is refused: {reason}{left_out}");
+                tracing::info!("rejected a request from {address}: {reason}{left_out}");
             }
         })?;
         let host = request.headers.get(HOST);

@@ -32,7 +32,7 @@ pub async fn serve(listener: TcpListener, routes: Router) {
     let free = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let permit = Arc::clone(&free).acquire_owned().await;
-        let permit = permit.expect("nobody closes the semaphore");
+        let permit = permit.expect("the semaphore is never closed");
         let (stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -44,7 +44,7 @@ pub async fn serve(listener: TcpListener, routes: Router) {
         let routes = routes.clone();
         tokio::spawn(async move {
             if let Err(error) = serve_client(stream, peer, routes).await {
-                tracing::debug!("HTTP connection of {peer} ended: {error}");
+                tracing::debug!("HTTP connection from {peer} closed: {error}");
             }
             drop(permit);
         });

@@ -93,8 +93,9 @@ pub(crate) async fn create(
     let opening = async move { dfs.create(&file, &options).await };
     store(opening, upload).await?;
     let location = format!("hdfs://{authority}{}", escape_path(path));
-    let location = HeaderValue::try_from(location)
-        .map_err(|_| RemoteException::new(IO, format!("`{authority}' is no name for URIs")))?;
+    let location = HeaderValue::try_from(location).map_err(|_| {
+        RemoteException::new(IO, format!("`{authority}' is not a valid URI authority"))
+    })?;
     Ok((StatusCode::CREATED, [(LOCATION, location)]).into_response())
 }
 
@@ -117,7 +118,7 @@ async fn store(
     opening: impl Future<Output = Result<DfsOutputStream<TokioRuntime>, ClientError>> + Send + 'static,
     upload: &mut Option<Upload>,
 ) -> Result<(), RemoteException> {
-    let mut upload = upload.take().expect("a request is stored once");
+    let mut upload = upload.take().expect("a request body is stored only once");
     let storing = tokio::spawn(async move {
         let stored = async {
             let mut output = opening.await?;
@@ -144,11 +145,16 @@ async fn store(
         Ok(stored) => match stored? {
             None => Ok(()),
             Some(reason) => {
-                let message = format!("the data broke off, and the file ends there: {reason}");
+                let message = format!(
+                    "the upload was interrupted, so the file contains only the data received so far: {reason}"
+                );
                 Err(RemoteException::new(IO, message))
             }
         },
-        Err(error) => Err(RemoteException::new(IO, format!("writing ended: {error}"))),
+        Err(error) => Err(RemoteException::new(
+            IO,
+            format!("the write was aborted: {error}"),
+        )),
     }
 }
 
@@ -174,7 +180,7 @@ fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteExcept
             | "should_replicate"
             | "ignore_client_locality" => {}
             _ => {
-                let why = format!("{flag} is no flag");
+                let why = format!("{flag} is not a valid create flag");
                 return Err(RemoteException::parameter("createflag", why));
             }
         }

@@ -42,7 +42,7 @@ impl Upload {
         self.expects_continue = false;
         match timeout(SILENCE_MAX, self.data.next()).await {
             Ok(bytes) => Some(bytes?.map_err(|error| error.to_string())),
-            Err(_) => Some(Err(format!("nothing came for {SILENCE_MAX:?}"))),
+            Err(_) => Some(Err(format!("no data received for {SILENCE_MAX:?}"))),
         }
     }
 

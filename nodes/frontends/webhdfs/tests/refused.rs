@@ -115,5 +115,8 @@ async fn rejected_requests_never_reach_a_namenode() {
             }
         }
     }
-    assert!(nn1.recv_from(&mut [0]).is_err(), "nobody was asked");
+    assert!(
+        nn1.recv_from(&mut [0]).is_err(),
+        "the server must not contact the NameNode"
+    );
 }

@@ -98,7 +98,7 @@ fn counts(snapshot: &Snapshot, stats: &NamenodeStats) -> Map<String, Value> {
     });
     match attributes {
         Value::Object(attributes) => attributes,
-        _ => unreachable!("written as an object above"),
+        _ => unreachable!("the value was built as an object above"),
     }
 }
 

@@ -132,7 +132,7 @@ impl Borrower for Lease {
         let copy = copy.map_or(Ok(()), |copy| copy.set_len(0));
         if let Err(error) = self.checksums.set_len(CHECKSUM_HEADER_BYTES).and(copy) {
             tracing::warn!(
-                "cannot tell a short-circuit reader that its replica has changed: {error}"
+                "cannot notify a short-circuit reader that its replica has changed: {error}"
             );
         }
     }
