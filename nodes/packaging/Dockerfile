@@ -1,7 +1,7 @@
-# An image with `hadal` as its entry point: docker build --file nodes/packaging/Dockerfile --tag hadal .
+# Builds an image with `hadal` as its entry point: docker build --file nodes/packaging/Dockerfile --tag hadal .
 #
-# Hadal needs io_uring, which the default seccomp profiles of Docker, containerd and podman forbid. Allow io_uring_setup,
-# io_uring_enter and io_uring_register, or use seccomp=unconfined for a try. The handbook's page on containers has the commands.
+# Hadal needs io_uring, which the default seccomp profiles of Docker, containerd and Podman block. Allow io_uring_setup,
+# io_uring_enter and io_uring_register, or use seccomp=unconfined for a quick test. See the handbook's containers page for the commands.
 FROM docker.io/library/rust:1.95-slim-trixie AS build
 WORKDIR /source
 COPY . .
@@ -11,7 +11,7 @@ FROM docker.io/library/debian:trixie-slim
 COPY --from=build /source/target/release/hadal /usr/bin/hadal
 RUN useradd --uid 10001 --no-create-home --home-dir /var/lib/hadal hadal \
  && install -d -o hadal -g hadal -m 750 /var/lib/hadal /var/log/hadal
-# By number, so that Kubernetes can see that it is not root.
+# Use a numeric UID so that Kubernetes can verify that the user is not root.
 USER 10001
 VOLUME /var/lib/hadal
 ENTRYPOINT ["hadal"]

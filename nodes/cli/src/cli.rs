@@ -32,10 +32,11 @@ use std::path::PathBuf;
 #[command(
     name = "hadal",
     version,
-    about = "A distributed file system with HDFS's semantics and commands",
-    long_about = "A distributed file system with HDFS's semantics and commands.\n\n\
-        `alias hdfs=hadal' runs existing scripts: `hadal dfs -ls /', `hadal dfsadmin -report', `hadal fsck / -files'.\n\
-        `hadal dev' starts a cluster on this machine, `hadal demo' shows what it can do, `hadal doctor' checks the machine."
+    about = "A distributed file system with HDFS semantics and commands",
+    long_about = "A distributed file system with HDFS semantics and commands.\n\nWith `alias hdfs=hadal', \
+     existing scripts keep working: `hadal dfs -ls /', `hadal dfsadmin -report', `hadal fsck / \
+     -files'.\nRun `hadal dev' to start a local cluster, `hadal demo' to see what it can do, or \
+     `hadal doctor' to check this machine."
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -135,7 +136,7 @@ impl NodeOptions {
             return Some(unsupported::missing(console, &format!("{command} -{bare}")));
         }
         console.error(format!(
-            "{command}: Illegal option {word}\n`hadal {command} --help' lists the options"
+            "{command}: Illegal option {word}\nRun `hadal {command} --help' for a list of options"
         ));
         Some(USAGE)
     }

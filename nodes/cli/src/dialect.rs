@@ -61,7 +61,7 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
         name if SUBCOMMAND_GROUPS.contains(&name) => {
             let group = root
                 .find_subcommand(name)
-                .expect("every group is a command");
+                .expect("every group is a subcommand");
             group_verb(&mut out, rest, group)?;
         }
         "balancer" => out.extend(lists(rest).map(generic).map(word)),
@@ -126,7 +126,7 @@ fn group_verb(out: &mut Vec<String>, rest: Vec<String>, group: &Command) -> Resu
             || matches!(bare, "help" | "h");
         if !known {
             return Err(Refusal(format!(
-                "{bare}: Unknown command\n`hadal {name} --help' lists the commands"
+                "{bare}: Unknown command\nRun `hadal {name} --help' for a list of commands"
             )));
         }
         // Hadoop's HAAdmin treats `-help` without a command as a usage error.
@@ -165,7 +165,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             None => String::new(),
         };
         return Err(Refusal(format!(
-            "{asked}: Unknown command\n{hint}Usage: hadal dfs [generic options]\n`hadal dfs -help' lists the commands"
+            "{asked}: Unknown command\n{hint}Usage: hadal dfs [generic options]\nRun `hadal dfs -help' for a list of commands"
         )));
     };
     out.push(asked);

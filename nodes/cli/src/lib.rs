@@ -1,5 +1,21 @@
 //! The `hadal` command line: the daemons, the file system shell, the admin tools and the
 //! development cluster.
+//!
+//! # Modules
+//!
+//! From the top layer to the bottom. A module imports only from modules listed below it.
+//!
+//! * `cli`: defines the command line for clap, and dispatches each command.
+//! * `dialect`: converts Hadoop-style command lines into a form that clap can parse.
+//! * `shell`: the file system shell (`dfs`).
+//! * `admin`: the admin tools (`dfsadmin`, `haadmin`, `fsck`, `balancer` and `debug`).
+//! * `dev`: the development cluster (`dev` and `demo`).
+//! * `setup`: the host setup commands (`tls`, `getconf`, `client-config` and `doctor`).
+//! * `viewers`: the offline viewers (`oiv` and `oev`).
+//! * `pages`: generates shell completions and man pages.
+//! * `common`: global options, cluster connections, paths and output, shared by all commands.
+//!
+//! The `handbook` and `packaging` modules contain only tests.
 
 mod admin;
 mod cli;
@@ -43,7 +59,7 @@ fn parse(args: impl Iterator<Item = OsString>) -> Result<cli::Cli, i32> {
             Ok(word) => words.push(word),
             Err(arg) => {
                 eprintln!(
-                    "hadal: the argument `{}' is not valid UTF-8, as all names in Hadal are",
+                    "hadal: argument `{}' is not valid UTF-8, which Hadal requires for all names",
                     arg.to_string_lossy()
                 );
                 return Err(USAGE);

@@ -7,16 +7,21 @@ use std::path::Path;
 
 #[test]
 fn every_packaged_file_exists() {
-    let manifest: toml::Table = toml::from_str(&read("Cargo.toml")).expect("the manifest");
+    let manifest: toml::Table =
+        toml::from_str(&read("Cargo.toml")).expect("Cargo.toml is valid TOML");
     let package = &manifest["package"]["metadata"]["deb"];
-    let assets = package["assets"].as_array().expect("a list");
+    let assets = package["assets"].as_array().expect("assets is an array");
     let sources = assets
         .iter()
-        .map(|asset| asset[0].as_str().expect("a path"));
+        .map(|asset| asset[0].as_str().expect("an asset's source is a string"));
     let sources: Vec<&str> = sources
         .chain([
-            package["license-file"][0].as_str().expect("a path"),
-            package["maintainer-scripts"].as_str().expect("a path"),
+            package["license-file"][0]
+                .as_str()
+                .expect("license-file starts with a path"),
+            package["maintainer-scripts"]
+                .as_str()
+                .expect("maintainer-scripts is a path"),
         ])
         .collect();
     assert!(sources.len() > 5, "{sources:?}");
@@ -31,7 +36,10 @@ fn every_packaged_file_exists() {
             Ok(mut files) => files.next().is_some(),
             Err(_) => path.is_file(),
         };
-        assert!(exists, "{source} is in Cargo.toml, and not in the tree");
+        assert!(
+            exists,
+            "{source} is listed in Cargo.toml but does not exist"
+        );
     }
 }
 

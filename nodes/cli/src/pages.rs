@@ -22,13 +22,13 @@ pub(crate) fn completions(
 pub(crate) fn manual(console: &Console, root: Command, dir: Option<&Path>) -> Result<i32> {
     if let Some(dir) = dir {
         clap_mangen::generate_to(root, dir)
-            .with_context(|| format!("cannot write manual pages into {}", dir.display()))?;
+            .with_context(|| format!("cannot write manual pages to {}", dir.display()))?;
         return Ok(0);
     }
     let mut page = Vec::new();
     clap_mangen::Man::new(root)
         .render(&mut page)
-        .context("cannot make the manual page")?;
+        .context("cannot render the manual page")?;
     console.bytes(&page);
     console.flush();
     Ok(0)

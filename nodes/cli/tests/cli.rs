@@ -39,7 +39,10 @@ impl Shell {
             .output()
             .unwrap();
         CommandOutput {
-            code: output.status.code().expect("no signal"),
+            code: output
+                .status
+                .code()
+                .expect("the process was not killed by a signal"),
             out: String::from_utf8(output.stdout).unwrap(),
             err: String::from_utf8(output.stderr).unwrap(),
         }
@@ -283,7 +286,7 @@ fn recursive_commands_stay_inside_a_local_tree() {
     let copied = shell.local("-cp tree copy");
     assert_eq!(
         copied.err,
-        "cp: `tree/loop': leads back to a directory above it\n"
+        "cp: `tree/loop': symbolic link points to one of its parent directories\n"
     );
     assert_eq!(
         shell.local("-ls -C -R copy").out,
@@ -332,7 +335,7 @@ fn replica_files_can_be_inspected_without_a_cluster() {
         (
             &["debug", "verifyMeta", "-meta", "text"],
             1,
-            "its header is damaged",
+            "the header is corrupt",
         ),
         (
             &["debug", "verifyMeta", "-block", "absent"],
@@ -367,7 +370,7 @@ fn help_goes_to_standard_output() {
         (&["dfs", "-help"], "-ls [-C] [-d]"),
         (
             &["dfs", "-help", "mkdir"],
-            "-mkdir [-p] <path> ... :\n  Make directories",
+            "-mkdir [-p] <path> ... :\n  Create directories",
         ),
         (
             &["dfs", "-usage", "-mkdir"],
@@ -553,7 +556,7 @@ fn only_the_configured_file_system_is_accepted() {
         assert_eq!((result.code, &*result.out), (0, "hdfs://lake\n"), "{key}");
     }
     let other = "hdfs://sea.invalid:8020";
-    let expected = "is not the cluster of this configuration, which is hdfs://lake";
+    let expected = "is not the configured cluster (hdfs://lake";
     for args in [
         &["dfs", "-fs", other, "-rm", "-r", "/"][..],
         &[

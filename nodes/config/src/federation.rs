@@ -83,7 +83,7 @@ impl Cluster {
             return Ok(());
         }
         if self.nameservice.is_empty() {
-            return Err("cluster.nameservices names further nameservices: then the first one needs a name, too; set cluster.nameservice".into());
+            return Err("cluster.nameservices lists additional nameservices, so the first nameservice also needs a name; set cluster.nameservice".into());
         }
         let mut names = BTreeSet::new();
         for name in self.nameservice_names() {
@@ -94,12 +94,12 @@ impl Cluster {
                     .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
             if !is_good {
                 return Err(format!(
-                    "`{name}' in cluster.nameservices cannot be the name of a nameservice: it takes letters, digits, `-', `_' and `.'"
+                    "invalid nameservice name `{name}' in cluster.nameservices: use only letters, digits, `-', `_' and `.'"
                 ));
             }
             if !names.insert(name.to_ascii_lowercase()) {
                 return Err(format!(
-                    "two nameservices are called `{name}' (cluster.nameservice, cluster.nameservices)"
+                    "two nameservices are named `{name}' (see cluster.nameservice and cluster.nameservices)"
                 ));
             }
         }
@@ -107,7 +107,7 @@ impl Cluster {
         for member in self.all_namenodes() {
             if !ids.insert(&*member.id) {
                 return Err(format!(
-                    "there are two NameNodes `{}' in cluster.namenodes and cluster.nameservices: certificates name nodes by their ids, so each needs its own",
+                    "there are two NameNodes `{}' in cluster.namenodes and cluster.nameservices; certificates identify nodes by ID, so each ID must be unique",
                     member.id
                 ));
             }
@@ -119,7 +119,7 @@ impl Cluster {
             for (is_http, address) in std::iter::once((false, member.address)).chain(page) {
                 if !addresses.insert((is_http, address)) {
                     return Err(format!(
-                        "{address} of JournalNode {} stands twice in cluster.journalnodes and cluster.nameservices: a JournalNode has a port of its own for each journal",
+                        "address {address} of JournalNode {} appears twice in cluster.journalnodes and cluster.nameservices; a JournalNode needs a separate port for each journal",
                         member.id
                     ));
                 }

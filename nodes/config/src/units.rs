@@ -78,7 +78,9 @@ impl FromStr for Duration {
     fn from_str(text: &str) -> Result<Self, String> {
         let (digits, unit) = split(text);
         let help = || {
-            format!("`{text}' is not a duration: write a number and ms, s, m, h or d, as in \"3s\"")
+            format!(
+                "`{text}' is not a duration: use a number followed by ms, s, m, h or d, as in \"3s\""
+            )
         };
         let number: u64 = digits.parse().map_err(|_| help())?;
         let factor = match unit {
@@ -102,7 +104,7 @@ impl FromStr for Size {
         let (digits, unit) = split(text);
         let help = || {
             format!(
-                "`{text}' is not a size: write a number and KiB, MiB, GiB or TiB, as in \"128MiB\""
+                "`{text}' is not a size: use a number followed by KiB, MiB, GiB or TiB, as in \"128MiB\""
             )
         };
         let number: u64 = digits.parse().map_err(|_| help())?;
@@ -159,7 +161,7 @@ impl FromStr for Network {
         match single.or_else(|_| text.parse::<IpNet>()) {
             Ok(network) => Ok(Self(network)),
             Err(_) => Err(format!(
-                "`{text}' is not a network: write an address, or one with a length, as in \"10.1.0.0/16\""
+                "`{text}' is not a network: use an IP address with an optional prefix length, as in \"10.1.0.0/16\""
             )),
         }
     }

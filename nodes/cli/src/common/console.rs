@@ -159,7 +159,10 @@ fn exit_on_write_error(outcome: std::io::Result<()>) {
         Ok(()) => {}
         Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(1),
         Err(error) => {
-            drop(writeln!(stderr(), "cannot write standard output: {error}"));
+            drop(writeln!(
+                stderr(),
+                "cannot write to standard output: {error}"
+            ));
             std::process::exit(1);
         }
     }

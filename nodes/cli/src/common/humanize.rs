@@ -50,7 +50,8 @@ pub(crate) fn described(bytes: u64) -> String {
     format!("{bytes} ({})", binary(bytes, "B", 2))
 }
 
-/// Formats `part` as a percentage of `whole` with two decimal places. The result is 0 if `whole` is 0.
+/// Formats `part` as a percentage of `whole` with two decimal places. The result is 0 if `whole` is
+/// 0.
 pub(crate) fn percent(part: u64, whole: u64) -> String {
     match whole {
         0 => "0.00%".into(),

@@ -1,4 +1,4 @@
-//! What the commands share: global options, the connection to the cluster, paths and output.
+//! Code shared by all commands: global options, cluster connections, paths and output.
 
 pub(crate) mod console;
 pub(crate) mod exit;

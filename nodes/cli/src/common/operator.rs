@@ -187,7 +187,7 @@ impl Operator {
         let Some(node) = found else {
             let known: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
             bail!(
-                "the NameNode knows no DataNode `{id}'; it knows: {}",
+                "unknown DataNode `{id}'; known DataNodes: {}",
                 listed(&known)
             );
         };
@@ -202,7 +202,7 @@ fn member<'a>(what: &str, members: &'a [Member], id: &str) -> Result<&'a Member>
         .with_context(|| {
             let known: Vec<&str> = members.iter().map(|member| member.id.as_str()).collect();
             format!(
-                "the configuration names no {what} `{id}'; it names: {}",
+                "no {what} `{id}' in the configuration; configured IDs: {}",
                 listed(&known)
             )
         })
@@ -218,7 +218,7 @@ fn listed(names: &[&str]) -> String {
 /// Builds the error for a response that does not match the request.
 pub(crate) fn unexpected(response: &Response) -> anyhow::Error {
     anyhow::anyhow!(
-        "unexpected answer {}: the node runs another version",
+        "unexpected response {}: the node is running a different version",
         response.name()
     )
 }
@@ -261,9 +261,9 @@ mod tests {
         let error = member("NameNode", &members, "nn2").unwrap_err().to_string();
         assert_eq!(
             error,
-            "the configuration names no NameNode `nn2'; it names: nn1"
+            "no NameNode `nn2' in the configuration; configured IDs: nn1"
         );
         let error = member("JournalNode", &[], "jn1").unwrap_err().to_string();
-        assert!(error.ends_with("it names: none"));
+        assert!(error.ends_with("configured IDs: none"));
     }
 }

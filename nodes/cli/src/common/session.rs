@@ -73,7 +73,7 @@ pub(crate) fn identity(config: &Config) -> Result<Identity> {
     )
     .with_context(|| {
         format!(
-            "no certificate to present (tls.dir = {}, tls.name = {name})",
+            "cannot load the client certificate (tls.dir = {}, tls.name = {name})",
             dir.display()
         )
     })
@@ -110,7 +110,7 @@ fn options(config: &Config) -> Result<ClientOptions> {
             .map(|place| place.display().to_string())
             .collect();
         bail!(
-            "no NameNode is configured (cluster.namenodes is empty): give --config FILE, set HADAL_CONFIG, or put the configuration at {}",
+            "no NameNode is configured (cluster.namenodes is empty): pass --config FILE, set HADAL_CONFIG, or put the configuration in {}",
             search_paths.join(" or ")
         );
     }

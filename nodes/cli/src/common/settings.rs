@@ -80,7 +80,9 @@ impl Settings {
         let mut read = Self::default();
         for setting in settings {
             let Some((key, value)) = setting.split_once('=') else {
-                bail!("-D takes KEY=VALUE, as in -D client.replication=2, not `{setting}'");
+                bail!(
+                    "-D expects KEY=VALUE (for example, -D client.replication=2), but got `{setting}'"
+                );
             };
             if is_default_fs(key) {
                 read.file_systems.push(value.to_owned());
@@ -113,8 +115,12 @@ impl Settings {
             }
         };
         let keys: Vec<String> = self.ignored.iter().map(named).collect();
-        (!keys.is_empty())
-            .then(|| format!("ignored, without meaning in Hadal: {}", keys.join(", ")))
+        (!keys.is_empty()).then(|| {
+            format!(
+                "ignoring settings that have no effect in Hadal: {}",
+                keys.join(", ")
+            )
+        })
     }
 
     /// Returns the default file system's URI, if the command line specifies one. The last one wins.
@@ -137,7 +143,9 @@ impl Settings {
     pub(crate) fn check_file_systems(&self, cluster: &Cluster) -> Result<()> {
         for uri in &self.file_systems {
             if !uri.contains(":/") {
-                bail!("`{uri}' is not the URI of a file system, as in hdfs://nameservice");
+                bail!(
+                    "`{uri}' is not a file system URI; expected a URI such as hdfs://nameservice"
+                );
             }
             uri::path_of(uri, cluster).map_err(|error| anyhow!(error))?;
         }
@@ -181,7 +189,7 @@ mod tests {
         assert_eq!(settings.own, own);
         assert_eq!(
             settings.remark().unwrap(),
-            "ignored, without meaning in Hadal: mapreduce.job.queuename, dfs.client.use.datanode.hostname, \
+            "ignoring settings that have no effect in Hadal: mapreduce.job.queuename, dfs.client.use.datanode.hostname, \
              io.file.buffer.size, dfs.replicaton (did you mean dfs.replication?)"
         );
         assert_eq!(read(&["client.umask=077"]).unwrap().remark(), None);

@@ -23,7 +23,7 @@ impl Signals {
             .into_iter()
             .map(|kind| Ok((kind.as_raw_value(), signal(kind)?)));
         let listened: std::io::Result<Vec<_>> = listened.collect();
-        Ok(Self(listened.context("cannot listen to signals")?))
+        Ok(Self(listened.context("cannot install signal handlers")?))
     }
 
     /// Waits for the next signal and returns the corresponding exit code.

@@ -124,12 +124,12 @@ pub(crate) fn path_of<'a>(written: &'a str, cluster: &Cluster) -> Result<&'a str
         let mut others = cluster.nameservices.iter();
         if others.any(|other| authority.eq_ignore_ascii_case(&other.name)) {
             return Err(format!(
-                "{scheme}://{authority} is another nameservice than hdfs://{}, and this command works on only one: choose it with -fs",
+                "{scheme}://{authority} is a different nameservice from hdfs://{}, and this command supports only one at a time: select it with -fs",
                 cluster.nameservice
             ));
         }
         return Err(format!(
-            "{scheme}://{authority} is not the cluster of this configuration, which is {}; use --config FILE for another one",
+            "{scheme}://{authority} is not the configured cluster ({}); use --config FILE to select a different cluster",
             known(cluster)
         ));
     }
@@ -186,7 +186,7 @@ fn known(cluster: &Cluster) -> String {
     let namenodes = namenodes.map(|member| format!("hdfs://{}", member.address));
     let all: Vec<String> = nameservice.into_iter().chain(namenodes).collect();
     match all.len() {
-        0 => "without a nameservice and NameNodes".into(),
+        0 => "no nameservice or NameNodes are configured".into(),
         _ => all.join(" or "),
     }
 }
@@ -324,7 +324,7 @@ mod tests {
         assert_eq!(chosen(&["hdfs://127.0.0.1:9020/"]).as_deref(), Some("pond"));
         assert_eq!(chosen(&["s3a://pond/a"]), None);
         let error = path_of("hdfs://pond/a", &cluster).unwrap_err();
-        assert!(error.contains("another nameservice than hdfs://lake"));
+        assert!(error.contains("a different nameservice from hdfs://lake"));
     }
 
     #[test]

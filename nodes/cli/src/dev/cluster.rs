@@ -68,7 +68,7 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
     }
     if let Some(running) = running.as_ref().filter(|_| !args.detach) {
         bail!(
-            "a cluster is running in {}: `hadal dev down` stops it",
+            "a cluster is already running in {}: stop it with `hadal dev down`",
             running.dir.display()
         );
     }
@@ -79,7 +79,7 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
         return match running_nodes(&layout) {
             ids if ids.is_empty() => Err(error),
             ids => Err(anyhow!(
-                "{error:#}\n{} run on; `hadal dev --detach` starts what is missing, `hadal dev down` stops them all",
+                "{error:#}\nstill running: {}; use `hadal dev --detach` to start the remaining nodes, or `hadal dev down` to stop them all",
                 ids.join(", ")
             )),
         };
@@ -90,7 +90,7 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
         None => println!("cluster ready in {dir}"),
     }
     println!("client configuration: {}", layout.client_config().display());
-    println!("web page: http://{}/", layout.http("nn1"));
+    println!("web UI: http://{}/", layout.http("nn1"));
     if args.detach {
         return Ok(0);
     }
@@ -164,7 +164,7 @@ fn prepare_namenode(layout: &Layout, id: &str, verb: &str) -> Result<()> {
         .output()?;
     if !output.status.success() {
         bail!(
-            "namenode {verb} of {id} failed: {}",
+            "namenode {verb} failed for {id}: {}",
             String::from_utf8_lossy(&output.stderr).trim()
         );
     }
@@ -192,7 +192,7 @@ fn wait_ready(layout: &Layout) -> Result<()> {
             for node in layout.nodes() {
                 if pid_of(layout, &node.id).is_none() {
                     bail!(
-                        "{} ended while the cluster started:\n{}",
+                        "{} exited during cluster startup:\n{}",
                         node.id,
                         log_tail(layout, &node.id)
                     );
@@ -200,7 +200,7 @@ fn wait_ready(layout: &Layout) -> Result<()> {
             }
             if Instant::now() > deadline {
                 bail!(
-                    "the cluster is not ready after {} s: {reason}",
+                    "the cluster is still not ready after {} s: {reason}",
                     READY_WAIT.as_secs()
                 );
             }
@@ -214,7 +214,7 @@ fn stop_all(layout: &Layout, signal: Signal) -> Result<()> {
     nodes.reverse();
     for node in nodes {
         signal_and_wait(layout, &node.id, signal)
-            .with_context(|| format!("stopping {}", node.id))?;
+            .with_context(|| format!("cannot stop {}", node.id))?;
     }
     Ok(())
 }

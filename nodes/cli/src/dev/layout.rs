@@ -63,7 +63,7 @@ impl Layout {
         let known = Self::read(&args.dir)?;
         if known.is_none() && holds_data(&args.dir) {
             bail!(
-                "{0} holds the data of a development cluster, but {0}/cluster.json is gone, which says what it consists of: put it back, or throw everything away with --fresh",
+                "{0} contains data from a development cluster, but {0}/cluster.json, which describes that cluster, is missing: restore the file, or delete everything with --fresh",
                 args.dir.display()
             );
         }
@@ -79,25 +79,29 @@ impl Layout {
             },
         };
         if layout.shape.namenodes == 0 {
-            bail!("--namenodes 0: a cluster needs a NameNode");
+            bail!("--namenodes 0: a cluster needs at least one NameNode");
         }
         if layout.shape.nameservices == 0 {
-            bail!("--nameservices 0: a cluster needs a nameservice");
+            bail!("--nameservices 0: a cluster needs at least one nameservice");
         }
         if layout.before_datanodes() > HTTP_OFFSET - SHARDS_MAX {
-            bail!("there are not enough ports for so many NameNodes and journals");
+            bail!("there are not enough ports for this many NameNodes and journals");
         }
         let most = layout.columns() * SHARDS_MAX;
         if layout.shape.datanodes > most {
-            bail!("a development cluster of this shape has at most {most} DataNodes");
+            bail!("a development cluster with these options supports at most {most} DataNodes");
         }
         let shards = layout.shape.shards;
         if !(1..=SHARDS_MAX).contains(&shards) {
-            bail!("--shards {shards}: DataNodes of a development cluster have 1 to {SHARDS_MAX}");
+            bail!(
+                "--shards {shards}: a DataNode in a development cluster must have 1 to {SHARDS_MAX} shards"
+            );
         }
         let spaced = layout.columns();
         if shards > 1 && layout.shape.datanodes > spaced {
-            bail!("--shards {shards}: there are ports for the shards of {spaced} DataNodes");
+            bail!(
+                "--shards {shards}: there are only enough ports for {spaced} DataNodes with multiple shards"
+            );
         }
         let port_base = layout.shape.port_base;
         if port_base > u16::MAX - PORTS {
@@ -171,7 +175,7 @@ impl Layout {
             .find(|node| node.id == id)
             .with_context(|| {
                 format!(
-                    "no node `{id}' in this cluster; there are: {}",
+                    "no node `{id}' in this cluster; valid IDs: {}",
                     known.join(", ")
                 )
             })
@@ -182,8 +186,8 @@ impl Layout {
             .nodes()
             .iter()
             .position(|node| node.id == id)
-            .expect("a node of this cluster");
-        u16::try_from(at).expect("fewer nodes than ports")
+            .expect("the node belongs to this cluster");
+        u16::try_from(at).expect("there are fewer nodes than ports")
     }
 
     /// Number of QUIC ports that precede the DataNodes' ports: one per NameNode, plus one per
@@ -315,7 +319,9 @@ impl Layout {
             namenodes: namenodes.into_iter().map(namenode).collect(),
             journalnodes: journalnodes(number),
         });
-        let first = nameservices.next().context("there is a nameservice")?;
+        let first = nameservices
+            .next()
+            .context("the cluster has no nameservice")?;
         let user = user_name();
         let mut common = Config::default();
         common.cluster.nameservice = first.name;
@@ -391,7 +397,7 @@ fn remove(dir: &Path) -> Result<()> {
     let is_empty = || std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none());
     if Shape::read(dir).is_ok_and(|shape| shape.is_none()) && !holds_data(dir) && !is_empty() {
         bail!(
-            "--fresh: {} is no development cluster, nothing in it is removed; name another directory with --dir",
+            "--fresh: {} is not a development cluster, so nothing was removed; specify another directory with --dir",
             dir.display()
         );
     }

@@ -1,5 +1,6 @@
-//! `hadal dev`: a cluster of real processes on this machine, with its own certificates and
-//! configuration.
+//! `hadal dev` and `hadal demo`, which run a cluster of real processes on this machine.
+//!
+//! The cluster has its own certificates and configuration.
 
 mod cluster;
 pub(crate) mod demo;

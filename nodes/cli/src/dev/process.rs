@@ -99,7 +99,7 @@ pub(super) fn spawn(layout: &Layout, node: &NodeId) -> Result<Pid> {
         .append(true)
         .open(&path)
         .with_context(|| format!("cannot write {}", path.display()))?;
-    let program = std::env::current_exe().context("cannot find this program")?;
+    let program = std::env::current_exe().context("cannot locate the current executable")?;
     let mut command = Command::new(program);
     command
         .arg(node.role.as_str())
@@ -114,7 +114,7 @@ pub(super) fn spawn(layout: &Layout, node: &NodeId) -> Result<Pid> {
     let child = command
         .spawn()
         .with_context(|| format!("cannot start {}", node.id))?;
-    let pid = i32::try_from(child.id()).context("process id out of range")?;
+    let pid = i32::try_from(child.id()).context("process ID out of range")?;
     std::fs::write(layout.pid_file(&node.id), pid.to_string())?;
     // Reap the process in the background. Otherwise it would linger as a zombie and appear to be
     // alive.
@@ -161,7 +161,7 @@ fn wait_for_exit(layout: &Layout, id: &str) -> Result<()> {
     if exits_within(layout, id, KILL_WAIT) {
         Ok(())
     } else {
-        anyhow::bail!("{id} does not end after SIGKILL")
+        anyhow::bail!("{id} did not exit after SIGKILL")
     }
 }
 

@@ -74,7 +74,7 @@ impl Shape {
         let text = std::fs::read_to_string(&path)
             .with_context(|| format!("cannot read {}", path.display()))?;
         let shape = serde_json::from_str(&text)
-            .with_context(|| format!("{} is damaged", path.display()))?;
+            .with_context(|| format!("{} is corrupt", path.display()))?;
         Ok(Some(shape))
     }
 
@@ -105,20 +105,20 @@ impl Shape {
         ] {
             if let Some(given) = given.filter(|given| *given != known) {
                 bail!(
-                    "--{name} {given}: the cluster in {dir} has {known} {what}; leave the option out to start it as it is, or begin anew with --fresh"
+                    "--{name} {given}: the cluster in {dir} has {known} {what}; omit the option to start it unchanged, or start over with --fresh"
                 );
             }
         }
         if let Some(given) = args.port_base.filter(|given| *given != self.port_base) {
             bail!(
-                "--port-base {given}: the cluster in {dir} has the ports from {} on; leave the option out to start it as it is, or begin anew with --fresh",
+                "--port-base {given}: the cluster in {dir} uses ports starting at {}; omit the option to start it unchanged, or start over with --fresh",
                 self.port_base
             );
         }
         let datanodes = args.datanodes.unwrap_or(self.datanodes);
         if datanodes < self.datanodes {
             bail!(
-                "--datanodes {datanodes}: the cluster in {dir} has {} DataNodes, and only more can be added; leave the option out to start it as it is, stop single ones with `hadal dev stop ID', or begin anew with --fresh",
+                "--datanodes {datanodes}: the cluster in {dir} has {} DataNodes and cannot shrink; omit the option to start it unchanged, stop individual nodes with `hadal dev stop ID', or start over with --fresh",
                 self.datanodes
             );
         }
@@ -167,7 +167,7 @@ mod tests {
                     port_base: Some(19_000),
                     ..args(None)
                 },
-                "--port-base 19000: the cluster in /c has the ports from 18000 on",
+                "--port-base 19000: the cluster in /c uses ports starting at 18000",
             ),
             (
                 UpArgs {

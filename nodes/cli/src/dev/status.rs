@@ -90,7 +90,7 @@ pub(crate) fn status(dir: &Path, json: bool) -> Result<i32> {
         } = process;
         println!("{id:<5} {role:<12} {pid:>8} {state:<8} {log}");
     }
-    println!("web page: {}", status.ui);
+    println!("web UI: {}", status.ui);
     Ok(0)
 }
 
@@ -134,7 +134,7 @@ async fn is_ready(dfs: &Dfs, layout: &Layout, namenodes: &[NodeId]) -> Result<()
     for (node, response) in responses {
         let id = &node.id;
         let Some(Response::NamenodeStats { stats }) = response else {
-            return Err(format!("{id} does not answer"));
+            return Err(format!("{id} is not responding"));
         };
         states.push(format!("{id} is {}", stats.state));
         if stats.state == HaState::Active {
@@ -148,7 +148,7 @@ async fn is_ready(dfs: &Dfs, layout: &Layout, namenodes: &[NodeId]) -> Result<()
     if stats.live_datanodes < wanted {
         let missing = missing_datanodes(dfs, layout, &active).await;
         return Err(format!(
-            "{} of {wanted} DataNodes are registered with {}, {} missing; `hadal dev status` shows where they log",
+            "{} of {wanted} DataNodes are registered with {}, and {} missing; run `hadal dev status` to find the logs",
             stats.live_datanodes,
             active.id,
             match &missing[..] {

@@ -53,11 +53,11 @@ fn core_site(config: &Config) -> Result<Properties> {
     let cluster = &config.cluster;
     if cluster.nameservice.is_empty() && cluster.namenodes.len() > 1 {
         bail!(
-            "cluster.nameservice is empty: Hadoop's clients need a name for a cluster of several NameNodes"
+            "cluster.nameservice is empty: Hadoop clients need a nameservice to reach a cluster with multiple NameNodes"
         );
     }
     let default_fs = uri::default_fs(cluster).context(
-        "cluster.namenodes is empty: name the configuration of a cluster with --config FILE or HADAL_CONFIG",
+        "cluster.namenodes is empty: specify a cluster configuration with --config FILE or HADAL_CONFIG",
     )?;
     Ok(vec![("fs.defaultFS".into(), default_fs)])
 }
@@ -145,7 +145,7 @@ fn document(properties: Properties) -> String {
             text,
             "  <property><name>{name}</name><value>{value}</value></property>"
         )
-        .expect("a text takes everything");
+        .expect("writing to a String cannot fail");
     }
     text + "</configuration>\n"
 }

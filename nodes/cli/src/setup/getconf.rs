@@ -84,7 +84,7 @@ fn one(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
 fn default_fs(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
     let cluster = &loaded.config.cluster;
     let uri = uri::default_fs(cluster).with_context(|| {
-        format!("Configuration {asked} is missing. It follows from cluster.nameservice and cluster.namenodes, and neither is set")
+        format!("Configuration {asked} is missing. It is derived from cluster.nameservice or cluster.namenodes, and neither is set")
     })?;
     let key = match cluster.nameservice.as_str() {
         "" => "cluster.namenodes",

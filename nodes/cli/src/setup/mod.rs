@@ -1,4 +1,4 @@
-//! The commands that help to set up a host: `tls`, `getconf`, `client-config` and `doctor`.
+//! Commands for setting up a host: `tls`, `getconf`, `client-config` and `doctor`.
 
 pub(crate) mod client_config;
 pub(crate) mod doctor;

@@ -85,21 +85,21 @@ fn parse_serial(word: &str) -> Result<Serial, String> {
             let value = |pair: &[u8]| pair.iter().fold(0, |value, digit| (value << 4) | digit);
             Ok(Serial(bytes.map(value).collect()))
         }
-        _ => Err("a serial number has hexadecimal digits, as in 0a:1b:2c".into()),
+        _ => Err("a serial number must be hexadecimal, such as 0a:1b:2c".into()),
     }
 }
 
 fn parse_role(word: &str) -> Result<Role, String> {
     Role::parse(word).ok_or_else(|| {
         let all: Vec<&str> = Role::ALL.into_iter().map(Role::as_str).collect();
-        format!("the roles are {}", all.join(", "))
+        format!("valid roles are {}", all.join(", "))
     })
 }
 
 fn authority(dir: &Path) -> Result<ClusterCa> {
     ClusterCa::load(dir).with_context(|| {
         format!(
-            "no certificate authority in {}; make one with `hadal tls init-ca {}'",
+            "no certificate authority in {}; create one with `hadal tls init-ca {}'",
             dir.display(),
             dir.display()
         )
@@ -125,7 +125,7 @@ fn renew(
     }
     if names.is_empty() {
         bail!(
-            "no certificate of a node or user in {}: say with --out where they are",
+            "no node or user certificates found in {}: specify their directory with --out",
             out.display()
         );
     }
@@ -158,9 +158,12 @@ pub(crate) fn run(console: &Console, verb: &Tls) -> Result<i32> {
             if console.json {
                 console.json(&json!({ "ca": ca, "key": key }))
             } else {
-                console.line(format!("{}: for every node and client", ca.display()));
                 console.line(format!(
-                    "{}: keep it secret, no node needs it",
+                    "{}: copy this to every node and client",
+                    ca.display()
+                ));
+                console.line(format!(
+                    "{}: keep this secret; no node needs it",
                     key.display()
                 ));
             }
@@ -176,7 +179,7 @@ pub(crate) fn run(console: &Console, verb: &Tls) -> Result<i32> {
             let authority = authority(dir)?;
             let out = out.as_ref().unwrap_or(dir);
             std::fs::create_dir_all(out)
-                .with_context(|| format!("cannot make {}", out.display()))?;
+                .with_context(|| format!("cannot create {}", out.display()))?;
             let validity = Validity::days(*days);
             let (certificate, key) = authority.issue_to(out, *role, name, sans, validity)?;
             if console.json {
@@ -212,7 +215,10 @@ pub(crate) fn run(console: &Console, verb: &Tls) -> Result<i32> {
             if console.json {
                 console.json(&json!({ "list": list }));
             } else {
-                console.line(format!("{}: for every host, beside ca.pem", list.display()));
+                console.line(format!(
+                    "{}: copy this to every host, next to ca.pem",
+                    list.display()
+                ));
             }
         }
     }

@@ -153,7 +153,7 @@ impl Shell {
         let Some(text) = self.args.value("t") else {
             return Ok(THREADS);
         };
-        let count: isize = self.number(text, "Illegal thread count, an integer expected")?;
+        let count: isize = self.number(text, "Illegal thread count, expected an integer")?;
         Ok(count.max(1).unsigned_abs().min(THREADS_MAX))
     }
 

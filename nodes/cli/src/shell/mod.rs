@@ -172,7 +172,7 @@ mod tests {
             let mut arms = source.lines().filter_map(|line| line.split_once(" => "));
             assert!(
                 arms.any(|(names, _)| names.contains(&name)),
-                "nothing runs -{}",
+                "no handler for -{}",
                 verb.name
             );
         }

@@ -1,4 +1,4 @@
-//! File handling and XML output shared by the offline viewers.
+//! The offline viewers, `oiv` and `oev`, and the file handling and XML output that they share.
 
 pub(crate) mod oev;
 pub(crate) mod oiv;
@@ -150,7 +150,7 @@ pub(crate) mod tests {
         let mut reader = Reader::from_str(xml);
         let (mut texts, mut within) = (Vec::new(), false);
         loop {
-            match reader.read_event().expect("XML that parses") {
+            match reader.read_event().expect("the XML is well formed") {
                 Event::Start(start) if start.name().as_ref() == name => {
                     within = true;
                     texts.push(String::new());
@@ -158,19 +158,25 @@ pub(crate) mod tests {
                 Event::End(_) => within = false,
                 Event::Text(text) if within => {
                     let text = text.xml10_content();
-                    texts.last_mut().expect("an element").push_str(&text);
+                    texts
+                        .last_mut()
+                        .expect("an element is open")
+                        .push_str(&text);
                 }
                 Event::GeneralRef(reference) if within => {
-                    let c = match reference.resolve_char_ref().expect("a character") {
+                    let c = match reference
+                        .resolve_char_ref()
+                        .expect("the character reference is valid")
+                    {
                         Some(c) => c,
                         None => match &*reference.xml10_content() {
                             "amp" => '&',
                             "lt" => '<',
                             "gt" => '>',
-                            other => panic!("{other} is not defined in XML"),
+                            other => panic!("{other} is not a predefined XML entity"),
                         },
                     };
-                    texts.last_mut().expect("an element").push(c);
+                    texts.last_mut().expect("an element is open").push(c);
                 }
                 Event::Eof => break,
                 _ => {}
@@ -185,10 +191,12 @@ pub(crate) mod tests {
         let mut parts = text.split('\\');
         let mut out = parts.next().unwrap_or_default().to_owned();
         for part in parts {
-            let (code, rest) = part.split_once(';').expect("the end of a number");
+            let (code, rest) = part
+                .split_once(';')
+                .expect("an escape ends with a semicolon");
             assert_eq!(code.len(), 4, "{text}");
-            let code = u32::from_str_radix(code, 16).expect("a number");
-            out.push(char::from_u32(code).expect("a character"));
+            let code = u32::from_str_radix(code, 16).expect("an escape is hexadecimal");
+            out.push(char::from_u32(code).expect("an escape is a valid code point"));
             out.push_str(rest);
         }
         out

@@ -69,7 +69,7 @@ fn write(out: &mut dyn Write, view: SegmentView, processor: Processor) -> Result
         let (record, edit) = match record.map(|record| (edit_of(record.payload.clone()), record)) {
             Ok((Ok(edit), record)) => (record, edit),
             Ok((Err(error), record)) => {
-                damage = Some(format!("edit {} cannot be decoded: {error}", record.txid));
+                damage = Some(format!("cannot decode edit {}: {error}", record.txid));
                 break;
             }
             Err(error) => {
@@ -100,7 +100,7 @@ fn write(out: &mut dyn Write, view: SegmentView, processor: Processor) -> Result
         }
     }
     match damage {
-        Some(damage) => bail!("{damage}; what stands before it was written"),
+        Some(damage) => bail!("{damage}; all earlier edits were written"),
         None => Ok(()),
     }
 }
@@ -234,7 +234,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         Outcome "OP_OUTCOME" {}
         Detach "OP_DETACH" { inode "INODEID" }
         Reclaim "OP_RECLAIM" { most "COUNT" }
-        StaleMetadata "OP_SET_BACK" {
+        StaleMetadata "OP_STALE_METADATA" {
             epoch "NEWEST_EPOCH", txid "NEWEST_TXID", txid_epoch "NEWEST_TXID_EPOCH", block "BLOCK_ID",
             generation_stamp "GENSTAMP"
         }

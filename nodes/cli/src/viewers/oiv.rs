@@ -64,7 +64,7 @@ enum Processor {
 fn delimiter(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         [byte] if byte.is_ascii() && !matches!(byte, b'"' | b'\r' | b'\n') => Ok(*byte),
-        _ => Err("one ASCII character, neither a quote nor a newline".into()),
+        _ => Err("must be a single ASCII character other than a quote or a newline".into()),
     }
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn run(console: &Console, args: OivArgs) -> Result<i32> {
         return Ok(unsupported::missing(console, &format!("oiv -p {name}")));
     }
     if args.step == 0 {
-        bail!("oiv: --step is 0: sizes are counted in steps of at least 1 byte");
+        bail!("oiv: --step is 0, but it must be at least 1 byte");
     }
     let path = args.files.input.clone();
     let read = run_on_this_thread(ShardOptions::new("oiv"), |shard| async move {
@@ -380,7 +380,7 @@ mod tests {
             format!("<directory><parent>{d}</parent><child>{f}</child></directory>\n"),
             format!("<inode><id>{open}</id><path>/open</path></inode>\n"),
         ] {
-            assert!(text.contains(&part), "{part} is not in: {text}");
+            assert!(text.contains(&part), "{part} not found in: {text}");
         }
         assert!(text.ends_with("</fsimage>\n"), "{text}");
     }
@@ -393,14 +393,17 @@ mod tests {
         assert_eq!(lines.len(), 5, "{table}");
         assert_eq!(lines[0], COLUMNS.join("|"));
         let file = lines.iter().find(|line| line.starts_with("/d&/f|"));
-        let cells: Vec<&str> = file.expect("the file").split('|').collect();
+        let cells: Vec<&str> = file
+            .expect("the table has a row for the file")
+            .split('|')
+            .collect();
         assert_eq!(cells[1], "3");
         let remaining = ["1024", "1", "30", "0", "0", "-rw-r-----", "alice", "staff"];
         assert_eq!(cells[4..], remaining);
         let directory = lines.iter().find(|line| line.starts_with("/d&|"));
         assert!(
             directory
-                .expect("the directory")
+                .expect("the table has a row for the directory")
                 .ends_with("|0|0|0|-1|-1|drwxr-xr-x|alice|staff")
         );
         let args = OivArgs {

@@ -154,7 +154,7 @@ impl<'a> Mover<'a> {
                 Some((next, outcome)) = copies.next(), if !copies.is_empty() => {
                     if let Err(error) = &outcome {
                         let Move { block, .. } = next;
-                        tracing::warn!("moving {block}: {error}");
+                        tracing::warn!("failed to move {block}: {error}");
                     }
                     if outcome.is_ok() {
                         smallest = smallest.min(next.block.length);
@@ -188,11 +188,11 @@ impl<'a> Mover<'a> {
         if self.smaller_blocks_could_move(plan).await? {
             let least = self.operator.config.balancer.min_block_size;
             return Ok(Some(format!(
-                "No block can be moved: all that would make the DataNodes more even are smaller than balancer.min_block_size, {least}. Exiting..."
+                "No block can be moved: all blocks that would improve the balance are smaller than balancer.min_block_size ({least}). Exiting..."
             )));
         }
         let too_large =
-            "No block can be moved: each is too large to make the DataNodes more even. Exiting...";
+            "No block can be moved: all blocks are too large to improve the balance. Exiting...";
         Ok((outcome.too_large > 0).then(|| too_large.to_owned()))
     }
 

@@ -10,7 +10,7 @@ use hadal_client::{
 const PATH: &str = "/system/balancer.id";
 
 /// The message shown when another balancer holds the lock.
-pub(super) const REMARK: &str = "balancer: /system/balancer.id is held by another one, or by one that was killed less than a minute ago (namenode.lease_soft_limit)";
+pub(super) const REMARK: &str = "balancer: /system/balancer.id is held by another balancer, which is still running or was killed less than a minute ago (namenode.lease_soft_limit)";
 
 /// The lock, held while a balancer runs.
 pub(super) struct Lock {

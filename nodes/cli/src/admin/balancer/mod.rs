@@ -175,14 +175,16 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: BalancerArgs) ->
         return Ok(ILLEGAL_ARGUMENTS);
     }
     if args.include.is_some() && args.exclude.is_some() {
-        console.error("balancer: -include and -exclude cannot be given together");
+        console.error("balancer: -include and -exclude cannot be used together");
         return Ok(ILLEGAL_ARGUMENTS);
     }
     operator::run(global, console, async |operator| {
         let console = &operator.console;
         // Install the signal handlers before taking the lock, so that it is always released.
-        let mut terminate = signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?;
-        let mut interrupt = signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?;
+        let mut terminate =
+            signal(SignalKind::terminate()).context("cannot install a SIGTERM handler")?;
+        let mut interrupt =
+            signal(SignalKind::interrupt()).context("cannot install a SIGINT handler")?;
         let Some(lock) = Lock::take(&operator.dfs).await? else {
             console.error("Another Balancer is running.. Exiting ...");
             console.remark(lock::REMARK);
@@ -290,7 +292,7 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
         if sources.is_empty() && !selection.source.0.is_empty() {
             break (
                 NO_MOVE_BLOCK,
-                "none of the DataNodes of -source is live".into(),
+                "none of the DataNodes listed in -source are live".into(),
             );
         }
         let options = PlanOptions {
@@ -333,7 +335,7 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
         if args.idle_iterations >= 0 && idle >= args.idle_iterations.max(1) {
             break (
                 NO_MOVE_PROGRESS,
-                "No block has been moved for as many iterations as -idleiterations says. Exiting..."
+                "No block has been moved for the number of iterations set by -idleiterations. Exiting..."
                     .into(),
             );
         }
@@ -365,7 +367,7 @@ fn report(console: &Console, code: i32, message: &str, totals: &Totals) {
     }
     console.line(message);
     console.line(format!(
-        "{} moved in {} blocks, {} moves failed, {} iterations",
+        "Moved {} in {} blocks; {} moves failed; {} iterations",
         binary(totals.bytes_moved, "B", 2),
         totals.moves,
         totals.failed,

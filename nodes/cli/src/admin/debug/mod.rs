@@ -1,4 +1,6 @@
-//! `hadal debug`: prints node state as stable JSON for external tests, and recovers leases.
+//! `hadal debug`: prints node state, recovers leases and checks replica files.
+//!
+//! Node state is printed as stable JSON, for use by external tests.
 
 pub(crate) mod replica_files;
 
@@ -170,7 +172,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Debug) -> Result
                 return recover_lease(&operator, &path, retries).await;
             }
             Debug::VerifyMeta { .. } | Debug::ComputeMeta { .. } | Debug::Other(_) => {
-                unreachable!("answered above")
+                unreachable!("handled above")
             }
         };
         operator.console.json(&answer);
@@ -315,7 +317,7 @@ async fn recover_lease(operator: &Operator, path: &str, retries: u32) -> Result<
         }
         if attempt < retries {
             console.remark(format!(
-                "recoverLease attempt {attempt} of {retries} on {path} is under way"
+                "recoverLease on {path} is still in progress (attempt {attempt} of {retries})"
             ));
             tokio::time::sleep(RECOVERY_WAIT).await;
         }

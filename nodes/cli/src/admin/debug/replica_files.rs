@@ -12,7 +12,7 @@ use store_replica::{StoredReplica, VerifyOutcome, compute_checksums, verify_file
 /// Verifies every replica in a file. Returns exit code 1 if any of them is corrupt.
 pub(crate) fn verify(console: &Console, file: Option<PathBuf>) -> Result<i32> {
     let Some(file) = file else {
-        console.error("You must specify a file with -meta or -block: `hadal debug dn-replicas' tells where replicas are");
+        console.error("You must specify a file with -meta or -block; run `hadal debug dn-replicas' to locate replicas");
         return Ok(1);
     };
     let path = file.clone();
@@ -83,7 +83,7 @@ pub(crate) fn compute(
     let copied = copied.with_context(|| format!("cannot compute checksums for {from}"))?;
     let Some(copied) = copied else {
         bail!(
-            "{from} has no meta file with a readable header; small replicas share files, and have none"
+            "{from} has no meta file with a readable header (small replicas are stored in shared files, which have no meta file)"
         );
     };
     console.line(format!(
@@ -94,7 +94,7 @@ pub(crate) fn compute(
 }
 
 fn absolute(path: &Path) -> Result<PathBuf> {
-    std::path::absolute(path).with_context(|| format!("cannot use {}", path.display()))
+    std::path::absolute(path).with_context(|| format!("cannot resolve path {}", path.display()))
 }
 
 fn is_good(replica: &StoredReplica) -> bool {
@@ -104,7 +104,7 @@ fn is_good(replica: &StoredReplica) -> bool {
 fn name(replica: &StoredReplica) -> String {
     match replica.block {
         Some(block) => block.to_string(),
-        None => "a replica without a readable header".into(),
+        None => "a replica with an unreadable header".into(),
     }
 }
 
@@ -113,9 +113,9 @@ fn describe_corruption(replica: &StoredReplica) -> String {
     match replica.outcome {
         VerifyOutcome::Corrupt { chunk } if replica.bytes_per_checksum > 0 => {
             let byte = chunk * u64::from(replica.bytes_per_checksum);
-            format!("{name} at byte {at}: the data from byte {byte} on do not match their checksum")
+            format!("{name} at offset {at}: checksum mismatch starting at byte {byte}")
         }
-        _ => format!("{name} at byte {at}: its header is damaged"),
+        _ => format!("{name} at offset {at}: the header is corrupt"),
     }
 }
 

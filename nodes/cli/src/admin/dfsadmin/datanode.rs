@@ -62,7 +62,7 @@ async fn wait_for_exit(operator: &Operator, name: &str, address: SocketAddr) -> 
     }
     let seconds = SHUTDOWN_TIMEOUT.as_secs();
     let console = &operator.console;
-    console.remark(format!("{name} still answers after {seconds} s"));
+    console.remark(format!("{name} is still running after {seconds} s"));
     false
 }
 
@@ -85,7 +85,7 @@ pub(crate) async fn trigger_report(operator: &Operator, id: &str) -> Result<i32>
 /// `dfsadmin -refreshNamenodes`.
 pub(crate) async fn refresh_namenodes(operator: &Operator, id: &str) -> Result<i32> {
     let (name, _) = send_command(operator, id, &Request::RefreshNamenodes).await?;
-    let words = format!("Refreshed the NameNodes of {name}.");
+    let words = format!("Refreshed the NameNode list on {name}.");
     operator.console.line(words);
     Ok(0)
 }

@@ -21,7 +21,7 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     let identity = session::identity(&operator.config)?;
     let transport = hadal_launcher::transport(&operator.config.cluster);
     std::fs::create_dir_all(dir)
-        .with_context(|| format!("cannot make the directory {}", dir.display()))?;
+        .with_context(|| format!("cannot create directory {}", dir.display()))?;
     // Download to a private directory first, because another command may be fetching the same image
     // to the same destination.
     let staging = tempfile::Builder::new()
@@ -49,17 +49,17 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
         code = signals.next() => return Ok(code),
     };
     let fetched =
-        fetched.map_err(|_| anyhow::anyhow!("the thread that fetches the image panicked"))???;
+        fetched.map_err(|_| anyhow::anyhow!("the image download thread panicked"))???;
     let Some(image) = fetched.image else {
         bail!(
-            "{} has no image yet: make one with `hadal dfsadmin -safemode enter' and `-saveNamespace'",
+            "{} has no image yet: create one with `hadal dfsadmin -safemode enter' followed by `-saveNamespace'",
             active.id
         );
     };
     let name = hadal_namenode::image_name(image.txid);
     let path = dir.join(&name);
     std::fs::rename(staging.path().join(&name), &path)
-        .with_context(|| format!("cannot make {}", path.display()))?;
+        .with_context(|| format!("cannot create {}", path.display()))?;
     if operator.console.json {
         operator.console.json(&json!({
             "image": path.display().to_string(),
@@ -69,7 +69,7 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
         }));
     } else {
         operator.console.line(format!(
-            "{}: {} bytes of {}, at txid {}",
+            "{}: {} bytes from {}, at txid {}",
             path.display(),
             image.length,
             active.id,

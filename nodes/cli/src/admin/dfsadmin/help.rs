@@ -23,8 +23,8 @@ const SAFEMODE: &str = "\
 \tcondition.  Safe mode can also be entered manually, but then
 \tit can only be turned off manually as well.
 
-\tforceExit also leaves it when the metadata is older than what the DataNodes hold.
-\tThe newer data is then lost.";
+\tforceExit leaves safe mode even if the metadata is older than the data on the DataNodes.
+\tThe newer data is lost.";
 
 const REFRESH_NODES: &str = "\
 -refreshNodes:  Updates the namenode with the set of datanodes allowed to connect to the namenode.
@@ -40,7 +40,7 @@ const REFRESH_NODES: &str = "\
 \tare not chosen for writing new replicas.
 
 \tIn Hadal, these settings are namenode.hosts and namenode.hosts_exclude.
-\tThe file named by namenode.hosts_maintenance is read again as well.";
+\tThe namenode.hosts_maintenance file is also reloaded.";
 
 const METASAVE: &str = "\
 -metasave <filename>:  Save Namenode's primary data structures
@@ -71,7 +71,9 @@ pub(crate) fn run(console: &Console, mut root: clap::Command, command: Option<&s
         _ if is_missing("dfsadmin", name) => return missing(console, &format!("dfsadmin -{name}")),
         _ => {
             root.build();
-            let all = root.find_subcommand("dfsadmin").expect("it is a command");
+            let all = root
+                .find_subcommand("dfsadmin")
+                .expect("dfsadmin is a subcommand");
             let mut chosen = all.find_subcommand(name).unwrap_or(all).clone();
             console.text(&chosen.render_help().to_string());
         }

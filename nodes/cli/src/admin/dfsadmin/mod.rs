@@ -1,4 +1,4 @@
-//! `hadal dfsadmin`.
+//! `hadal dfsadmin`: administers NameNodes and DataNodes, like the HDFS command of the same name.
 
 pub(crate) mod datanode;
 pub(crate) mod fetch_image;
@@ -323,7 +323,9 @@ async fn execute(operator: &Operator, verb: Dfsadmin) -> Result<i32> {
             path,
             blocking_decommission,
         } => open_files(operator, &path, blocking_decommission).await,
-        Dfsadmin::Help { .. } | Dfsadmin::Other(_) => unreachable!("answered without a cluster"),
+        Dfsadmin::Help { .. } | Dfsadmin::Other(_) => {
+            unreachable!("handled before connecting to the cluster")
+        }
     }
 }
 

@@ -294,7 +294,11 @@ pub(super) mod tests {
         assert_eq!(file.blocks[1].replicas.live, 3);
         let block = &file.blocks[0].located;
         assert_eq!(condition(block, 2, 3), Condition::Under);
-        assert_eq!(condition(block, 0, 3), Condition::Under, "it can be read");
+        assert_eq!(
+            condition(block, 0, 3),
+            Condition::Under,
+            "the block is still readable"
+        );
     }
 
     #[test]

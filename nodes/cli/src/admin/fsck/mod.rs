@@ -48,7 +48,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
     for (given, words) in [
         (
             args.replicate,
-            "-replicate has no effect: the NameNode spreads replicas over racks without being asked",
+            "-replicate has no effect: the NameNode spreads replicas across racks automatically",
         ),
         (
             args.showprogress,
@@ -103,7 +103,7 @@ async fn list_corrupt(operator: &Operator, path: &str) -> Result<i32> {
         };
         let (paths, next) = match operator.dfs.call(request).await? {
             Response::CorruptFiles { paths, cookie } => (paths, cookie),
-            other => return Err(anyhow!("unexpected answer {}", other.name())),
+            other => return Err(anyhow!("unexpected response {}", other.name())),
         };
         found.extend(paths);
         // Do not stop at an empty page, because all of its files may have been in other
@@ -240,7 +240,7 @@ async fn handle_corrupt_file(
         let remains = remains::save(&operator.dfs, file, status).await?;
         let (directory, files) = (remains.directory, remains.files);
         console.remark(format!(
-            "{}: what is left is in {directory}, {files} file(s)",
+            "{}: saved the readable data to {directory} in {files} file(s)",
             file.path
         ));
     }

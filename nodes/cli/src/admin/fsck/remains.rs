@@ -26,7 +26,7 @@ pub(super) struct Remains {
 pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Result<Remains> {
     let directory = format!("{LOST_FOUND}{}", file.path);
     let existing = dfs.try_file_status(&directory).await?;
-    ensure!(existing.is_none(), "{directory} exists already");
+    ensure!(existing.is_none(), "{directory} already exists");
     dfs.mkdirs(&directory, 0o755, true).await?;
     let mut chains = Chains {
         dfs,
@@ -66,7 +66,7 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
     let Chains {
         directory, files, ..
     } = chains;
-    unread.with_context(|| format!("only a part was copied to {directory}"))?;
+    unread.with_context(|| format!("only some of the data was copied to {directory}"))?;
     Ok(Remains { directory, files })
 }
 

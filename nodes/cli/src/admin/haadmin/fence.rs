@@ -22,12 +22,12 @@ pub(crate) async fn run(fence: &Fence, environment: [(&str, String); 3]) -> Fenc
         .spawn();
     let mut child = match spawned {
         Ok(child) => child,
-        Err(error) => return failed(format!("`{}' cannot be started: {error}", fence.command)),
+        Err(error) => return failed(format!("cannot run `{}': {error}", fence.command)),
     };
     let group = child.id().and_then(|id| i32::try_from(id).ok());
     match tokio::time::timeout(Duration::from_millis(fence.timeout.0), child.wait()).await {
         Ok(Ok(status)) if status.success() => FenceOutcome::Fenced,
-        Ok(Ok(status)) => failed(format!("`{}' ended with {status}", fence.command)),
+        Ok(Ok(status)) => failed(format!("`{}' failed with {status}", fence.command)),
         Ok(Err(error)) => failed(format!("`{}': {error}", fence.command)),
         Err(_) => {
             if let Some(group) = group {
@@ -60,7 +60,7 @@ mod tests {
     fn reason(outcome: FenceOutcome) -> String {
         match outcome {
             FenceOutcome::Failed { reason } => reason,
-            FenceOutcome::Fenced => panic!("it must fail"),
+            FenceOutcome::Fenced => panic!("expected fencing to fail"),
         }
     }
 
@@ -79,13 +79,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_command_that_hangs_is_killed_with_its_children() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
         let file = dir.path().join("child");
         let command = format!("sleep 100000 & echo $! > {}; wait", file.display());
         let reason = reason(outcome(&command, 3_000).await);
         assert!(reason.contains("fence.timeout"), "{reason}");
-        let child = std::fs::read_to_string(&file).expect("it got that far");
-        let child = Pid::from_raw(child.trim().parse().expect("a process id"));
+        let child = std::fs::read_to_string(&file).expect("the command wrote its child's PID");
+        let child = Pid::from_raw(child.trim().parse().expect("the file contains a PID"));
         // Treat a zombie as dead, because its new parent may not reap it right away. The process
         // also takes a moment to exit after the signal.
         let state = || std::fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();

@@ -138,7 +138,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Haadmin) -> Resu
                     }
                 }
             }
-            Haadmin::Other(_) => unreachable!("answered above"),
+            Haadmin::Other(_) => unreachable!("handled above"),
         }
     });
     done.or_else(|error| {
@@ -241,7 +241,7 @@ async fn to_active(operator: &Operator, id: &str, force: bool) -> Result<i32> {
             .find(|(member, status)| member.id != id && status.is_err());
         if let Some((member, Err(reason))) = silent.filter(|_| shares_edits(operator)) {
             operator.console.error(format!(
-                "transitionToActive: {} does not answer ({reason}) and may still write to the shared directory: use -failover {} {id}, which fences it, or --forceactive if it is surely gone",
+                "transitionToActive: {} is not responding ({reason}) and may still be writing to the shared directory: use -failover {} {id} to fence it, or --forceactive if you are sure that it is down",
                 member.id, member.id
             ));
             return Ok(REFUSED);
@@ -299,7 +299,7 @@ async fn failover(operator: &Operator, plan: FailoverPlan) -> Result<Result<(), 
 
 async fn fence_off(operator: &Operator, member: &Member) -> FenceOutcome {
     let fence = &operator.config.fence;
-    let words = format!("fencing {} by `{}'", member.id, fence.command);
+    let words = format!("fencing {} with `{}'", member.id, fence.command);
     operator.console.remark(words);
     let (host, port) = (member.address.ip().to_string(), member.address.port());
     fence::run(fence, fence_environment(&member.id, &host, port)).await
@@ -331,7 +331,7 @@ async fn ready(operator: &Operator, target: &Member) -> Result<Result<(), String
     match operator.status(target).await.1 {
         Err(reason) => Ok(Err(reason)),
         Ok(status) if status.state != HaState::Standby => {
-            Ok(Err(format!("it is {}", status.state)))
+            Ok(Err(format!("its state is {}", status.state)))
         }
         Ok(_) => Ok(health(operator, target).await?),
     }
@@ -356,7 +356,7 @@ async fn demote(
             return Ok(());
         }
         Err(reason) => {
-            let words = format!("{} does not hand over ({reason})", source.id);
+            let words = format!("cannot hand over from {} ({reason})", source.id);
             operator.console.remark(words);
             failover.handle_demoted(Err(reason));
             return Ok(());

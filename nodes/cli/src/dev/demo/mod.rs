@@ -57,7 +57,7 @@ pub(crate) fn run(args: &DemoArgs) -> Result<i32> {
     let started = Instant::now();
     let tree = Arc::new(Tree::collect(args.tree.as_deref(), args.full)?);
     println!(
-        "tree: {} files, {} directories, {:.0} MB from {}; and one generated file of {:.2} GiB",
+        "tree: {} files, {} directories, {:.0} MB from {}, plus one generated file of {:.2} GiB",
         tree.files.len(),
         tree.directories.len(),
         tree.bytes as f64 / 1e6,
@@ -67,7 +67,7 @@ pub(crate) fn run(args: &DemoArgs) -> Result<i32> {
     let scratch = tempfile::Builder::new()
         .prefix("hadal-demo-")
         .tempdir()
-        .context("cannot make a directory")?;
+        .context("cannot create a temporary directory")?;
     let dir = scratch.path().join("cluster");
     let cluster = Cluster::start(&UpArgs {
         dir: dir.clone(),
@@ -92,15 +92,12 @@ pub(crate) fn run(args: &DemoArgs) -> Result<i32> {
     let outcome =
         runtime.block_on(async { phases(&cluster, session::connect(&config)?, &tree).await });
     if outcome.is_err() || args.keep {
-        println!(
-            "the cluster's directory is kept: {}",
-            scratch.keep().display()
-        );
+        println!("kept the cluster's directory: {}", scratch.keep().display());
     }
     outcome?;
     drop(cluster);
     println!(
-        "every byte matched; {:.1} s in all",
+        "every byte matched; total time {:.1} s",
         started.elapsed().as_secs_f64()
     );
     Ok(0)
@@ -173,7 +170,7 @@ async fn phases(cluster: &Cluster, dfs: Dfs, tree: &Arc<Tree>) -> Result<()> {
     let restart = Instant::now();
     tokio::task::block_in_place(|| cluster.crash_and_restart())?;
     println!(
-        "killed every daemon with SIGKILL and started all again: ready after {:.1} s",
+        "killed every daemon with SIGKILL and restarted them: ready after {:.1} s",
         restart.elapsed().as_secs_f64()
     );
     phase(
@@ -215,7 +212,7 @@ where
             (&mut task)
                 .await?
                 .with_context(|| format!("{name} failed"))?;
-            bail!("{name}: ended before all of its kills");
+            bail!("{name}: finished before all planned nodes were killed");
         }
         let (id, role) = match kill.victim {
             Victim::Node(id) => (id.to_owned(), ""),
@@ -228,7 +225,7 @@ where
             kill_process(&layout, &victim)
         }));
         let at = done.load(Ordering::Relaxed) as f64 * 100.0 / bytes.max(1) as f64;
-        notes.push(format!("{id}{role} killed at {at:.0} %"));
+        notes.push(format!("{id}{role} killed at {at:.0}%"));
         killed.push(id);
     }
     (&mut task)
@@ -258,7 +255,7 @@ async fn wait_until_healed(dfs: &Dfs) -> Result<()> {
         let stats = dfs.fs_stats().await?;
         if stats.under_replicated == 0 && stats.missing_blocks == 0 && stats.corrupt_blocks == 0 {
             println!(
-                "all {} blocks at their replication after {:.1} s",
+                "all {} blocks fully replicated after {:.1} s",
                 stats.blocks,
                 started.elapsed().as_secs_f64()
             );
@@ -266,7 +263,7 @@ async fn wait_until_healed(dfs: &Dfs) -> Result<()> {
         }
         if started.elapsed() > HEAL_WAIT {
             bail!(
-                "after {} s still {} blocks under-replicated, {} missing, {} corrupt",
+                "after {} s, {} blocks are still under-replicated, {} are missing and {} are corrupt",
                 HEAL_WAIT.as_secs(),
                 stats.under_replicated,
                 stats.missing_blocks,

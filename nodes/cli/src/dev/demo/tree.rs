@@ -78,7 +78,7 @@ impl Tree {
             }
         }
         if tree.files.is_empty() {
-            bail!("{} holds no files", tree.root.display());
+            bail!("{} contains no files", tree.root.display());
         }
         Ok(tree)
     }
@@ -97,13 +97,13 @@ fn default_root() -> Result<PathBuf> {
         .map(|home| home.join("registry"))
         .filter(|registry| registry.is_dir());
     registry.context(
-        "neither the Rust toolchain nor the cargo registry is here: name a directory with --tree",
+        "cannot find the Rust toolchain or the Cargo registry: specify a directory with --tree",
     )
 }
 
 /// Returns bytes `offset..offset + length` of the generated file. `offset` must be a multiple of 8.
 pub(super) fn big_bytes(offset: u64, length: usize) -> Bytes {
-    assert!(offset.is_multiple_of(8), "generated in words");
+    assert!(offset.is_multiple_of(8), "offset must be a multiple of 8");
     let words = length.div_ceil(8) as u64;
     let mut out = Vec::with_capacity(length + 8);
     for word in offset / 8..offset / 8 + words {

@@ -97,7 +97,7 @@ async fn compare_file(dfs: &Dfs, entry: &Entry, done: &AtomicU64) -> Result<()> 
     let mut file = dfs.open(&entry.remote).await?;
     ensure!(
         file.length() == entry.length,
-        "{} bytes there, {} here",
+        "length is {} bytes in the cluster but {} locally",
         file.length(),
         entry.length
     );
@@ -106,13 +106,13 @@ async fn compare_file(dfs: &Dfs, entry: &Entry, done: &AtomicU64) -> Result<()> 
         expected.resize(bytes.len(), 0);
         local.read_exact(&mut expected).await?;
         if bytes != expected.as_slice() {
-            bail!("bytes before {} differ", file.position());
+            bail!("contents differ before byte {}", file.position());
         }
         done.fetch_add(bytes.len() as u64, Ordering::Relaxed);
     }
     ensure!(
         file.position() == entry.length,
-        "ended at byte {}",
+        "unexpected end of file at byte {}",
         file.position()
     );
     Ok(())
@@ -122,7 +122,7 @@ async fn compare_big(dfs: &Dfs, done: &AtomicU64) -> Result<()> {
     let mut file = dfs.open(BIG_PATH).await?;
     ensure!(
         file.length() == BIG_BYTES,
-        "{} bytes there, {BIG_BYTES} written",
+        "length is {} bytes, but {BIG_BYTES} were written",
         file.length()
     );
     let mut at = 0;
@@ -130,11 +130,11 @@ async fn compare_big(dfs: &Dfs, done: &AtomicU64) -> Result<()> {
         let skip = at % 8;
         let wanted = big_bytes(at - skip, bytes.len() + usize::try_from(skip)?);
         if bytes != wanted.slice(usize::try_from(skip)?..) {
-            bail!("bytes between {at} and {} differ", file.position());
+            bail!("contents differ between bytes {at} and {}", file.position());
         }
         at += bytes.len() as u64;
         done.fetch_add(bytes.len() as u64, Ordering::Relaxed);
     }
-    ensure!(at == BIG_BYTES, "ended at byte {at}");
+    ensure!(at == BIG_BYTES, "unexpected end of file at byte {at}");
     Ok(())
 }

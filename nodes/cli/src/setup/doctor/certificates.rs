@@ -53,8 +53,8 @@ fn certificate(dir: &Path, name: &str, role: Option<Role>) -> Finding {
         Ok(identity) => identity,
         Err(error) => {
             let remedy = match role {
-                Some(_) => format!("issue one: `{issue}'"),
-                None => format!("set tls.dir and tls.name, or issue one: `{issue}'"),
+                Some(_) => format!("issue a certificate with `{issue}'"),
+                None => format!("set tls.dir and tls.name, or issue a certificate with `{issue}'"),
             };
             return Finding::new(check, Verdict::Bad, error.to_string(), remedy);
         }
@@ -64,8 +64,8 @@ fn certificate(dir: &Path, name: &str, role: Option<Role>) -> Finding {
         return Finding::new(
             check,
             Verdict::Bad,
-            format!("it is the certificate of {holder}"),
-            format!("put the right one there, or issue it: `{issue}'"),
+            format!("this certificate belongs to {holder}"),
+            format!("install the correct certificate, or issue one with `{issue}'"),
         );
     }
     let others_read =
@@ -74,9 +74,12 @@ fn certificate(dir: &Path, name: &str, role: Option<Role>) -> Finding {
         return Finding::new(
             check,
             Verdict::Bad,
-            format!("everybody on this host can read its key {}", key.display()),
             format!(
-                "`chmod 600 {}', and issue a new one with `hadal tls renew'",
+                "its key {} is readable by every user on this host",
+                key.display()
+            ),
+            format!(
+                "run `chmod 600 {}', then issue a new certificate with `hadal tls renew'",
                 key.display()
             ),
         );
@@ -91,7 +94,7 @@ fn check_expiry(check: String, holder: &Principal, days: i64) -> Finding {
         URGENT_DAYS.. => Verdict::Poor,
         _ => Verdict::Bad,
     };
-    let remedy = "issue a new one with `hadal tls renew'; running nodes notice it";
+    let remedy = "renew it with `hadal tls renew'; running nodes reload it automatically";
     Finding::new(check, verdict, detail, remedy)
 }
 

@@ -83,7 +83,7 @@ async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> QueryResult 
                 ahead_ms,
             }
         }
-        Ok(other) => QueryResult::Rejected(format!("it answered {}", other.name())),
+        Ok(other) => QueryResult::Rejected(format!("unexpected response {}", other.name())),
         Err(ClientError::Fault(fault)) => QueryResult::Rejected(fault.to_string()),
         Err(ClientError::Unreachable { reason, .. }) => QueryResult::NoResponse(reason),
         Err(error) => QueryResult::NoResponse(error.to_string()),
@@ -117,7 +117,7 @@ impl Cluster {
         }
         // The certificate check reports the details.
         let Ok(identity) = session::identity(config) else {
-            return Ok(nothing("there is no certificate to ask with".into()));
+            return Ok(nothing("no usable certificate to connect with".into()));
         };
         let mut options = hadal_launcher::client_options(config)?;
         options.failover.window_ms = RESPONSE_TIMEOUT_MS;
@@ -221,7 +221,7 @@ impl Cluster {
                 "versions",
                 Verdict::Poor,
                 all,
-                "bring all nodes to the same version",
+                "upgrade all nodes to the same version",
             )),
         }
     }
@@ -246,7 +246,7 @@ impl Cluster {
             return None;
         }
         if apart.is_empty() {
-            let detail = format!("within a second of those of {known} nodes");
+            let detail = format!("within one second of {known} nodes");
             return Some(Finding::good("clock", detail));
         }
         let verdict = if furthest > SKEW_ERROR_MS {
@@ -258,7 +258,7 @@ impl Cluster {
             "clock",
             verdict,
             format!("compared with this host, {}", apart.join(", ")),
-            "synchronize the clocks of all hosts by NTP: `timedatectl' says where it is off",
+            "synchronize all hosts with NTP; run `timedatectl' on each host to check whether it is enabled",
         ))
     }
 }
@@ -303,8 +303,8 @@ fn block_pools(nameservices: &[&str], info: &DatanodeInfo) -> Finding {
     Finding::new(
         check,
         Verdict::Poor,
-        format!("{detail}; it has not met {} yet", missing.join(", ")),
-        "start the NameNodes of that nameservice; if they run, the log of the DataNode says what is wrong, and a new nameservice needs its restart",
+        format!("{detail}; not yet connected to {}", missing.join(", ")),
+        "start that nameservice's NameNodes; if they are running, check the DataNode's log (a DataNode must be restarted to pick up a new nameservice)",
     )
 }
 
@@ -313,10 +313,12 @@ fn node(queried: &QueriedNode, is_up: bool) -> Finding {
     let check = format!("{}/{} at {}", queried.role, queried.name, queried.address);
     let reason = match &queried.answer {
         QueryResult::Status { state, .. } if queried.role == Role::Namenode => {
-            return Finding::good(check, format!("answers, and is {state}"));
+            return Finding::good(check, format!("responding ({state})"));
         }
-        QueryResult::Status { .. } => return Finding::good(check, "answers"),
-        QueryResult::Rejected(told) => return Finding::good(check, format!("answers: {told}")),
+        QueryResult::Status { .. } => return Finding::good(check, "responding"),
+        QueryResult::Rejected(told) => {
+            return Finding::good(check, format!("responding with an error: {told}"));
+        }
         QueryResult::NoResponse(reason) => reason,
     };
     // It is normal for no node to respond before the cluster's first start.
@@ -325,7 +327,7 @@ fn node(queried: &QueriedNode, is_up: bool) -> Finding {
         check,
         verdict,
         reason,
-        "start it; if it runs, check its address in the configuration, and that UDP gets through the firewall",
+        "start the node; if it is already running, check its configured address and make sure that the firewall allows UDP",
     )
 }
 
@@ -376,7 +378,7 @@ mod tests {
         let of = |check: &str, ahead_ms, version| {
             let nodes = vec![answers("jn1", "1", 0), answers("jn2", version, ahead_ms)];
             let found = verdicts(nodes).into_iter().find(|(name, _)| name == check);
-            found.expect("it is checked").1
+            found.expect("the check ran").1
         };
         assert_eq!(of("clock", 900, "1"), Verdict::Good);
         assert_eq!(of("clock", -1_100, "1"), Verdict::Poor);

@@ -12,7 +12,7 @@ const JUMBO_MTU: u32 = 9000;
 const OFFLOADS: [(&str, &str); 3] = [
     (
         "tx-checksumming",
-        "the CPU checksums every byte, and older kernels need a system call for each datagram instead of one for 44",
+        "the CPU checksums every byte, and older kernels need one system call per datagram instead of one per 44",
     ),
     (
         "tx-udp-segmentation",
@@ -20,15 +20,16 @@ const OFFLOADS: [(&str, &str); 3] = [
     ),
     (
         "generic-receive-offload",
-        "each datagram passes through the kernel alone, instead of in batches of up to 44",
+        "the kernel processes datagrams one at a time instead of in batches of up to 44",
     ),
 ];
 
 pub(super) fn check(config: &Config) -> Vec<Finding> {
     let address = config.datanode.address.ip();
     let Some(name) = interface_with(address).filter(|_| !address.is_loopback()) else {
-        let reason =
-            format!("datanode.address is {address}, which is on no network card of this host");
+        let reason = format!(
+            "datanode.address is {address}, which does not belong to a network card on this host"
+        );
         return vec![Finding::skipped("MTU and offloads", reason)];
     };
     let mtu = std::fs::read_to_string(format!("/sys/class/net/{name}/mtu"));
@@ -58,7 +59,7 @@ fn interface_with(address: IpAddr) -> Option<String> {
 fn check_mtu(interface: &str, mtu: Option<u32>) -> Finding {
     let check = format!("MTU of {interface}");
     match mtu {
-        None => Finding::skipped(check, "/sys/class/net does not show it"),
+        None => Finding::skipped(check, "not available in /sys/class/net"),
         Some(mtu @ JUMBO_MTU..) => Finding::good(check, mtu.to_string()),
         // This figure comes from bench/results/network.md.
         Some(mtu) => Finding::new(
@@ -66,7 +67,7 @@ fn check_mtu(interface: &str, mtu: Option<u32>) -> Finding {
             Verdict::Poor,
             format!("{mtu}; jumbo frames would save DataNodes about a third of their CPU time"),
             format!(
-                "if all switches support them: `ip link set {interface} mtu {JUMBO_MTU}' on every host"
+                "if all switches support jumbo frames, run `ip link set {interface} mtu {JUMBO_MTU}' on every host"
             ),
         ),
     }
@@ -84,7 +85,7 @@ fn check_offloads(interface: &str, features: Option<&str>) -> Vec<Finding> {
         let check = format!("{feature} of {interface}");
         let mut lines = features.lines();
         match lines.find_map(|line| line.trim().strip_prefix(feature)?.strip_prefix(": ")) {
-            None => Finding::skipped(check, "ethtool does not list it"),
+            None => Finding::skipped(check, "not listed by ethtool"),
             Some(state) if state.starts_with("on") => Finding::good(check, "on"),
             Some(state) => {
                 let remedy = if state.contains("[fixed]") {

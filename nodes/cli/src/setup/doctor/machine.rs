@@ -27,7 +27,7 @@ fn ring() -> Finding {
     match Shard::spawn(ShardOptions::new("doctor"), |_| async {}) {
         Ok(shard) => {
             shard.join();
-            Finding::good("io_uring", "a shard starts")
+            Finding::good("io_uring", "available")
         }
         Err(error) => Finding::new("io_uring", Verdict::Bad, error.to_string(), ""),
     }
@@ -39,7 +39,7 @@ fn locked_memory() -> Finding {
         "locked memory",
         limit,
         MEMLOCK,
-        "older kernels count io_uring's memory against it: `ulimit -l 65536', `LimitMEMLOCK=64M' in the unit, `--ulimit memlock=67108864' for a container",
+        "older kernels count io_uring memory against this limit: use `ulimit -l 65536', `LimitMEMLOCK=64M' in the systemd unit, or `--ulimit memlock=67108864' for a container",
     )
 }
 
@@ -50,7 +50,7 @@ fn open_files() -> Finding {
         "open files",
         limit,
         OPEN_FILES,
-        "a busy DataNode needs more: `ulimit -n 65536', `LimitNOFILE=65536' in the unit, `--ulimit nofile=65536' for a container",
+        "a busy DataNode needs a higher limit: use `ulimit -n 65536', `LimitNOFILE=65536' in the systemd unit, or `--ulimit nofile=65536' for a container",
     )
 }
 
@@ -69,7 +69,7 @@ fn check_limit(check: &str, limit: nix::Result<u64>, wanted: u64, remedy: &str) 
         Finding::new(
             check,
             Verdict::Poor,
-            format!("{text}, {wanted} are better"),
+            format!("{text}; {wanted} is recommended"),
             remedy,
         )
     }

@@ -18,7 +18,7 @@ pub(super) fn buffers() -> Vec<Finding> {
                 check,
                 Verdict::Bad,
                 error.to_string(),
-                "check that this process may use UDP sockets",
+                "check that this process is allowed to use UDP sockets",
             )];
         }
     };
@@ -32,9 +32,9 @@ pub(super) fn buffers() -> Vec<Finding> {
         Finding::new(
             check,
             Verdict::Poor,
-            format!("{detail}, {} are better", udp::BUFFER_BYTES),
+            format!("{detail}; {} is recommended", udp::BUFFER_BYTES),
             format!(
-                "smaller ones lose packets under load: `sysctl -w net.core.rmem_max={0} net.core.wmem_max={0}', or give the daemons CAP_NET_ADMIN",
+                "small buffers drop packets under load: run `sysctl -w net.core.rmem_max={0} net.core.wmem_max={0}', or give the daemons CAP_NET_ADMIN",
                 udp::BUFFER_BYTES
             ),
         )
@@ -144,22 +144,23 @@ fn port(port: &Port) -> Finding {
         Transport::Udp => "ss -ulpn",
         Transport::Tcp => "ss -tlpn",
     };
-    let remedy = format!("see `{users}' and stop the other program, or configure another port");
+    let remedy =
+        format!("find the other program with `{users}' and stop it, or configure a different port");
     match bind(*transport, *address) {
         Ok(()) => Finding::good(check, "free"),
         Err(error) if error.kind() == ErrorKind::AddrInUse => match responds {
-            Some(true) => Finding::good(check, "in use by the node, which answers"),
+            Some(true) => Finding::good(check, "in use by the node, which is responding"),
             Some(false) => Finding::new(
                 check,
                 Verdict::Bad,
-                "in use, but the node does not answer",
+                "in use, but the node is not responding",
                 remedy,
             ),
             None => Finding::new(
                 check,
                 Verdict::Poor,
                 "in use",
-                format!("fine if it is the node itself that runs; else {remedy}"),
+                format!("this is fine if the node itself is running; otherwise, {remedy}"),
             ),
         },
         Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {

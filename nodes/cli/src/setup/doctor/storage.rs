@@ -71,22 +71,22 @@ fn shared(data: &[(String, String)], journal: &[(String, String)]) -> Vec<Findin
             findings.push(Finding::new(
                 &check,
                 Verdict::Poor,
-                format!("{} share it (datanode.dirs)", dirs.join(" and ")),
-                "they fail together, and are no faster than one: name one directory for each disk",
+                format!("shared by {} (datanode.dirs)", dirs.join(" and ")),
+                "these directories fail together and are no faster than a single one: configure one directory per disk",
             ));
         }
         for (_, dir) in journal.iter().filter(|(other, _)| other == disk) {
             findings.push(Finding::new(
                 &check,
                 Verdict::Poor,
-                format!("the journal in {dir} shares it with the data in {}", dirs[0]),
-                "every change of a name waits for the journal's disk: give journalnode.dir another one, best an SSD",
+                format!("shared by the journal in {dir} and the data in {}", dirs[0]),
+                "every namespace change waits for the journal's disk: move journalnode.dir to a separate disk, preferably an SSD",
             ));
         }
     }
     if findings.is_empty() && !disks.is_empty() {
         let names: Vec<&str> = disks.into_keys().collect();
-        let detail = format!("{}: nothing shares them", names.join(", "));
+        let detail = format!("{}: not shared", names.join(", "));
         findings.push(Finding::good("disks", detail));
     }
     findings
@@ -97,24 +97,24 @@ pub(super) fn check(directories: &[PathBuf]) -> Vec<Finding> {
     if directories.is_empty() {
         return vec![Finding::skipped(
             "O_DIRECT",
-            "no data directory is there yet; name one with --dir",
+            "no data directory exists yet; specify one with --dir",
         )];
     }
     let finding = |dir: &PathBuf| {
         let check = format!("O_DIRECT in {}", dir.display());
         match write_directly(dir) {
-            Ok(()) => Finding::good(check, "a direct, synchronous write succeeds"),
+            Ok(()) => Finding::good(check, "a direct, synchronous write succeeded"),
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => Finding::new(
                 check,
                 Verdict::Bad,
                 "the file system does not support it",
-                "use ext4 or XFS on a local disk, or NFS for cluster.shared_edits_dir; some FUSE file systems, and tmpfs on older kernels, do not do",
+                "use ext4 or XFS on a local disk, or NFS for cluster.shared_edits_dir; O_DIRECT does not work on some FUSE file systems, or on tmpfs with older kernels",
             ),
             Err(error) => Finding::new(
                 check,
                 Verdict::Bad,
                 error.to_string(),
-                "the directory must exist and be writable for this user",
+                "the directory must exist and be writable by this user",
             ),
         }
     };

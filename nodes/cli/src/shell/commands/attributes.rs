@@ -48,7 +48,11 @@ where
 
 /// Runs `-chmod`.
 pub(crate) async fn chmod(shell: &Shell) -> Result<(), Failure> {
-    let (text, arguments) = shell.args.args.split_first().expect("two arguments");
+    let (text, arguments) = shell
+        .args
+        .args
+        .split_first()
+        .expect("at least two arguments are required");
     let mode = &Mode::parse(text).map_err(Failure::Usage)?;
     let recursive = shell.args.has("R");
     change(shell, arguments, recursive, |path| async move {
@@ -66,7 +70,11 @@ pub(crate) async fn chmod(shell: &Shell) -> Result<(), Failure> {
 
 /// Runs `-chown`.
 pub(crate) async fn chown(shell: &Shell) -> Result<(), Failure> {
-    let (text, arguments) = shell.args.args.split_first().expect("two arguments");
+    let (text, arguments) = shell
+        .args
+        .args
+        .split_first()
+        .expect("at least two arguments are required");
     let (owner, group) = parse_owner(text)?;
     set_owner(shell, arguments, owner, group).await;
     Ok(())
@@ -74,7 +82,11 @@ pub(crate) async fn chown(shell: &Shell) -> Result<(), Failure> {
 
 /// Runs `-chgrp`.
 pub(crate) async fn chgrp(shell: &Shell) -> Result<(), Failure> {
-    let (text, arguments) = shell.args.args.split_first().expect("two arguments");
+    let (text, arguments) = shell
+        .args
+        .args
+        .split_first()
+        .expect("at least two arguments are required");
     if text.is_empty() || !is_account(text) {
         return Err(Failure::Usage(format!(
             "'{text}' does not match expected pattern for group"
@@ -127,7 +139,11 @@ fn is_account(name: &str) -> bool {
 
 /// Runs `-setrep`.
 pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
-    let (text, arguments) = shell.args.args.split_first().expect("two arguments");
+    let (text, arguments) = shell
+        .args
+        .args
+        .split_first()
+        .expect("at least two arguments are required");
     let replication: i16 =
         shell.number(text, "Illegal replication, a positive integer expected")?;
     if replication < 1 {
@@ -205,7 +221,7 @@ async fn wait_for_replicas(
             {
                 say("\n");
                 return Err(Failure::Message(format!(
-                    "`{}': {wanted} replicas need as many DataNodes, and the cluster has {nodes}; not waiting. The missing ones are made when DataNodes are added",
+                    "`{}': {wanted} replicas were requested, but the cluster has only {nodes} DataNodes; not waiting. The remaining replicas will be created when DataNodes are added",
                     file.shown
                 )));
             }

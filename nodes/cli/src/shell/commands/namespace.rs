@@ -178,7 +178,7 @@ pub(crate) async fn mv(shell: &Shell) -> Result<(), Failure> {
         .args
         .args
         .split_last()
-        .expect("at least two arguments");
+        .expect("at least two arguments are required");
     let destination = shell.expand_one(last).await?;
     let sources = shell.expand_all(sources).await;
     check_destination(&destination, sources.len(), false).await?;

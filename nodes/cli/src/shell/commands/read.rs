@@ -43,7 +43,7 @@ async fn print(shell: &Shell, path: &PathData, text: bool) -> Result<(), Failure
             && let Some(form) = encoding(&bytes)
         {
             return Err(Failure::unsupported(&format!(
-                "-text of `{}', encoded as {form},",
+                "-text on `{}' ({form} format)",
                 path.shown
             )));
         }
@@ -83,7 +83,10 @@ pub(crate) async fn head(shell: &Shell) -> Result<(), Failure> {
 /// Runs `-tail`.
 pub(crate) async fn tail(shell: &Shell) -> Result<(), Failure> {
     let pause: i64 = match shell.args.value("s") {
-        Some(text) => shell.number(text, "Illegal sleep interval, milliseconds expected")?,
+        Some(text) => shell.number(
+            text,
+            "Illegal sleep interval, expected a number of milliseconds",
+        )?,
         None => 0,
     };
     let pause = if pause > 0 {

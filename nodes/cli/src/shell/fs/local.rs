@@ -52,7 +52,8 @@ impl Names {
             block_size: BLOCK_SIZE,
             modified_ms: ms(metadata.mtime(), metadata.mtime_nsec()),
             accessed_ms: ms(metadata.atime(), metadata.atime_nsec()),
-            permission: u16::try_from(metadata.mode() & 0o1777).expect("ten bits"),
+            permission: u16::try_from(metadata.mode() & 0o1777)
+                .expect("the mask leaves only ten bits"),
             owner: owner.clone(),
             group: group.clone(),
             children: 0,

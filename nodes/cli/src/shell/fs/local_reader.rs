@@ -147,7 +147,10 @@ mod tests {
             assert!(!bytes.is_empty() && bytes.len() <= PIECE_BYTES);
             all.extend_from_slice(&bytes);
         }
-        assert!(all == content, "{length} bytes came back changed");
+        assert!(
+            all == content,
+            "wrong contents for a file of {length} bytes"
+        );
         all
     }
 

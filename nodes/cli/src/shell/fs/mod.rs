@@ -1,4 +1,4 @@
-//! The file systems under the verbs: the cluster's nameservices, and the local disk.
+//! The file systems that shell commands operate on: the cluster's nameservices and the local disk.
 
 pub(super) mod local;
 mod local_reader;

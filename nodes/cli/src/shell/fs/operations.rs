@@ -70,7 +70,7 @@ impl PathData {
         };
         let statuses = client.dfs.list(&self.path).await.at(&self.shown)?;
         if let Some(bad) = statuses.iter().find(|status| !is_name(&status.name)) {
-            let problem = format!("the NameNode listed the invalid name {:?}", bad.name);
+            let problem = format!("the NameNode returned an invalid name: {:?}", bad.name);
             return Err(Failure::path(&self.shown, &problem));
         }
         let entry = |status| self.entry(status, Kind::Regular);

@@ -7,7 +7,8 @@ use crate::shell::failure::Failure;
 use hadal_client::FileStatus;
 use hadal_config::config::Cluster;
 
-/// A path on any file system, along with its status. Its operations are defined in [`super::fs`].
+/// A path on any file system, along with its status. Its operations are defined in
+/// [`super::operations`].
 #[derive(Clone)]
 pub(crate) struct PathData {
     pub(crate) fs: FileSystem,

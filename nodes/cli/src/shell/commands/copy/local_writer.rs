@@ -52,7 +52,7 @@ impl LocalWriter {
         let batch = self.take_batch();
         let thread = self.thread.get_or_insert_with(|| {
             let (batches, mut queue) = mpsc::channel::<Vec<Bytes>>(BATCHES);
-            let open = self.open.take().expect("it is opened once");
+            let open = self.open.take().expect("the file is opened only once");
             let outcome = spawn_blocking(move || {
                 let mut file = open()?;
                 while let Some(batch) = queue.blocking_recv() {
@@ -63,7 +63,7 @@ impl LocalWriter {
             Thread { batches, outcome }
         });
         if thread.batches.send(batch).await.is_err() {
-            let thread = self.thread.take().expect("it just refused a batch");
+            let thread = self.thread.take().expect("the thread was started above");
             thread.outcome.await.map_err(io::Error::other)??;
             return Err(ended_early());
         }
@@ -100,7 +100,7 @@ impl LocalWriter {
 }
 
 fn ended_early() -> io::Error {
-    io::Error::other("the writing thread ended early")
+    io::Error::other("the writer thread exited unexpectedly")
 }
 
 fn write_all(file: &mut File, batch: Vec<Bytes>) -> io::Result<()> {

@@ -10,7 +10,11 @@ use bytes::Bytes;
 
 /// Runs `-getmerge`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
-    let (last, sources) = shell.args.args.split_last().expect("two arguments");
+    let (last, sources) = shell
+        .args
+        .args
+        .split_last()
+        .expect("at least two arguments are required");
     let target = local_argument(last).await?;
     if target.is_dir() {
         return Err(Failure::is_directory(&target.shown));

@@ -38,7 +38,7 @@ impl Progress {
         } else {
             "{bar:30} {bytes}/{total_bytes} {binary_bytes_per_sec} {msg} {elapsed}, {eta} left"
         };
-        bar.set_style(ProgressStyle::with_template(form).expect("the template is fixed"));
+        bar.set_style(ProgressStyle::with_template(form).expect("the template is valid"));
         bar.enable_steady_tick(REDRAW);
         Self(Some(Arc::new(Bar {
             bar,

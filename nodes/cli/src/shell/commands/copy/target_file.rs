@@ -61,11 +61,19 @@ impl Preserve {
                 't' => preserve.times = true,
                 'o' => preserve.ownership = true,
                 'p' => preserve.permission = true,
-                'a' => return Err(Failure::unsupported("cp -pa, access control lists,")),
-                'x' => return Err(Failure::unsupported("cp -px, extended attributes,")),
+                'a' => {
+                    return Err(Failure::unsupported(
+                        "cp -pa (preserving access control lists)",
+                    ));
+                }
+                'x' => {
+                    return Err(Failure::unsupported(
+                        "cp -px (preserving extended attributes)",
+                    ));
+                }
                 _ => {
                     return Err(Failure::Usage(format!(
-                        "Illegal option -p{letters}: no attribute for {letter}"
+                        "Illegal option -p{letters}: unknown attribute {letter}"
                     )));
                 }
             }

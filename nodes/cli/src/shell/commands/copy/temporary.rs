@@ -8,7 +8,7 @@ const SUFFIX: &str = "._COPYING_";
 /// Returns a unique temporary name for `name`, in the form `.NAME.RANDOM._COPYING_`. Spark and Hive
 /// skip names that start with a dot. A long `name` is truncated so that the result is always valid.
 pub(super) fn temporary_name(name: &str) -> String {
-    let random = getrandom::u64().expect("the operating system gives random numbers");
+    let random = getrandom::u64().expect("the operating system provides random numbers");
     let random = format!(".{random:016x}{SUFFIX}");
     let kept = name.floor_char_boundary(NAME_LEN_MAX - 1 - random.len());
     format!(".{}{random}", &name[..kept])

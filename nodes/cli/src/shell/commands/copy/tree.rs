@@ -50,7 +50,7 @@ pub(crate) async fn put(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> 
 pub(crate) async fn get(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> {
     let (arguments, last) = split_destination(shell);
     if shell.args.has("crc") {
-        shell.remark("-crc writes no files: the copy is verified against the cluster's checksums");
+        shell.remark("-crc does not write checksum files: the copy is verified against the cluster's checksums instead");
     }
     match last {
         "-" if moves => return Err(Failure::path("-", "Cannot move to standard output")),
@@ -183,7 +183,7 @@ impl Copier {
     async fn enter(&self, transfer: &Transfer) -> Result<Vec<Transfer>, Failure> {
         let source = &transfer.source;
         if source.is_link() && source.is_below(source) {
-            let problem = "leads back to a directory above it";
+            let problem = "symbolic link points to one of its parent directories";
             return Err(Failure::path(&source.shown, problem));
         }
         check_not_into_itself(source, &transfer.target)?;
@@ -299,7 +299,7 @@ async fn remove_copied(source: &PathData) -> Result<(), Failure> {
         || (now.inode, now.length, now.modified_ms)
             != (before.inode, before.length, before.modified_ms)
     {
-        let problem = "changed while it was copied, and is not removed";
+        let problem = "not removed, because it changed while it was being copied";
         return Err(Failure::path(&source.shown, problem));
     }
     current.delete(false).await
