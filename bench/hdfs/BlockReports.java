@@ -18,8 +18,8 @@ import org.apache.hadoop.io.EnumSetWritable;
 import org.apache.hadoop.util.VersionInfo;
 
 /**
- * DataNodes without disks that send full block reports to HDFS, as in NNThroughputBenchmark. Unlike that, it stays alive
- * between runs. Each of THREADS DataNodes has all BYTES blocks, and they send COUNT reports in all.
+ * Diskless DataNodes that send full block reports to HDFS. This resembles NNThroughputBenchmark, but stays alive between
+ * runs. Each of the THREADS DataNodes holds all BYTES blocks, and together they send COUNT reports.
  */
 public class BlockReports extends Program {
   private static final int WRITERS = 32;
@@ -91,7 +91,7 @@ public class BlockReports extends Program {
         blocks.add(last.getLocalBlock());
         ReceivedDeletedBlockInfo[] received = {
             new ReceivedDeletedBlockInfo(last.getLocalBlock(), ReceivedDeletedBlockInfo.BlockStatus.RECEIVED_BLOCK, null)};
-        // The first full reports tell of the other replicas.
+        // The NameNode learns about the other replicas from the first full reports.
         Datanode node = datanodes.get(0);
         node.namenode().blockReceivedAndDeleted(node.registration(), pool,
             new StorageReceivedDeletedBlocks[] {new StorageReceivedDeletedBlocks(node.storage(), received)});

@@ -9,17 +9,17 @@ import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
 
-/** Single kinds of calls of Hadoop's FileSystem. Reads use what the writes before them left. */
+/** Benchmarks individual Hadoop FileSystem calls. Read workloads use the files that earlier write workloads created. */
 public class FileSystemCalls extends Program {
-  /** Threads share this many clients, each with a connection of its own. */
+  /** The number of clients that the threads share. Each client has its own connection. */
   private static final int CLIENTS = 8;
   private static final int ENTRIES_PER_DIRECTORY = 1000;
   private static final Path ROOT = new Path("/calls");
 
-  /** The content of every file, repeated. */
+  /** Every file consists of this pattern, repeated. */
   private final byte[] pattern = new byte[1 << 20];
   private final List<FileSystem> clients = new ArrayList<>();
-  /** The size of the largest file, on which positioned reads work. */
+  /** The size of the largest file, which positioned reads use. */
   private long largest;
 
   FileSystemCalls() throws IOException {
@@ -50,7 +50,7 @@ public class FileSystemCalls extends Program {
       case "stat" ->
           inParallel(workload, (thread, index) -> fs(thread).getFileStatus(entry("dirs", index % ENTRIES_PER_DIRECTORY)));
       case "list" -> inParallel(workload, (thread, index) ->
-          check(fs(thread).listStatus(entry("dirs", 0).getParent()).length == ENTRIES_PER_DIRECTORY, "a short listing"));
+          check(fs(thread).listStatus(entry("dirs", 0).getParent()).length == ENTRIES_PER_DIRECTORY, "incomplete listing"));
       case "clean" -> seconds(() -> fs(0).delete(ROOT, true));
       default -> throw new IllegalArgumentException(workload.operation());
     };
@@ -68,9 +68,9 @@ public class FileSystemCalls extends Program {
     return new Path(ROOT, kind + "/" + index / ENTRIES_PER_DIRECTORY + "/" + index);
   }
 
-  private static void check(boolean holds, String otherwise) throws IOException {
-    if (!holds) {
-      throw new IOException(otherwise);
+  private static void check(boolean condition, String message) throws IOException {
+    if (!condition) {
+      throw new IOException(message);
     }
   }
 
@@ -82,7 +82,7 @@ public class FileSystemCalls extends Program {
     }
   }
 
-  /** Only the first byte of each read is compared: the client has verified checksums, and its CPU time is scarce. */
+  /** Compares only the first byte of each read, because the client already verifies checksums and is short of CPU. */
   private void read(FileSystem fs, Path path, long bytes, byte[] buffer) throws IOException {
     try (FSDataInputStream in = fs.open(path)) {
       for (long at = 0; at < bytes; at = in.getPos()) {

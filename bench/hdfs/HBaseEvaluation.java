@@ -9,7 +9,7 @@ import org.apache.hadoop.hbase.client.ConnectionFactory;
 import org.apache.hadoop.hbase.zookeeper.MiniZooKeeperCluster;
 import org.apache.hadoop.util.ToolRunner;
 
-/** HBase's PerformanceEvaluation on a master and a region server, which run in this JVM. */
+/** Runs HBase's PerformanceEvaluation against a master and a region server in this JVM. */
 public class HBaseEvaluation extends Program {
   private static final TableName TABLE = TableName.valueOf(PerformanceEvaluation.TABLE_NAME);
 
@@ -19,13 +19,13 @@ public class HBaseEvaluation extends Program {
   HBaseEvaluation() throws Exception {
     conf.set("hbase.rootdir", conf.get("fs.defaultFS") + "/hbase");
     conf.set("hbase.tmp.dir", new File("hbase").getAbsolutePath());
-    // Both systems' HBases run on one host, so they take any free ports.
+    // The HBase instances for Hadal and HDFS share a host, so let them pick free ports.
     conf.setInt("hbase.zookeeper.property.clientPort", new MiniZooKeeperCluster(conf).startup(new File("zookeeper")));
     for (String server : new String[] {"master", "regionserver"}) {
       conf.setInt("hbase." + server + ".port", 0);
       conf.setInt("hbase." + server + ".info.port", -1);
     }
-    // The table is much smaller than a real one. With the default cache no read would reach the file system.
+    // The table is much smaller than a real one, so with the default cache size no read would reach the file system.
     conf.setFloat("hfile.block.cache.size", 0.005f);
     new LocalHBaseCluster(conf).startup();
     admin = ConnectionFactory.createConnection(conf).getAdmin();
@@ -42,7 +42,7 @@ public class HBaseEvaluation extends Program {
       // Later rounds overwrite the same rows. Creating the table again would count as writing.
       return 0;
     }
-    // Each put is sent at once, and so waits for the write-ahead log.
+    // Each put is sent immediately, so it waits for the write-ahead log.
     String[] arguments = {
       "--nomapred", "--autoFlush=true", "--rows=" + workload.count() / workload.threads(), "--valueSize=" + workload.bytes(),
       workload.operation(), String.valueOf(workload.threads())

@@ -11,10 +11,10 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.hadoop.util.NativeCodeLoader;
 
 /**
- * A program that runs workloads for `hadal-bench hdfs`. It stays alive between them, so that the JVM is warm.
+ * A program that runs workloads for `hadal-bench hdfs`. It stays alive between workloads to keep the JVM warm.
  *
- * <p>It prints "ready", and then answers each line "OPERATION THREADS COUNT BYTES" with the seconds that the workload
- * took. It exits at the first failure.
+ * <p>It prints "ready", then reads lines of the form "OPERATION THREADS COUNT BYTES" and prints each workload's duration
+ * in seconds. It exits on the first failure.
  */
 abstract class Program {
   /** One line of input. */
@@ -25,7 +25,7 @@ abstract class Program {
     void run(int thread, int index) throws Exception;
   }
 
-  /** Runs a workload, and returns the seconds that count. */
+  /** Runs a workload and returns the measured time in seconds. */
   abstract double run(Workload workload) throws Exception;
 
   static void serve(Callable<Program> start) {
@@ -33,7 +33,7 @@ abstract class Program {
     System.setOut(System.err);
     try {
       if (!NativeCodeLoader.isNativeCodeLoaded()) {
-        throw new IllegalStateException("Hadoop's native library cannot be loaded");
+        throw new IllegalStateException("cannot load Hadoop's native library");
       }
       Program program = start.call();
       results.println("ready");
@@ -55,7 +55,7 @@ abstract class Program {
     return (System.nanoTime() - start) / 1e9;
   }
 
-  /** Lets the workload's threads share its steps. */
+  /** Distributes the workload's steps across its threads, and returns the elapsed time in seconds. */
   static double inParallel(Workload workload, Step step) throws Exception {
     AtomicInteger taken = new AtomicInteger();
     List<Callable<Void>> workers = new ArrayList<>();

@@ -3,7 +3,7 @@ import org.apache.hadoop.fs.Path;
 import org.apache.spark.sql.Row;
 import org.apache.spark.sql.SparkSession;
 
-/** Spark, on all cores of one host, writes a partitioned Parquet table of `count` rows and scans all of its columns. */
+/** Uses Spark on all cores of one host to write a partitioned Parquet table of `count` rows and scan all its columns. */
 public class SparkParquet extends Program {
   private static final String TABLE = "/parquet";
 

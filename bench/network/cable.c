@@ -1,10 +1,10 @@
-// An Ethernet cable with delay, loss and reordering, for kernels without netem.
+// Emulates an Ethernet cable with delay, loss and reordering, for kernels without netem.
 //
 //     cable TAP TAP DELAY_US LOSS_PPM SKEW_US
 //
-// It creates both tap devices, prints "ready", and forwards frames until it is killed. Each
-// direction adds DELAY_US and loses LOSS_PPM of a million frames. With a skew, each direction has
-// two strands that take turns, like a bonded link, and the second one is slower by SKEW_US.
+// Creates both tap devices, prints "ready", and forwards frames until it is killed. Each direction
+// adds DELAY_US and drops LOSS_PPM frames per million. With a skew, each direction alternates
+// between two strands, like a bonded link, and the second strand is slower by SKEW_US.
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <linux/if.h>
@@ -28,7 +28,7 @@ struct strand {
   unsigned long first, end;
 };
 
-// By the side that sent, and by number.
+// Indexed by sending side, then by strand number.
 static struct strand strands[2][2];
 
 static long now_us(void) {
@@ -48,12 +48,12 @@ static int create_tap(const char *name) {
   return tap;
 }
 
-// Delivers the frames that are due. Returns how long the next one may wait, at most `wait_us`.
+// Delivers frames whose delay has elapsed. Returns the time until the next one, capped at `wait_us`.
 static long deliver(struct strand *strand, int tap, long wait_us) {
   for (long now = now_us(); strand->first < strand->end; strand->first++) {
     struct frame *frame = &strand->frames[strand->first % CAPACITY];
     if (frame->due_us > now) return frame->due_us - now < wait_us ? frame->due_us - now : wait_us;
-    // A device that is down loses the frame.
+    // If the device is down, the frame is dropped.
     (void)!write(tap, frame->bytes, frame->length);
   }
   return wait_us;
@@ -76,7 +76,7 @@ int main(int argc, char **argv) {
         if ((frame->length = read(taps[side].fd, frame->bytes, FRAME_BYTES)) <= 0) break;
         frame->due_us = now_us() + delay_us + number * skew_us;
         sent[side]++;
-        // One slot stays free for the next read.
+        // Keep one slot free for the next read.
         if (random() % 1000000 >= loss_ppm && strand->end - strand->first < CAPACITY - 1) strand->end++;
       }
       for (int number = 0; number < 2; number++) {

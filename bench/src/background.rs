@@ -60,7 +60,7 @@ const SCANNING: &[(&str, &str)] = &[("scan_rate", "\"1TiB\""), ("scan_period", "
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
-        "background starts clusters of its own with different settings, not --cluster"
+        "background does not support --cluster: it starts its own clusters with different settings"
     );
     let total = settings.bytes.unwrap_or(TOTAL_BYTES);
     ensure!(
@@ -96,14 +96,15 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         name: "background".into(),
         notes: vec![
             format!(
-                "{CALLERS} callers write {WRITES} files of {} KiB a second with replication {DATANODES}, others make {CALLS} mkdirs a second",
+                "{CALLERS} callers write {WRITES} files of {} KiB per second with replication {DATANODES}, while other callers issue {CALLS} mkdirs per second",
                 SMALL_BYTES >> 10
             ),
             format!(
-                "copies: {files} blocks of {} MiB get two more replicas each; moves: `hadal balancer' fills a DataNode that was added; scans: every DataNode reads its replicas again and again",
+                "replication: {files} blocks of {} MiB each get two more replicas; balancing: `hadal balancer' fills a newly added DataNode; scans: every DataNode scans its replicas continuously",
                 FILE_BYTES >> 20
             ),
-            "no limit: datanode.background_share = 100; all daemons share the processors of this machine".into(),
+            "no limit: datanode.background_share = 100; all daemons share this machine's CPUs"
+                .into(),
             describe(LIMITED),
             values,
         ],
@@ -179,15 +180,15 @@ async fn measure_all(
     }
     Ok([
         ("quiet", quiet),
-        ("beside copies", copies),
-        ("beside moves", moves),
-        ("beside scans", scans),
+        ("during replication", copies),
+        ("during balancing", moves),
+        ("during scans", scans),
     ])
 }
 
 /// Waits until `datanodes` DataNodes are in service.
 async fn await_datanodes(cluster: &Cluster, dfs: &Dfs, datanodes: u16) -> Result<()> {
-    let serving = cluster.await_stats(dfs, "all DataNodes serve", |stats| {
+    let serving = cluster.await_stats(dfs, "waiting for all DataNodes to be in service", |stats| {
         stats.live_datanodes == u64::from(datanodes)
             && stats.under_replicated == 0
             && !stats.safe_mode
@@ -205,7 +206,7 @@ async fn await_replication(
     for path in paths {
         dfs.set_replication(path, replication).await?;
     }
-    let settled = cluster.await_stats(dfs, "the replicas are there", |stats| {
+    let settled = cluster.await_stats(dfs, "waiting for replication to finish", |stats| {
         let open = [
             stats.under_replicated,
             stats.pending_replication,
@@ -269,7 +270,7 @@ async fn measure(
     calls.forget();
     ensure!(
         is_running().await?,
-        "{base}: the background work was over before the measurement began: --bytes is too small for this disk"
+        "{base}: the background work finished before measurement started; --bytes is too small for this disk"
     );
     let end = Instant::now() + time;
     while Instant::now() < end && is_running().await? {

@@ -38,7 +38,7 @@ struct BalancerSummary {
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
-        "balancer adds DataNodes: it measures clusters of its own, not --cluster"
+        "balancer does not support --cluster: it adds DataNodes, so it starts its own clusters"
     );
     let total = settings.bytes.unwrap_or(TOTAL_BYTES);
     let files = total.div_ceil(FILE_BYTES);
@@ -56,7 +56,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         runtime.block_on(async {
             let dfs = cluster.clients(1, true)?.remove(0);
             cluster
-                .await_stats(&dfs, "four are alive", |stats| {
+                .await_stats(&dfs, "waiting for four live DataNodes", |stats| {
                     stats.live_datanodes == 4 && stats.under_replicated == 0
                 })
                 .await
@@ -65,10 +65,10 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         let summary = cluster.client_command(&["balancer", "-threshold", "1", "--json"])?;
         let cpu = cluster.cpu_seconds()? - before;
         let summary: BalancerSummary =
-            serde_json::from_slice(&summary).context("the balancer gave no result")?;
+            serde_json::from_slice(&summary).context("cannot parse the balancer's output")?;
         ensure!(
             summary.result == "balanced",
-            "the balancer ended with {}",
+            "the balancer exited with result {}",
             summary.result
         );
         ensure!(
@@ -87,7 +87,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         values = cluster.values()?;
     }
     let load = format!(
-        "{files} blocks of {} MiB, 3 replicas on 3 DataNodes, a fourth is added",
+        "{files} blocks of {} MiB, 3 replicas on 3 DataNodes, fourth DataNode added",
         FILE_BYTES >> 20
     );
     let mut rows = vec![Row::new(
@@ -103,9 +103,9 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         name: "balancer".into(),
         notes: vec![
             format!(
-                "bytes moved per second of the iterations, without the pauses between them; {set}"
+                "bytes moved per second during balancer iterations, excluding the pauses between them; {set}"
             ),
-            "what is moved is read and written on one device; CPU is that of the daemons".into(),
+            "moved blocks are read from and written to the same device; CPU time is for the daemons".into(),
             values,
         ],
         rows,

@@ -38,7 +38,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let reports = settings.reports.unwrap_or(REPORTS);
     ensure!(
         datanodes > 0 && reports > 0 && !sizes.contains(&0),
-        "-datanodes, -reports and -blocks are at least 1"
+        "-datanodes, -reports and -blocks must be at least 1"
     );
     let mut rows = Vec::new();
     let mut sent = Vec::new();
@@ -48,7 +48,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         let whole: Vec<FakeDatanode> = (0..datanodes).map(|number| one.twin(number)).collect();
         let mut fakes = whole.clone();
         let bytes: usize = fakes[0].encoded_report().iter().map(Bytes::len).sum();
-        sent.push(format!("{bytes} of {blocks} blocks"));
+        sent.push(format!("{bytes} for {blocks} blocks"));
         let mut all: [Vec<Run>; 2] = Default::default();
         let mut digests: [Vec<DigestCost>; 3] = Default::default();
         for round in 0..=settings.runs {
@@ -68,7 +68,10 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
             let lost = (0..*blocks as u64).step_by(step as usize);
             for number in lost {
                 let live = world.manager.stored(block(number).id).map(|it| it.live);
-                ensure!(live == Some(0), "block {number} is lost, not {live:?}");
+                ensure!(
+                    live == Some(0),
+                    "block {number} should be lost, but its live replica count is {live:?}"
+                );
             }
             fakes.clone_from(&whole);
             if round > 0 {
@@ -97,9 +100,9 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     Ok(BenchmarkResult {
         name: "block-report".into(),
         notes: vec![
-            "in process, on one core, decoding included, network not; the latency is that of one whole report of one storage".into(),
+            "in process, on one core, including decoding but not the network; latency is for one storage's entire report".into(),
             format!("bytes sent per full report: {}", sent.join(", ")),
-            "digest reports: median of the storages; bytes of all calls and answers. The first one of a storage ends in a full report. Unchanged ones are measured once the allocator has given back what the full reports before them took, which else falls into them".into(),
+            "digest reports: median across storages; bytes include all requests and responses. A storage's first digest report falls back to a full report. Unchanged reports are measured after the allocator has released the memory used by the preceding full reports, so that they are not charged for it".into(),
         ],
         rows,
     })
@@ -185,7 +188,7 @@ impl World {
         let response = self
             .manager
             .handle_request(Self::NOW, datanode, origin, request, TxId(1));
-        response.with_context(|| format!("a request of {datanode}"))
+        response.with_context(|| format!("request from {datanode} failed"))
     }
 
     /// Checks that the block manager knows every replica. If it does not, the benchmark measured

@@ -74,8 +74,8 @@ pub fn describe(set: &[(&str, &str)]) -> String {
 pub fn datagrams(mtu: u16) -> String {
     match mtu {
         0 => "datagrams as large as the path allows".into(),
-        SAFE_MTU => format!("datagrams of {mtu} bytes (MTU 1500)"),
-        _ => format!("datagrams of {mtu} bytes"),
+        SAFE_MTU => format!("{mtu}-byte datagrams (MTU 1500)"),
+        _ => format!("{mtu}-byte datagrams"),
     }
 }
 
@@ -132,7 +132,7 @@ impl Cluster {
     pub fn open_shape(settings: &Settings, shape: Shape) -> Result<Self> {
         ensure!(
             settings.cluster.is_none() || settings.mtu.is_none(),
-            "--mtu goes with a cluster of its own: the daemons of --cluster have theirs (cluster.mtu)"
+            "--mtu cannot be used with --cluster: a running cluster has its own cluster.mtu setting"
         );
         let binary = binary()?;
         let (dir, own) = match &settings.cluster {
@@ -321,7 +321,7 @@ impl Cluster {
         let process = processes.iter().find(|process| process.id == id);
         let pid = process.and_then(|process| process.pid);
         pid.map(nix::unistd::Pid::from_raw)
-            .with_context(|| format!("{id} does not run"))
+            .with_context(|| format!("{id} is not running"))
     }
 
     /// Stops a daemon with SIGTERM.
@@ -415,7 +415,10 @@ impl Cluster {
         let response = dfs.admin(member.address, &expect, &Request::NamenodeStats);
         match response.await? {
             Response::NamenodeStats { stats } => Ok(*stats),
-            other => bail!("{id} answered {} to NamenodeStats", other.name()),
+            other => bail!(
+                "unexpected response from {id} to NamenodeStats: {}",
+                other.name()
+            ),
         }
     }
 
@@ -431,7 +434,7 @@ impl Cluster {
         let reason = log.lines().rfind(|line| line.contains("the active role"));
         bail!(
             "{id} is no longer active in epoch {epoch}: {}",
-            reason.unwrap_or("its log has no reason")
+            reason.unwrap_or("no reason found in its log")
         )
     }
 
@@ -460,7 +463,7 @@ impl Cluster {
                 }
             }
             if Instant::now() > deadline {
-                bail!("the NameNodes do not settle: {states:?}");
+                bail!("timed out waiting for the NameNodes to settle: {states:?}");
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -469,7 +472,7 @@ impl Cluster {
     fn processes_now(&self) -> Result<Vec<Process>> {
         let output = self.hadal(&["dev", "status", "--json"])?;
         let status: Status = serde_json::from_slice(&output.stdout)
-            .context("`hadal dev status --json' gave no status")?;
+            .context("cannot parse the output of `hadal dev status --json'")?;
         Ok(status.processes)
     }
 
@@ -490,8 +493,7 @@ impl Cluster {
     pub fn cpu_seconds(&self) -> Result<f64> {
         let mut seconds = own_seconds()?;
         for (id, pid) in &self.processes {
-            seconds +=
-                process_seconds(*pid).with_context(|| format!("{id} ended under the load"))?;
+            seconds += process_seconds(*pid).with_context(|| format!("{id} exited under load"))?;
         }
         Ok(seconds)
     }
@@ -533,7 +535,7 @@ impl Cluster {
                 .count()
         };
         Ok(format!(
-            "{} NameNode(s), {} JournalNodes, {} DataNodes, on one machine with the client; {}; {}",
+            "{} NameNode(s), {} JournalNodes and {} DataNodes on the same machine as the client; {}; {}",
             count("nn"),
             count("jn"),
             count("dn"),
@@ -589,7 +591,7 @@ pub fn binary() -> Result<PathBuf> {
     let own = std::env::current_exe()?;
     let sibling = own
         .parent()
-        .context("this program is in a directory")?
+        .context("this executable has no parent directory")?
         .join("hadal");
     if sibling.exists() {
         return Ok(sibling);
@@ -627,7 +629,7 @@ pub fn free_ports(given: Option<u16>) -> Result<u16> {
     bases
         .into_iter()
         .find(free)
-        .context("no free range of UDP ports: name one with --port-base")
+        .context("no free range of UDP ports: specify one with --port-base")
 }
 
 #[cfg(test)]

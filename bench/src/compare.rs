@@ -69,13 +69,21 @@ fn rows(document: &Document) -> impl Iterator<Item = (&str, &Row)> {
     })
 }
 
-/// Formats the comparison as a table. The `times` column shows how many times better B is than A.
+/// Formats the comparison as a table. The `ratio` column shows how many times better B is than A.
 /// The p99 and CPU columns are plain B / A ratios, so lower is better.
 #[must_use]
 pub fn table(first: &Document, second: &Document) -> String {
     let mut table = Table::new();
     table.load_style(presets::ASCII_MARKDOWN).set_header([
-        "question", "figure", "load", "unit", "A", "B", "times", "p99 B/A", "CPU B/A",
+        "benchmark",
+        "figure",
+        "load",
+        "unit",
+        "A",
+        "B",
+        "ratio",
+        "p99 B/A",
+        "CPU B/A",
     ]);
     for pair in pairs(first, second) {
         let Some(row) = pair.first.or(pair.second) else {

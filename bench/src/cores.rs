@@ -211,19 +211,21 @@ impl Samples {
             let times = |of: fn(&Sample) -> f64| {
                 let pairs = samples.iter().zip(with_one);
                 let ratios: Vec<f64> = pairs.map(|(it, one)| of(it) / of(one)).collect();
-                median(&ratios).context("no run")
+                median(&ratios).context("no runs were measured")
             };
             if shards > 1 {
                 notes.push(format!(
-                    "{name}, {clients}, {shards} shards against one: {:.2} times the work, {:.2} times the CPU; busiest was {}",
+                    "{name}, {clients}, {shards} shards vs. one: {:.2} times the work, {:.2} times the CPU; the busiest thread was {}",
                     times(|it| it.rate)?, times(|it| it.cost)?, samples[0].busiest
                 ));
             }
         }
         notes.push(format!(
-            "connections x callers on each; work per CPU second of the busiest thread; the last column is the CPU of the whole process. Ratios are medians of \
-             paired runs. The daemon has one processor, everybody else the others. One replica of each block; reports: \
-             {REPORTED_FILES} files with three replicas each"
+            "load is connections x callers per connection; results are work per CPU second of \
+             the busiest thread; the last column is CPU time for the whole process. Ratios are \
+             medians of paired runs. The daemon is pinned to one CPU, and all other processes \
+             share the rest. Blocks have one replica; block reports cover {REPORTED_FILES} files \
+             with three replicas each"
         ));
         Ok(BenchmarkResult {
             name: "cores".into(),
@@ -240,7 +242,7 @@ impl Samples {
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
-        "cores starts clusters of its own with different shards, not --cluster"
+        "cores does not support --cluster: it starts its own clusters with different shard counts"
     );
     let measured = measure(settings);
     use_all_processors()?;

@@ -27,7 +27,7 @@ pub fn own_seconds() -> Result<f64> {
 pub fn process_seconds(pid: i32) -> Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
-    let ticks = parse_ticks(&text).with_context(|| format!("{path} has no processor times"))?;
+    let ticks = parse_ticks(&text).with_context(|| format!("no CPU times found in {path}"))?;
     let per_second = sysconf(SysconfVar::CLK_TCK)?.unwrap_or(100);
     Ok(ticks as f64 / per_second as f64)
 }
@@ -75,7 +75,8 @@ impl ThreadTimes {
                 continue;
             };
             let ran = stat.split(' ').next().and_then(|ran| ran.parse().ok());
-            let ran: u64 = ran.with_context(|| format!("{} is no schedstat", task.display()))?;
+            let ran: u64 =
+                ran.with_context(|| format!("cannot parse schedstat in {}", task.display()))?;
             let id = task.file_name().unwrap_or_default().to_string_lossy();
             times.insert(format!("{} {id}", name.trim()), ran as f64 / 1e9);
         }

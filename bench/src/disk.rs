@@ -41,7 +41,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let bytes = settings.bytes.unwrap_or(BULK_BYTES);
     ensure!(
         bytes >= CHUNK_BYTES as u64 && bytes.is_multiple_of(CHUNK_BYTES as u64),
-        "--bytes {bytes}: the disk is measured in whole MiB, at least one"
+        "--bytes {bytes}: the size must be in whole MiB, and at least 1 MiB"
     );
     measure(settings, move |disk, path, runs| async move {
         let mut rows = Vec::new();
@@ -57,7 +57,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         name: "disk".into(),
         notes: vec![
             "write: O_DIRECT into a preallocated file, buffers filled once, one fdatasync at the end; read: O_DIRECT".into(),
-            "append: into a preallocated, zero-filled file, O_DIRECT|O_DSYNC, padded to 4 KiB; the latency is the figure".into(),
+            "append: to a preallocated, zero-filled file, O_DIRECT|O_DSYNC, padded to 4 KiB; the result is the latency".into(),
         ],
         rows,
     })
@@ -176,7 +176,7 @@ async fn bulk(
     let mut requests = FuturesUnordered::new();
     for offset in (0..bytes).step_by(CHUNK_BYTES) {
         if requests.len() == in_flight {
-            requests.next().await.context("requests are in flight")??;
+            requests.next().await.context("no requests in flight")??;
         }
         let mut buf: ShardBuf = disk.buf(CHUNK_BYTES).await;
         if direction == Direction::Write {
@@ -190,7 +190,7 @@ async fn bulk(
                     let read = file.read_at(buf, 0..CHUNK_BYTES, offset).await.0?;
                     ensure!(
                         read == CHUNK_BYTES,
-                        "the file ended early, at {offset} and {read} bytes"
+                        "unexpected end of file at offset {offset} after reading {read} bytes"
                     );
                 }
             }

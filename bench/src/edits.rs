@@ -93,8 +93,7 @@ impl Journalnodes {
         let mut seconds = own_seconds()?;
         for (name, _, child) in &self.0 {
             let pid = i32::try_from(child.id())?;
-            seconds +=
-                process_seconds(pid).with_context(|| format!("{name} ended under the load"))?;
+            seconds += process_seconds(pid).with_context(|| format!("{name} exited under load"))?;
         }
         Ok(seconds)
     }
@@ -135,10 +134,10 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         notes: vec![
             crate::cluster::datagrams(settings.datagram_bytes().unwrap_or(0)),
             format!(
-                "{RECORD_BYTES}-byte records (24 more bytes frame each) straight to the journal writer, {JOURNALNODES} JournalNodes on one device; framing and digests included"
+                "{RECORD_BYTES}-byte records (plus 24 bytes of framing each) passed directly to the journal writer, {JOURNALNODES} JournalNodes on one device; includes framing and digests"
             ),
             format!(
-                "a caller hands in its next record when its last one is durable on a majority; at most {BATCHES_IN_FLIGHT} batches in flight"
+                "each caller submits its next record once the previous one is durable on a majority; at most {BATCHES_IN_FLIGHT} batches in flight"
             ),
             batches,
         ],
@@ -147,7 +146,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
 }
 
 fn logs(dir: &Path, nodes: &Journalnodes) -> String {
-    let mut text = String::from("the JournalNodes said:");
+    let mut text = String::from("JournalNode logs:");
     for (name, _, _) in &nodes.0 {
         let log = std::fs::read_to_string(dir.join(format!("{name}.log"))).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
@@ -236,7 +235,7 @@ async fn load(journal: &Rc<JournalDriver>, callers: usize, time: Duration) -> Re
             .front()
             .is_some_and(|(last, _)| *last <= committed)
         {
-            let (_, batch) = in_flight.pop_front().expect("looked at above");
+            let (_, batch) = in_flight.pop_front().expect("checked above");
             for submitted in batch {
                 latencies.record(now - submitted);
                 if now - start < time {

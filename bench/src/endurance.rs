@@ -29,7 +29,7 @@ const SHARDS: &[(&str, &str)] = &[
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
-        "endurance starts a cluster of its own, not --cluster"
+        "endurance does not support --cluster: it starts its own cluster"
     );
     let shape = Shape {
         namenodes: 2,
@@ -48,7 +48,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         notes: vec![
             crate::cluster::datagrams(settings.datagram_bytes().unwrap_or(0)),
             format!(
-                "both loads at once, without pauses, on nodes of two shards: no failover in {seconds:.0} s"
+                "both loads run concurrently and continuously, on nodes with two shards: no failover in {seconds:.0} s"
             ),
         ],
         rows: vec![
@@ -108,7 +108,7 @@ async fn measure(cluster: &Cluster, settings: &Settings) -> Result<[Vec<Run>; 2]
 async fn use_directory(dfs: Dfs, path: String) -> Result<()> {
     dfs.mkdirs(&path, 0o755, true).await?;
     dfs.file_status(&path).await?;
-    ensure!(dfs.delete(&path, false).await?, "{path} was not there");
+    ensure!(dfs.delete(&path, false).await?, "{path} does not exist");
     Ok(())
 }
 
@@ -117,7 +117,10 @@ async fn use_file(dfs: Dfs, path: String, content: Bytes) -> Result<()> {
     file.write_bytes(content.clone()).await?;
     file.close().await?;
     let read = dfs.open(&path).await?.read_to_end().await?;
-    ensure!(read == content, "{path} came back changed");
-    ensure!(dfs.delete(&path, false).await?, "{path} was not there");
+    ensure!(
+        read == content,
+        "data read from {path} differs from what was written"
+    );
+    ensure!(dfs.delete(&path, false).await?, "{path} does not exist");
     Ok(())
 }

@@ -59,7 +59,7 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(300);
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
-        "fairness fills a cluster of its own with directories, not --cluster"
+        "fairness does not support --cluster: it starts its own cluster and fills it with directories"
     );
     let shape = Shape {
         namenodes: 2,
@@ -82,7 +82,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         let begun = Instant::now();
         fill(&cluster, directories / (settings.runs + 1), settings.runs).await?;
         eprintln!(
-            "hadal-bench: fairness: {directories} directories made in {:.0} s",
+            "hadal-bench: fairness: created {directories} directories in {:.0} s",
             begun.elapsed().as_secs_f64()
         );
         cluster.settled(&admin).await?;
@@ -104,7 +104,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
             // The run covers the permission check and the start of the removal.
             let deleted = async {
                 let deleted = tokio::time::timeout(DELETE_TIMEOUT, delete).await;
-                deleted.context("the tree is not deleted")???;
+                deleted.context("timed out deleting the tree")???;
                 wait_one_run().await
             };
             contended.add(measure(&cluster, &admin, &active, &base, rate, deleted).await?);
@@ -121,24 +121,24 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     };
     let calls = format!("{CALLERS} callers, {rate:.0}/s");
     let beats = format!("one every {} ms", HEARTBEAT.as_millis());
-    let contended_label =
-        |load: &str| format!("{load}, beside a user of {directories} directories");
+    let contended_label = |load: &str| format!("{load}, heavy user with {directories} directories");
     Ok(BenchmarkResult {
         name: "fairness".into(),
         notes: vec![
             format!(
-                "beside a user who is not the superuser: {COUNTS} content summaries of everything at a time, {LISTINGS} listings at a \
-                 time, renames of a tree, a recursive delete of {} directories in each run; {} summaries, {} listings and {} renames \
-                 were answered. No failover",
+                "the heavy user is unprivileged and runs {COUNTS} concurrent content summaries \
+                 of all its trees, {LISTINGS} concurrent listings, renames of one tree, and one \
+                 recursive delete of {} directories per run; {} summaries, {} listings and {} \
+                 renames completed. No failover occurred",
                 directories / (settings.runs + 1),
                 work.counts,
                 work.listings,
                 work.renames
             ),
             format!(
-                "p99 beside the user, against the quiet runs: {:.2} times for mkdirs, {:.2} times for heartbeats",
-                ratio(&contended.calls, &quiet.calls).context("no run")?,
-                ratio(&contended.heartbeats, &quiet.heartbeats).context("no run")?
+                "p99 with the heavy user, relative to the quiet runs: {:.2} times for mkdirs, {:.2} times for heartbeats",
+                ratio(&contended.calls, &quiet.calls).context("no runs were measured")?,
+                ratio(&contended.heartbeats, &quiet.heartbeats).context("no runs were measured")?
             ),
             cluster.values()?,
         ],
@@ -160,7 +160,7 @@ fn heavy_user_runtime() -> Result<Runtime> {
     let lower_priority = || {
         if let Err(error) = rustix::process::nice(NICENESS) {
             eprintln!(
-                "hadal-bench: fairness: the other user's program keeps its priority: {error}"
+                "hadal-bench: fairness: cannot lower the priority of the heavy user's client: {error}"
             );
         }
     };
@@ -302,7 +302,7 @@ fn start_delete(cluster: &Cluster, run: usize) -> Result<JoinHandle<Result<()>>>
     let dfs = cluster.clients(1, false)?.remove(0);
     Ok(tokio::spawn(async move {
         let path = format!("{LARGE}/t{run}");
-        ensure!(dfs.delete(&path, true).await?, "{path} was not there");
+        ensure!(dfs.delete(&path, true).await?, "{path} does not exist");
         Ok(())
     }))
 }

@@ -207,7 +207,7 @@ impl FakeDatanode {
             };
             let answer = call(encode(&self.round(ask.as_ref()), FormatVersion::RELEASED))?;
             let Response::Digest { ask: next, .. } = answer else {
-                bail!("a digest was answered by {answer:?}");
+                bail!("unexpected response to a digest report: {answer:?}");
             };
             match next {
                 None => return Ok(traffic),
@@ -242,7 +242,7 @@ impl FakeDatanode {
                 leaves: leaves.clone(),
                 finalized: self.in_leaves(leaves),
             },
-            Some(DigestRequest::Full) => unreachable!("answered by a full report"),
+            Some(DigestRequest::Full) => unreachable!("the caller sends a full report instead"),
         };
         Request::DigestReport {
             report: DigestReport {
@@ -313,7 +313,7 @@ pub fn namespace() -> NamespaceInfo {
 pub fn homes(number: u64, datanodes: usize, replication: usize) -> Result<Vec<usize>> {
     ensure!(
         replication <= datanodes,
-        "{replication} replicas need as many DataNodes, not {datanodes}"
+        "cannot place {replication} replicas on {datanodes} DataNodes"
     );
     let mut random = mix(BlockId(number.wrapping_add(1)));
     let mut chosen = Vec::with_capacity(replication);

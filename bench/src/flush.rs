@@ -60,8 +60,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     Ok(BenchmarkResult {
         name: "flush".into(),
         notes: vec![
-            "the latency is that of one record from its write to its flush; CPU is that of all processes".into(),
-            "hsync: on the devices of all three DataNodes, which are one device here; hflush: with the kernels of all three".into(),
+            "latency is per record, from write to flush; CPU time covers all processes".into(),
+            "hsync: data is on disk on all three DataNodes, which share one device here; hflush: data has reached the kernel on all three".into(),
             values,
         ],
         rows,
@@ -86,7 +86,7 @@ async fn runs_of(
         }
         let mut latencies = Latencies::default();
         while let Some(written) = writers.join_next().await {
-            latencies.merge(&written.context("a writer ended")??);
+            latencies.merge(&written.context("a writer panicked")??);
         }
         let records = latencies.count() as f64;
         let run = Run {

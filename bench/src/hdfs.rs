@@ -147,7 +147,7 @@ fn measure(servers: &[i32], dir: &Path, work: impl FnOnce() -> Result<f64>) -> R
         .map(|(now, before)| now.since(before));
     let (_, busiest, all) = by_process
         .max_by(|a, b| a.2.total_cmp(&b.2))
-        .context("there are servers")?;
+        .context("no servers to measure")?;
     Ok(Measurement {
         seconds,
         cpu_seconds: cpu()? - cpu_before,

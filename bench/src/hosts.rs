@@ -56,7 +56,7 @@ impl Hosts {
     pub(crate) fn create(mtu: u16) -> Result<Self> {
         ensure!(
             rustix::process::geteuid().is_root(),
-            "network namespaces need root"
+            "creating network namespaces requires root"
         );
         let hosts = Self {
             sockets: tempfile::Builder::new()
@@ -119,7 +119,8 @@ impl Hosts {
         let namespace = File::open(Path::new("/run/netns").join(host.namespace()))?;
         let enter =
             || nix::sched::setns(namespace, nix::sched::CloneFlags::CLONE_NEWNET).map(|()| work());
-        Ok(std::thread::scope(|scope| scope.spawn(enter).join()).expect("it does not panic")?)
+        Ok(std::thread::scope(|scope| scope.spawn(enter).join())
+            .expect("the thread should not panic")?)
     }
 
     /// Returns the path of a DataNode's socket for short-circuit reads. The path is unique because

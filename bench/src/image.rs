@@ -42,8 +42,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     Ok(BenchmarkResult {
         name: "image".into(),
         notes: vec![
-            format!("in process, to and from memory: disk and checksums are the container's; on {} as a NameNode does, loading the block map included", Cores.parallelism()),
-            "an inode is a file or a directory; tree memory is inodes, names, entries and block lists, without the block map".into(),
+            format!("in process and in memory, excluding disk I/O and checksums; uses {} cores, as a NameNode does; load includes building the block map", Cores.parallelism()),
+            "an inode is a file or a directory; tree memory covers inodes, names, directory entries and block lists, but not the block map".into(),
         ],
         rows,
     })
@@ -65,7 +65,7 @@ fn rows_of(files: usize, runs: usize) -> Result<Vec<Row>> {
         let found = loaded.memory_estimate();
         ensure!(
             (found.inodes, found.blocks) == (memory.inodes, memory.blocks),
-            "wrote {} inodes and {} blocks, read {} and {}",
+            "saved {} inodes and {} blocks, but loaded {} and {}",
             memory.inodes,
             memory.blocks,
             found.inodes,

@@ -221,7 +221,9 @@ impl JournalDriver {
             match self.event().await {
                 Event::Committed { mark } => return Ok(mark.txid),
                 Event::Fenced { by } => bail!("fenced by epoch {by}"),
-                Event::QuorumFailed { reasons } => bail!("no majority is left: {reasons:?}"),
+                Event::QuorumFailed { reasons } => {
+                    bail!("lost the JournalNode quorum: {reasons:?}")
+                }
                 _ => {}
             }
         }
@@ -241,7 +243,9 @@ impl JournalDriver {
                     return Ok(());
                 }
                 Event::Fenced { by } => bail!("fenced by epoch {by}"),
-                Event::QuorumFailed { reasons } => bail!("no majority is left: {reasons:?}"),
+                Event::QuorumFailed { reasons } => {
+                    bail!("lost the JournalNode quorum: {reasons:?}")
+                }
                 _ => {}
             }
         }
@@ -255,7 +259,8 @@ async fn connect(net: &QuicNet, name: &str, address: SocketAddr) -> Result<Link>
         match net.connect(address, &expect).await {
             Ok(conn) => break conn,
             Err(error) if Instant::now() > deadline => {
-                return Err(error).with_context(|| format!("{name} at {address} does not come up"));
+                return Err(error)
+                    .with_context(|| format!("{name} at {address} did not start in time"));
             }
             Err(_) => tokio::time::sleep(RETRY).await,
         }

@@ -80,7 +80,9 @@ impl LargeNamespace {
         let loaded = |stats: &NamenodeStats| {
             stats.state == HaState::Active && stats.total_blocks == self.files as u64
         };
-        cluster.await_stats(&admin, "the image", loaded).await?;
+        cluster
+            .await_stats(&admin, "waiting for the image to load", loaded)
+            .await?;
         let mut clients = Vec::new();
         for datanode in &self.datanodes {
             let (_, client) = cluster.as_datanode(NAMENODE, &datanode.name()).await?;
@@ -125,7 +127,7 @@ impl LargeNamespace {
         let stats = cluster.namenode_stats(&admin, NAMENODE).await?;
         ensure!(
             (stats.safe_blocks, stats.under_replicated) == (self.files as u64, 0),
-            "after all reports {} of {} blocks are safe, {} lack replicas",
+            "after all reports, {} of {} blocks are safe and {} are under-replicated",
             stats.safe_blocks,
             self.files,
             stats.under_replicated

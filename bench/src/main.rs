@@ -202,8 +202,8 @@ fn size(text: &str) -> Result<u64, String> {
 
 impl Options {
     fn settings(&self) -> Result<Settings> {
-        let time =
-            Duration::try_from_secs_f64(self.seconds).context("--seconds is no length of time")?;
+        let time = Duration::try_from_secs_f64(self.seconds)
+            .context("--seconds is not a valid duration")?;
         Ok(Settings {
             runs: usize::from(self.runs),
             time,
@@ -283,7 +283,7 @@ fn print_environment(environment: &Environment) {
     println!("{}\n", environment.line());
     if !environment.optimised {
         eprintln!(
-            "hadal-bench: this is a debug build, its figures mean nothing: use cargo run --release"
+            "hadal-bench: results from a debug build are meaningless; use cargo run --release"
         );
     }
 }
@@ -414,7 +414,7 @@ fn run_goals(options: &Options, command: String) -> Result<ExitCode> {
     let settings = options.settings()?;
     ensure!(
         settings.mtu.is_none() && settings.cluster.is_none(),
-        "goals measures clusters of its own, with datagrams of its own: leave out --mtu and --cluster"
+        "goals does not support --mtu or --cluster: it starts its own clusters and chooses their datagram sizes"
     );
     let environment = Environment::read(&settings.dir);
     print_environment(&environment);

@@ -40,11 +40,11 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     };
     let mut rows = Vec::new();
     for files in sizes {
-        let program = std::env::current_exe().context("this program's own path")?;
+        let program = std::env::current_exe().context("cannot find the path of this executable")?;
         let child = std::process::Command::new(program)
             .args(["footprint", "--files", &files.to_string()])
             .output()
-            .context("cannot start this program again")?;
+            .context("cannot re-execute this program")?;
         ensure!(
             child.status.success(),
             "measuring {files} files failed: {}",
@@ -69,7 +69,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     Ok(BenchmarkResult {
         name: "memory".into(),
         notes: vec![
-            "a namespace made by edits and incremental reports; resident: growth of the process, allocator included; tree and block map: as the core counts itself, room to grow included. One run: it repeats".into(),
+            "the namespace is built from edits and incremental reports; resident: growth of the process, including allocator overhead; tree and block map: the core's own accounting, including spare capacity. One run is enough, because the result is repeatable".into(),
         ],
         rows,
     })
@@ -95,7 +95,7 @@ fn resident() -> Result<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    Ok(kib.context("VmRSS of /proc/self/status")? * 1024)
+    Ok(kib.context("no VmRSS in /proc/self/status")? * 1024)
 }
 
 /// Builds a NameNode core whose files come from edits and whose block locations come from
@@ -191,7 +191,7 @@ pub fn reloaded(namesystem: Namesystem, files: usize) -> Result<Namesystem> {
         })?;
         if traffic.calls != 1 {
             bail!(
-                "{name} needed {} calls to confirm what is remembered",
+                "{name} needed {} calls to confirm the locations saved in the image",
                 traffic.calls
             );
         }
@@ -210,6 +210,6 @@ fn check(namesystem: &Namesystem, files: usize) -> Result<()> {
         );
     }
     let left = namesystem.blocks().unconfirmed();
-    ensure!(left == 0, "{left} locations are not confirmed");
+    ensure!(left == 0, "{left} locations are unconfirmed");
     Ok(())
 }

@@ -84,11 +84,14 @@ impl Operation {
         let known: Vec<&str> = Self::ALL.into_iter().map(Self::name).collect();
         if ["append", "blockReport", "replication", "clean"].contains(&name) {
             bail!(
-                "UnsupportedOperation: {name} is not measured by this version; there are: {}",
+                "UnsupportedOperation: {name} is not supported in this version; valid operations are: {}",
                 known.join(", ")
             );
         }
-        bail!("no operation `{name}'; there are: {}", known.join(", "))
+        bail!(
+            "unknown operation `{name}'; valid operations are: {}",
+            known.join(", ")
+        )
     }
 
     /// Returns whether the operation needs existing files.
@@ -152,7 +155,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         rows.extend(rows_of(&cluster, settings, *threads, &operations)?);
     }
     let who = if settings.non_super_user {
-        "a user, permissions checked"
+        "an unprivileged user, with permission checks"
     } else {
         "the superuser"
     };
@@ -160,9 +163,9 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         name: "namespace".into(),
         notes: vec![
             format!(
-                "called by {who}; every mutation is durable on a majority of JournalNodes before it is answered"
+                "running as {who}; every mutation is durable on a majority of JournalNodes before it is acknowledged"
             ),
-            "create is create + complete of an empty file, two calls; open is getBlockLocations"
+            "create is two calls, create + complete, for an empty file; open is getBlockLocations"
                 .into(),
             cluster.values()?,
         ],
@@ -184,7 +187,7 @@ fn operations(settings: &Settings) -> Result<Vec<Operation>> {
                 .any(|op| *op != Operation::Open && *op != Operation::FileStatus))
     {
         bail!(
-            "--use-existing goes with --op open and --op fileStatus: the other operations make or change files"
+            "--use-existing requires --op open or --op fileStatus, because the other operations create or modify files"
         );
     }
     let all = Operation::ALL.into_iter();
@@ -209,7 +212,10 @@ fn rows_of(
     let files = files_per_run(settings, threads);
     ensure!(files > 0, "--files 0: there is nothing to measure");
     let connections = settings.connections.unwrap_or(CONNECTIONS).min(threads);
-    ensure!(connections > 0, "--connections 0: at least one is needed");
+    ensure!(
+        connections > 0,
+        "--connections 0: at least one connection is needed"
+    );
     let mut measured: Vec<Vec<Run>> = vec![Vec::new(); operations.len()];
     one_worker()?.block_on(async {
         let admin = cluster.clients(1, true)?.remove(0);
@@ -318,7 +324,7 @@ pub(crate) async fn load(
         match operation {
             Operation::Mkdirs => ensure!(
                 dfs.mkdirs(&path, 0o755, false).await?,
-                "{path} was not made"
+                "{path} was not created"
             ),
             Operation::Create => {
                 let options = CreateOptions {
@@ -330,7 +336,7 @@ pub(crate) async fn load(
             Operation::Open => drop(dfs.locations(&path, 0, u64::MAX).await?),
             Operation::FileStatus => drop(dfs.file_status(&path).await?),
             Operation::Rename => dfs.rename(&path, &to, false).await?,
-            Operation::Delete => ensure!(dfs.delete(&path, false).await?, "{path} was not there"),
+            Operation::Delete => ensure!(dfs.delete(&path, false).await?, "{path} does not exist"),
         }
         Ok(())
     })

@@ -42,7 +42,7 @@ pub fn run(settings: &Settings, baseline: Option<&Path>) -> Result<Vec<Benchmark
     }
     anyhow::ensure!(
         !results.is_empty(),
-        "--op: the parts of `network' are cpu and links"
+        "--op for `network' must be cpu or links"
     );
     Ok(results)
 }
@@ -106,10 +106,10 @@ fn cpu_time(settings: &Settings, baseline: Option<&Path>, dir: &Path) -> Result<
         name: "network: CPU time".into(),
         notes: vec![
             format!(
-                "`hadal dfs -put' and `-cat' of {} MiB with three replicas, between network namespaces; CPU is that of the servers",
+                "`hadal dfs -put' and `-cat' of {} MiB with three replicas, between network namespaces; CPU time is for the servers",
                 bytes >> 20
             ),
-            "floor: AES-128-GCM and UDP with segmentation and receive offload, and nothing else"
+            "floor: the cost of AES-128-GCM and UDP alone, with segmentation and receive offload"
                 .into(),
         ],
         rows,

@@ -56,9 +56,9 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     Ok(BenchmarkResult {
         name: "pipeline".into(),
         notes: vec![
-            "encrypted, checksummed end to end, durable on all replicas on close; CPU is that of all processes".into(),
-            format!("all {REPLICATION} replicas are on one device: its write limit divided by {REPLICATION} bounds the write"),
-            "same host: a new file each run, whose replicas were written, and read for the row above, past the page cache. cold: its first opening, past the page cache; second: fills the page cache from the disk; cached: the third, from memory".into(),
+            "encrypted, checksummed end to end, and durable on all replicas on close; CPU time covers all processes".into(),
+            format!("all {REPLICATION} replicas share one device, so the write rate cannot exceed the device's limit divided by {REPLICATION}"),
+            "same host: each run uses a new file, and both the write and the remote read above bypass the page cache. cold: the first read, which also bypasses the page cache; second: fills the page cache from disk; cached: the third read, served from memory".into(),
             values,
         ],
         rows,
@@ -103,7 +103,7 @@ async fn runs_of(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
         let remote = run(start, cpu)?;
         ensure!(
             found == count,
-            "{path}: wrote {count} bytes and read {found}"
+            "{path}: wrote {count} bytes but read {found}"
         );
         let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
         let mut file = local_reader.open(&path).await?;
@@ -121,7 +121,7 @@ async fn runs_of(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
         let short = file.short_circuit_bytes();
         ensure!(
             short == 3 * count,
-            "{path}: {short} of {} bytes came from files here",
+            "{path}: only {short} of {} bytes came from short-circuit reads",
             3 * count
         );
         dfs.delete(&path, false).await?;

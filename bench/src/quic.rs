@@ -48,8 +48,8 @@ impl Protocol for Echo {
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let mut rows = Vec::new();
     let mut notes = vec![
-        "mutual TLS 1.3; CPU is that of both ends; streams carry 64 KiB frames with checksummed headers".into(),
-        format!("calls: {MESSAGE_BYTES} B asked, {MESSAGE_BYTES} B answered, one connection"),
+        "mutual TLS 1.3; CPU time covers both ends; streams carry 64 KiB frames with checksummed headers".into(),
+        format!("calls: {MESSAGE_BYTES} B requests, {MESSAGE_BYTES} B responses, one connection"),
     ];
     for mtu in MTUS {
         let (time, runs) = (settings.time, settings.runs);
@@ -83,7 +83,7 @@ fn buffers() -> Result<Option<String>> {
     let bound = udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES)?;
     Ok((!bound.has_buffers_of(udp::BUFFER_BYTES)).then(|| {
         format!(
-            "the kernel gave socket buffers of {} and {} bytes instead of {}: packets are lost at these rates (`hadal doctor`)",
+            "the kernel granted socket buffers of {} and {} bytes instead of {}, so packets will be dropped at these rates (see `hadal doctor`)",
             bound.recv_buffer_bytes,
             bound.send_buffer_bytes,
             udp::BUFFER_BYTES

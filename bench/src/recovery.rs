@@ -49,7 +49,7 @@ const FAST: &[(&str, &str)] = &[
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
-        "recovery kills DataNodes: it measures clusters of its own, not --cluster"
+        "recovery does not support --cluster: it kills DataNodes, so it starts its own clusters"
     );
     let runtime = runtime()?;
     let small = (settings.files.unwrap_or(SMALL_FILES), SMALL_BYTES);
@@ -68,7 +68,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         let cluster = Cluster::open_shape(settings, shape)?;
         let lost = runtime.block_on(losses(&cluster, settings.runs, files, bytes))?;
         let load = format!(
-            "{files} blocks of {} KiB, {REPLICATION} replicas on {DATANODES} DataNodes, one lost with its disk",
+            "{files} blocks of {} KiB, {REPLICATION} replicas on {DATANODES} DataNodes, one DataNode and its disk lost",
             bytes >> 10
         );
         let row = |what: &str, unit: (&str, Better), runs: &[Run]| {
@@ -80,7 +80,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
                 runs,
             )
         };
-        rows.push(row("whole again", ("s", Better::Lower), &lost.seconds)?);
+        rows.push(row("re-replication", ("s", Better::Lower), &lost.seconds)?);
         rows.push(row("copies", ("blocks/s", Better::Higher), &lost.blocks)?);
         rows.push(row("bytes", ("MB/s", Better::Higher), &lost.bytes)?);
         values = cluster.values()?;
@@ -92,13 +92,13 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         name: "recovery".into(),
         notes: vec![
             format!(
-                "whole again: from the moment the NameNode takes the killed DataNode for dead until nothing is under-replicated; {set}"
+                "re-replication: from when the NameNode declares the killed DataNode dead until no block is under-replicated; {set}"
             ),
             format!(
-                "write past a dead DataNode: one of the pipeline is killed after the first MiB; rates from the second block of {} MiB on; the ratio is of runs next to each other",
+                "write with a dead DataNode: one node in the pipeline is killed after the first MiB; rates exclude the first {} MiB block; the ratio compares consecutive runs",
                 block_bytes(settings) >> 20
             ),
-            "all replicas are on one device: what is copied is read and written there".into(),
+            "all replicas share one device, so re-replication reads from and writes to the same disk".into(),
             values,
         ],
         rows,
@@ -133,7 +133,7 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
     let start = Instant::now();
     fill(&dfs, files, bytes).await?;
     print_progress(&format!(
-        "{files} files of {} KiB made in {:.1} s",
+        "created {files} files of {} KiB in {:.1} s",
         bytes >> 10,
         start.elapsed().as_secs_f64()
     ));
@@ -141,12 +141,16 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
     for round in 0..=runs {
         let all = u64::from(DATANODES);
         cluster
-            .await_stats(&dfs, "the cluster is whole", |stats| {
-                stats.live_datanodes == all
-                    && stats.under_replicated == 0
-                    && stats.pending_deletion == 0
-                    && stats.pending_replication == 0
-            })
+            .await_stats(
+                &dfs,
+                "waiting for the cluster to be fully replicated",
+                |stats| {
+                    stats.live_datanodes == all
+                        && stats.under_replicated == 0
+                        && stats.pending_deletion == 0
+                        && stats.pending_replication == 0
+                },
+            )
             .await?;
         let victim = format!("dn{}", 1 + round % usize::from(DATANODES));
         tokio::task::block_in_place(|| cluster.kill(&victim))?;
@@ -155,19 +159,23 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
         let disk = cluster.data(&victim);
         let emptied = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(disk));
         let dead = cluster
-            .await_stats(&dfs, "it is dead", |stats| stats.live_datanodes < all)
+            .await_stats(
+                &dfs,
+                "waiting for the DataNode to be declared dead",
+                |stats| stats.live_datanodes < all,
+            )
             .await?;
         let start = Instant::now();
         cluster
-            .await_stats(&dfs, "whole again", |stats| {
+            .await_stats(&dfs, "waiting for re-replication to finish", |stats| {
                 stats.under_replicated == 0 && stats.pending_replication == 0
             })
             .await?;
         let seconds = start.elapsed().as_secs_f64();
         let blocks = dead.under_replicated as f64;
-        ensure!(blocks > 0.0, "{victim} had no block");
+        ensure!(blocks > 0.0, "{victim} had no blocks");
         print_progress(&format!(
-            "loss {round} of {runs}: {blocks} blocks of {} KiB whole again in {seconds:.1} s",
+            "failure {round} of {runs}: re-replicated {blocks} blocks of {} KiB in {seconds:.1} s",
             bytes >> 10
         ));
         if round > 0 {
@@ -227,7 +235,9 @@ async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
     let (mut past, mut four, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..=settings.runs {
         cluster
-            .await_stats(&dfs, "all are alive", |stats| stats.live_datanodes == 5)
+            .await_stats(&dfs, "waiting for all DataNodes to be live", |stats| {
+                stats.live_datanodes == 5
+            })
             .await?;
         let mut victim = String::new();
         let with = write(
@@ -239,7 +249,11 @@ async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
         )
         .await?;
         cluster
-            .await_stats(&dfs, "it is dead", |stats| stats.live_datanodes == 4)
+            .await_stats(
+                &dfs,
+                "waiting for the DataNode to be declared dead",
+                |stats| stats.live_datanodes == 4,
+            )
             .await?;
         let without = write(&cluster, &dfs, &format!("{ROOT}/four{round}"), bytes, None).await?;
         dfs.delete(ROOT, true).await?;
@@ -284,7 +298,10 @@ async fn write(
     if let Some(victim) = kill {
         file.hflush().await?;
         let nodes = file.pipeline_nodes();
-        *victim = nodes.get(1).context("a pipeline of three")?.clone();
+        *victim = nodes
+            .get(1)
+            .context("expected a pipeline of three nodes")?
+            .clone();
         tokio::task::block_in_place(|| cluster.kill(victim))?;
     }
     let first = bytes / CHUNK as u64;

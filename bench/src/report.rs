@@ -77,7 +77,7 @@ impl Row {
     ) -> Result<Self> {
         let figure = figure.into();
         let values: Vec<f64> = runs.iter().map(|run| run.value).collect();
-        let middle = median(&values).with_context(|| format!("{figure}: no run was measured"))?;
+        let middle = median(&values).with_context(|| format!("{figure}: no runs were measured"))?;
         let mut latencies = Latencies::default();
         for run in runs.iter().filter_map(|run| run.latencies.as_ref()) {
             latencies.merge(run);
@@ -140,7 +140,7 @@ impl Document {
     pub fn load(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path)
             .with_context(|| format!("cannot read {}", path.display()))?;
-        Self::parse(&text).with_context(|| format!("{} is no result", path.display()))
+        Self::parse(&text).with_context(|| format!("{} is not a valid result file", path.display()))
     }
 
     fn parse(text: &str) -> Result<Self> {
@@ -150,7 +150,9 @@ impl Document {
         }
         let Versioned { version } = serde_json::from_str(text)?;
         if version != DOCUMENT_VERSION {
-            bail!("it has version {version}, this program reads {DOCUMENT_VERSION}: measure again");
+            bail!(
+                "the file has version {version}, but this program reads version {DOCUMENT_VERSION}; rerun the benchmark"
+            );
         }
         Ok(serde_json::from_str(text)?)
     }

@@ -51,8 +51,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     Ok(BenchmarkResult {
         name: "restart".into(),
         notes: vec![
-            format!("in process: the image is read from memory, on {} cores (its file, checksums and the journal's tail come on top), calls are decoded and answered on one, network not included", Cores.parallelism()),
-            "serving: safe mode is left (extension 0, threshold 0.999); reported: every storage has reported. Bytes are those of all reports and their answers".into(),
+            format!("in process: the image is loaded from memory on {} cores, and calls are decoded and handled on one core; excludes file I/O, checksums, replaying the journal tail, and the network", Cores.parallelism()),
+            "serving: the NameNode has left safe mode (extension 0, threshold 0.999); reported: every storage has reported. Bytes include all reports and their responses".into(),
         ],
         rows,
     })
@@ -215,8 +215,8 @@ pub(crate) fn call(
     }
     match answered {
         Some(Ok(response)) => Ok(response),
-        Some(Err(fault)) => bail!("{datanode} was refused: {fault:?}"),
-        None => bail!("{datanode} got no answer"),
+        Some(Err(fault)) => bail!("request from {datanode} was rejected: {fault:?}"),
+        None => bail!("{datanode} received no response"),
     }
 }
 
@@ -283,7 +283,7 @@ fn restart(
         (stats.safe, stats.complete) == (files as u64, files as u64)
             && stats.unreported_storages == 0
             && stats.under_replicated == 0,
-        "after all reports {} of {files} blocks are safe, {} lack replicas, {} storages are silent",
+        "after all reports, {} of {files} blocks are safe, {} are under-replicated, and {} storages have not reported",
         stats.safe,
         stats.under_replicated,
         stats.unreported_storages

@@ -110,14 +110,14 @@ pub fn parse_bytes(text: &str) -> Result<u64> {
         "MiB" => 20,
         "GiB" => 30,
         "TiB" => 40,
-        other => bail!("`{other}' is no unit of size: use B, KiB, MiB, GiB or TiB"),
+        other => bail!("unknown size unit `{other}': use B, KiB, MiB, GiB or TiB"),
     };
     let number: u64 = number
         .parse()
-        .with_context(|| format!("`{text}' is no size"))?;
+        .with_context(|| format!("`{text}' is not a valid size"))?;
     number
         .checked_mul(1 << shift)
-        .with_context(|| format!("{text} is more than there are bytes"))
+        .with_context(|| format!("{text} is too large"))
 }
 
 /// Translates NNThroughputBenchmark-style options (`-threads`, `-keepResults`) to this program's

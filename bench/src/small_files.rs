@@ -54,8 +54,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     Ok(BenchmarkResult {
         name: "small-files".into(),
         notes: vec![
-            "the latency is that of one file from create to close; CPU is that of all processes"
-                .into(),
+            "latency is per file, from create to close; CPU time covers all processes".into(),
             cluster.values()?,
         ],
         rows,

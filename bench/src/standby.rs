@@ -57,7 +57,7 @@ const NO_CHECKPOINTS: [(&str, &str); 1] = [("checkpoint_txns", "1000000000000")]
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
-        "standby changes how a NameNode makes images: it measures a cluster of its own, not --cluster"
+        "standby does not support --cluster: it changes the checkpoint settings, so it starts its own cluster"
     );
     let cluster = Cluster::open_with(settings, 2)?;
     let runtime = runtime()?;
@@ -89,32 +89,36 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let cost = |figure: &str, runs: &[Run]| {
         let pace = match settings.rate {
             Some(rate) => format!("{rate:.0}/s"),
-            None => "half of their peak rate".into(),
+            None => "half the peak rate".into(),
         };
-        let load = format!("{CALLERS} callers of mkdirs, {pace}, {files} files there");
+        let load = format!("{CALLERS} callers of mkdirs, {pace}, {files} existing files");
         Row::new(figure, load, ("ms", Better::Lower), "", runs)
     };
     let limit = |when: &str, runs: &[Run]| {
         let figure = format!("limit: p99 of a synced write, {when}");
-        let load = format!("4 KiB every {} ms beside the calls", PROBE.as_millis());
+        let load = format!("4 KiB every {} ms alongside the calls", PROBE.as_millis());
         Row::new(figure, load, ("ms", Better::Lower), "", runs)
     };
     let middle = |runs: &[Run]| {
         let values: Vec<f64> = runs.iter().map(|run| run.value).collect();
-        median(&values).context("no run was measured")
+        median(&values).context("no runs were measured")
     };
     Ok(BenchmarkResult {
         name: "standby".into(),
         notes: vec![
-            "lag: from the acknowledgement of an edit (at rest), or from a question for the active's last committed one (under load), \
-             until the standby says that it has applied it: an upper bound by one call. 99 of 100 looks are below the figure"
+            "lag: time until the standby reports having applied an edit, starting from the \
+             edit's acknowledgment (at rest) or from querying the active's last committed txid \
+             (under load). This overestimates by up to one call. The value shown is the p99 of \
+             the samples"
                 .into(),
             format!(
-                "p99 of mkdirs at the active: {:.2} times as long while the standby makes images and sends them ({images} of them in \
-                 all runs), runs without and with in turn; {rate:.0} calls/s were offered, {peak:.0}/s is what the callers can make. A call \
-                 that is late because the one before took long is measured from when it was due. The limit rows are writes to the same \
-                 device in the same seconds: all NameNodes and JournalNodes share it here, and where it pauses by itself a RAM disk \
-                 (--dir /dev/shm) tells what is left",
+                "p99 of mkdirs on the active NameNode is {:.2} times as high while the standby \
+                 creates and uploads images ({images} across all runs); runs alternate between \
+                 the two cases. The offered load was {rate:.0} calls/s, and the peak rate is \
+                 {peak:.0}/s. A call delayed by the previous one is timed from its scheduled \
+                 start. The limit rows show concurrent writes to the same device, which all \
+                 NameNodes and JournalNodes share here. If the device itself stalls, use a RAM \
+                 disk (--dir /dev/shm) to isolate the remaining latency",
                 middle(checkpointing)? / middle(alone)?
             ),
             phases.describe(),
@@ -124,9 +128,9 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
             lag("at rest, an edit every 10 ms", &rest)?,
             lag(&format!("{WRITERS} callers of mkdirs"), &under_load)?,
             cost("p99 of mkdirs, no checkpoint", alone)?,
-            cost("p99 of mkdirs, the standby makes images", checkpointing)?,
+            cost("p99 of mkdirs, during checkpoints", checkpointing)?,
             limit("no checkpoint", device_alone)?,
-            limit("the standby makes images", device_checkpointing)?,
+            limit("during checkpoints", device_checkpointing)?,
         ],
     })
 }
@@ -167,7 +171,7 @@ async fn lags(
             };
             while cluster.namenode_stats(admin, &standby).await?.last_applied < wanted {
                 if since.elapsed() > CATCH_UP_TIMEOUT {
-                    bail!("{standby} does not apply edit {wanted}");
+                    bail!("timed out waiting for {standby} to apply edit {wanted}");
                 }
             }
             latencies.record(since.elapsed());
@@ -301,14 +305,17 @@ async fn measure_run(
     while begun.elapsed() < time || (images && arrived == 0) {
         ensure!(
             begun.elapsed() < time + IMAGE_TIMEOUT,
-            "{standby} makes no image"
+            "timed out waiting for a checkpoint from {standby}"
         );
         tokio::time::sleep(10 * PAUSE).await;
         let now = newest().await?;
         arrived += u64::from(now > last);
         last = now;
     }
-    ensure!(images || arrived == 0, "{standby} made an image");
+    ensure!(
+        images || arrived == 0,
+        "{standby} created an unexpected checkpoint"
+    );
     Ok(RunResult {
         calls: p99(load.end().await?),
         device: p99(probe.end().await?),
@@ -388,7 +395,7 @@ impl Phases {
         let seconds =
             |(name, took): &(&str, Duration)| format!("{name} {:.0} s", took.as_secs_f64());
         let all: Vec<String> = self.took.iter().map(seconds).collect();
-        format!("the question took: {}", all.join(", "))
+        format!("benchmark phases: {}", all.join(", "))
     }
 }
 

@@ -17,7 +17,7 @@ impl Default for Latencies {
     fn default() -> Self {
         Self(
             Histogram::new_with_bounds(1, LONGEST_NS, DIGITS)
-                .expect("fixed bounds that the library takes"),
+                .expect("the histogram bounds are valid"),
         )
     }
 }

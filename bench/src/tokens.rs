@@ -47,7 +47,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     Ok(BenchmarkResult {
         name: "tokens".into(),
         notes: vec![
-            "in process: a NameNode signs one token for each block in an answer, a DataNode verifies one for each stream or call".into(),
+            "in process; a NameNode signs one token per block in a response, and a DataNode verifies one per stream or call".into(),
         ],
         rows: rows.collect::<Result<_>>()?,
     })

@@ -54,8 +54,8 @@ type Figure = (&'static str, &'static str, fn(&Cost, f64) -> f64);
 
 const FIGURES: [Figure; 5] = [
     ("metrics", "ns", |cost, _| cost.metrics),
-    ("audit log, threads of the call", "ns", |cost, _| cost.audit),
-    ("audit log, its own thread", "ns", |cost, _| cost.writer),
+    ("audit log, handler threads", "ns", |cost, _| cost.audit),
+    ("audit log, writer thread", "ns", |cost, _| cost.writer),
     ("metrics (goal: at most 3)", "% of a call", |cost, call| {
         cost.metrics / call * 100.0
     }),
@@ -111,11 +111,11 @@ fn compare(settings: &Settings, batches: u32, calls: &BenchmarkResult) -> Result
         name: "watching".into(),
         notes: vec![
             format!(
-                "a call: the processor time of all processes with {CALLERS} callers, measured before ({})",
+                "cost of a call: CPU time of all processes with {CALLERS} callers, measured beforehand ({})",
                 times.join(", ")
             ),
-            "in process, one thread after the other. Metrics are the histograms of call times. The rest of what the threads of a call do for logs counts as audit log, with the notes for slow calls".into(),
-            "not included: waking the writer of the audit log, at most 100 times a second".into(),
+            "in process, one thread at a time. Metrics are the call latency histograms. All other logging work on the handler threads, including the notes for slow calls, is counted as audit log".into(),
+            "not included: waking the audit log writer, which happens at most 100 times per second".into(),
         ],
         rows,
     })
@@ -127,7 +127,7 @@ fn call_ns(calls: &BenchmarkResult, operation: &str) -> Result<f64> {
     let mut rows = calls.rows.iter();
     let row = rows.find(|row| row.figure == operation && row.load.starts_with(&callers));
     let cpu = row.and_then(|row| row.cpu.as_ref());
-    let cpu = cpu.with_context(|| format!("no processor time of {operation} is known"))?;
+    let cpu = cpu.with_context(|| format!("no CPU time was recorded for {operation}"))?;
     // The row gives seconds per 1000 operations.
     Ok(cpu.seconds * 1e6)
 }
@@ -193,7 +193,7 @@ fn measure(
                 lines.write_next();
                 began.elapsed()
             });
-            writer.join().expect("writing does not panic")
+            writer.join().expect("the writer should not panic")
         });
     }
     ensure!(audit.lost() == 0, "the audit log cannot be written");

@@ -34,7 +34,7 @@ fn bytes_per_file_are_bounded_and_reported_accurately() {
     assert!(grown <= GROWN_MAX, "{grown:.1} B/file");
     assert!(
         (told / grown - 1.0).abs() < 0.1,
-        "{told:.1} told, {grown:.1} allocated"
+        "{told:.1} reported, {grown:.1} allocated"
     );
 
     let namesystem = reloaded(namesystem, FILES).unwrap();
@@ -45,6 +45,6 @@ fn bytes_per_file_are_bounded_and_reported_accurately() {
     assert!(loaded <= LOADED_MAX, "{loaded:.1} B/file");
     assert!(
         (told / loaded - 1.0).abs() < 0.05,
-        "{told:.1} told, {loaded:.1} allocated"
+        "{told:.1} reported, {loaded:.1} allocated"
     );
 }

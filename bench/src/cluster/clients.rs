@@ -96,7 +96,7 @@ impl Cluster {
         let admin = self.client(&self.superuser()?, false)?;
         let status = admin.admin(member.address, &expect, &Request::GetStatus);
         let Response::Status { status } = status.await? else {
-            bail!("{namenode} tells no status");
+            bail!("{namenode} did not return its status");
         };
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
         let identity = self.identity(Role::Datanode, name)?;

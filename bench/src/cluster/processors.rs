@@ -30,9 +30,9 @@ impl Cluster {
     pub fn isolate(&self, id: &str) -> Result<i32> {
         let processors = Cores.processors();
         let [own, rest @ ..] = &processors[..] else {
-            bail!("the processors of this machine are not known");
+            bail!("cannot determine this machine's CPUs");
         };
-        ensure!(!rest.is_empty(), "this takes at least two processors");
+        ensure!(!rest.is_empty(), "this benchmark needs at least two CPUs");
         let mut isolated = None;
         for process in self.processes_now()? {
             let Some(pid) = process.pid else { continue };
@@ -44,7 +44,7 @@ impl Cluster {
             }
         }
         confine(own_pid()?, rest)?;
-        let pid = isolated.with_context(|| format!("{id} does not run"))?;
+        let pid = isolated.with_context(|| format!("{id} is not running"))?;
         let policy = ["--batch", "--all-tasks", "--pid", "0", &pid.to_string()];
         let set = Command::new("chrt").args(policy).output();
         let set = set.context("cannot run chrt (util-linux)")?;

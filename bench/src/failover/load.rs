@@ -46,7 +46,10 @@ pub(super) struct Load {
 /// Returns the time of the first acknowledgment after `after`.
 pub(super) fn first_after(acknowledged: &[Instant], after: Instant) -> Result<Instant> {
     let later = acknowledged.iter().filter(|at| **at > after);
-    later.min().copied().context("no write after the strike")
+    later
+        .min()
+        .copied()
+        .context("no write was acknowledged after the failover was triggered")
 }
 
 /// Returns the longest gap between consecutive acknowledgments, considering only gaps that ended
@@ -88,7 +91,7 @@ impl Load {
             }
             if Instant::now() > deadline {
                 bail!(
-                    "no write was acknowledged within {} s of the strike: {:?}",
+                    "no write was acknowledged within {} s of triggering the failover: {:?}",
                     WRITE_TIMEOUT.as_secs(),
                     lock(&self.seen).errors.first()
                 );
@@ -105,7 +108,7 @@ impl Load {
         }
         let seen = std::mem::take(&mut *lock(&self.seen));
         if let Some(error) = seen.errors.first() {
-            bail!("{} calls failed; the first: {error}", seen.errors.len());
+            bail!("{} calls failed; first error: {error}", seen.errors.len());
         }
         Ok(seen)
     }
@@ -136,13 +139,13 @@ impl Observations {
 async fn check(dfs: &Dfs, path: &str, is_file: bool) -> Result<()> {
     ensure!(
         dfs.try_file_status(path).await?.is_some(),
-        "{path} was acknowledged and is not there"
+        "{path} was acknowledged but does not exist"
     );
     if is_file {
         let read = dfs.open(path).await?.read_to_end().await?;
         ensure!(
             read == content_of(path),
-            "{path} was closed and has another content now"
+            "the content of {path} changed after the file was closed"
         );
     }
     Ok(())
@@ -194,7 +197,7 @@ async fn directory(dfs: &Dfs, path: &str, seen: &Mutex<Observations>) -> Result<
         seen.made.push(path.to_owned());
     }
     let status = timed(seen, dfs.try_file_status(path)).await?;
-    ensure!(status.is_some(), "not there after it was acknowledged");
+    ensure!(status.is_some(), "missing after it was acknowledged");
     Ok(())
 }
 
@@ -210,7 +213,7 @@ async fn file(dfs: &Dfs, path: &str, seen: &Mutex<Observations>) -> Result<()> {
     }
     let mut input = timed(seen, dfs.open(path)).await?;
     let read = timed(seen, input.read_to_end()).await?;
-    ensure!(read == content, "another content than was written");
+    ensure!(read == content, "data read differs from what was written");
     Ok(())
 }
 

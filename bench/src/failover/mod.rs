@@ -31,7 +31,7 @@ const IN_FLIGHT_GRACE: Duration = Duration::from_millis(10);
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),
-        "failover kills NameNodes: it measures a cluster of its own, not --cluster"
+        "failover does not support --cluster: it kills NameNodes, so it starts its own cluster"
     );
     let cluster = Cluster::open_with(settings, 2)?;
     let runtime = runtime()?;
@@ -53,20 +53,22 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         report_kills(&mut result, &many, asked)?;
         let middle = |timings: &Timings| {
             let values: Vec<f64> = timings.first.iter().map(|run| run.value).collect();
-            median(&values).context("no run was measured")
+            median(&values).context("no runs were measured")
         };
         result.notes.push(format!(
-            "kill: the median first write with {asked} files takes {:.2} times that with {least}",
+            "kill: with {asked} files, the median time to first write is {:.2} times the median with {least} files",
             middle(&many)? / middle(&killed)?
         ));
     }
     result.notes.push(
-        "detect: from the signal to the lease; claim: epoch and recovery of the journal; catch up: applying what was recovered; \
-         then write: to the first acknowledged write. detect and then write by the clock of the day, the others to the millisecond"
+        "detect: from the signal until the lease is acquired; claim: claiming an epoch and \
+         recovering the journal; catch up: applying the recovered edits; then write: until the \
+         first acknowledged write. The first and last phases use wall-clock timestamps; the \
+         others have millisecond resolution"
             .into(),
     );
     result.notes.push(
-        "no call failed with the client's default retries, and everything acknowledged was there at the end, files with their content"
+        "no call failed with the client's default retries, and every acknowledged directory and file was intact at the end"
             .into(),
     );
     result.notes.push(cluster.values()?);
@@ -79,7 +81,7 @@ fn load_of(files: usize) -> String {
 
 fn report_kills(result: &mut BenchmarkResult, timings: &Timings, files: usize) -> Result<()> {
     result.notes.push(format!(
-        "kill with {files} files: SIGKILL of the active, {} times; first write: from the signal to the next acknowledged write of any caller; worst {:.0} ms; longest stall of any call {:.0} ms",
+        "kill with {files} files: SIGKILL sent to the active NameNode, {} times; first write: from the signal to any caller's next acknowledged write; worst {:.0} ms; longest stall of any call {:.0} ms",
         timings.first.len(),
         worst(&timings.first),
         worst(&timings.longest)

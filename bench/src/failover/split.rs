@@ -25,15 +25,18 @@ impl Split {
             .lines()
             .rev()
             .find(|line| line.contains(SERVES) && line.contains("catch-up "))
-            .context("the new active's log does not say how long the failover took")?;
+            .context("no failover timings found in the new active NameNode's log")?;
         let ms_after = |word: &str| -> Result<Duration> {
-            let rest = line.split(word).nth(1).context("no such time")?;
+            let rest = line
+                .split(word)
+                .nth(1)
+                .context("duration not found in the log line")?;
             let digits = rest.split(' ').next().unwrap_or_default();
             let ms = digits.parse().with_context(|| format!("`{digits}' ms"))?;
             Ok(Duration::from_millis(ms))
         };
         Ok(Self {
-            serving: time_of(line).context("a line of the log begins with its time")?,
+            serving: time_of(line).context("the log line does not start with a timestamp")?,
             claim: ms_after(", claim ")?,
             catch_up: ms_after(", catch-up ")?,
         })
@@ -82,8 +85,8 @@ mod tests {
     #[test]
     fn reads_last_failover_in_log() {
         let log = "\
-\u{1b}[2m2026-11-21T12:45:10.000001Z\u{1b}[0m \u{1b}[32m INFO\u{1b}[0m active in epoch 3: lease with no other NameNode heard of, claim 1 ms, catch-up 2 ms
-\u{1b}[2m2026-11-21T12:45:16.123456Z\u{1b}[0m \u{1b}[32m INFO\u{1b}[0m active in epoch 4: lease 612 ms after the last renewal of another NameNode, claim 13 ms, catch-up 40 ms
+\u{1b}[2m2026-11-21T12:45:10.000001Z\u{1b}[0m \u{1b}[32m INFO\u{1b}[0m active in epoch 3: lease with no known previous holder, claim 1 ms, catch-up 2 ms
+\u{1b}[2m2026-11-21T12:45:16.123456Z\u{1b}[0m \u{1b}[32m INFO\u{1b}[0m active in epoch 4: lease 612 ms after another NameNode's last renewal, claim 13 ms, catch-up 40 ms
 2026-11-21T12:45:17.000000Z  INFO active in epoch 4 from txid 9";
         let split = Split::read(log).unwrap();
         assert_eq!(split.claim, Duration::from_millis(13));

@@ -47,7 +47,7 @@ pub(super) fn run(settings: &Settings, java: &Java, hosts: &Hosts, hdfs: &System
         }
     }
     let title = format!(
-        "Full block reports of {} unchanged replicas, MTU 1500 (Hadal's on loopback, in datagrams of that size)",
+        "Full block reports of {} unchanged replicas, MTU 1500 (Hadal runs on loopback with datagrams of that size)",
         REPORTS.bytes
     );
     Ok(Table {

@@ -35,7 +35,7 @@ pub(super) struct Source {
 
 /// The libraries of this program include the HDFS servers.
 pub(super) const CALLS: Source = Source {
-    title: "Hadoop 3.5.0's client",
+    title: "Hadoop 3.5.0 client",
     class: "FileSystemCalls",
     libraries: &[
         "org.apache.hadoop:hadoop-common:3.5.0",
@@ -53,7 +53,7 @@ pub(super) const BLOCK_REPORTS: Source = Source {
 /// cannot initialize from [`NATIVE_JAR`]. With those versions, the JVM crashes if a DataNode offers
 /// shared memory anyway.
 pub(super) const LOCAL_CALLS: Source = Source {
-    title: "Hadoop 3.3.6's client",
+    title: "Hadoop 3.3.6 client",
     libraries: &[
         "org.apache.hadoop:hadoop-common:3.3.6",
         "org.apache.hadoop:hadoop-hdfs-client:3.3.6",
@@ -100,7 +100,7 @@ impl Java {
             };
             let library = unpacked.join(format!("nativelib/Linux-{machine}/libhadoop.so"));
             fs::rename(&library, dir.join("libhadoop.so"))
-                .with_context(|| format!("{NATIVE_JAR} lacks {}", library.display()))?;
+                .with_context(|| format!("{NATIVE_JAR} does not contain {}", library.display()))?;
             fs::remove_dir_all(unpacked)?;
         }
         Ok(Self { dir })
@@ -171,7 +171,7 @@ impl Java {
             .stdin
             .take()
             .zip(process.0.stdout.take())
-            .context("both are pipes")?;
+            .context("stdin and stdout should be piped")?;
         let mut program = Program {
             _process: process,
             input,

@@ -124,9 +124,9 @@ pub(super) struct Section {
 impl Section {
     pub(super) fn title(&self, setup: &Setup) -> String {
         let place = if self.host == Host::CLIENT {
-            "a host of its own"
+            "a separate host"
         } else {
-            "a DataNode's host"
+            "a DataNode host"
         };
         let hdfs = if setup.is_hdfs_encrypted {
             "with"
@@ -155,7 +155,10 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
         .find(|name| all.iter().all(|workload| workload.name != *name))
     {
         let known: Vec<_> = all.iter().map(|workload| workload.name).collect();
-        bail!("--op {unknown}: the workloads are {}", known.join(", "));
+        bail!(
+            "unknown workload in --op {unknown}; valid workloads are {}",
+            known.join(", ")
+        );
     }
     let is_named =
         |workload: &&Workload| names.is_empty() || names.iter().any(|name| name == workload.name);
@@ -221,7 +224,7 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
     });
     ensure!(
         !setups.is_empty(),
-        "nothing to measure: all workloads run with --mtu 1500, and {OF_DATA:?} with 9000"
+        "nothing to measure: all workloads support --mtu 1500, but only {OF_DATA:?} support --mtu 9000"
     );
     Ok(setups)
 }
@@ -233,7 +236,7 @@ mod tests {
     #[test]
     fn selecting_a_workload_includes_its_dependency() {
         let [setup] = &setups(&["list-1000".into()], None).unwrap()[..] else {
-            panic!("one setup has listings")
+            panic!("expected exactly one setup with listings")
         };
         let names: Vec<_> = setup
             .sections

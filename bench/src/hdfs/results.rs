@@ -125,7 +125,7 @@ impl fmt::Display for Table {
         writeln!(f, "## {}\n", self.title)?;
         writeln!(
             f,
-            "| Workload | Threads | Rate | Speed ratio | Servers' CPU seconds | CPU ratio | Disk requests per operation | Busiest thread |"
+            "| Workload | Threads | Rate | Speed ratio | Server CPU seconds | CPU ratio | Disk requests per operation | Busiest thread |"
         )?;
         writeln!(f, "|---|--:|--:|--:|--:|--:|--:|--:|")?;
         self.rows.iter().try_for_each(|row| writeln!(f, "{row}"))
@@ -174,9 +174,9 @@ Generated on {} by `hadal-bench {}`; do not edit.
 
 Machine: {}
 
-Pairs of figures are Hadal's and HDFS's, as medians. **Ratios above 1 mean that Hadal is better.** Both systems keep three replicas, sync blocks on close,
-and use block tokens. Hadal always encrypts between its nodes. All servers and the client share the machine's cores and one disk, so the client's JVM
-limits the speed ratios, and the servers' CPU time says more. The last column is the share of one thread in the work of Hadal's busiest server.
+Each pair of figures shows Hadal's median, then HDFS's. **Ratios above 1 mean that Hadal is better.** Both systems keep three replicas, sync blocks on close,
+and use block tokens. Hadal always encrypts traffic between its nodes. All servers and the client share the machine's cores and one disk, so the client's JVM
+limits the speed ratios, and server CPU time is more informative. The last column is the busiest thread's share of the CPU time of Hadal's busiest server.
 
 ![Speed and CPU ratios](hdfs.svg)
 

@@ -40,7 +40,7 @@ impl Floor {
         let key = LessSafeKey::new(
             UnboundKey::new(&AES_128_GCM, &[0; 16])
                 .ok()
-                .context("the key")?,
+                .context("cannot create the key")?,
         );
         let nonce = || Nonce::assume_unique_for_key([0; 12]);
         let datagram = usize::from(mtu) - HEADER_BYTES;

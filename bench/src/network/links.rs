@@ -77,7 +77,7 @@ pub(super) fn run(settings: &Settings, dir: &Path) -> Result<BenchmarkResult> {
         name: "network: links".into(),
         notes: vec![
             "MTU 1500; one stream; both use CUBIC; only QUIC is encrypted; skew reorders packets as a bonded link does".into(),
-            "the link is a process without offloads, so CPU time limits the fastest rows".into(),
+            "the link is emulated by a process without offloads, so the fastest rows are CPU-bound".into(),
         ],
         rows,
     })
@@ -90,10 +90,11 @@ fn connect_hosts(hosts: &Hosts, cable: &Path, link: &Link) -> Result<Process> {
     let mut command = hosts.command(Host::SWITCH, cable);
     command.args(taps).args(numbers).stdout(Stdio::piped());
     let mut process = Process::start(&mut command, &cable.with_extension("log"))?;
-    let mut lines = BufReader::new(process.0.stdout.take().context("a pipe")?).lines();
+    let mut lines =
+        BufReader::new(process.0.stdout.take().context("stdout should be piped")?).lines();
     lines
         .next()
-        .context("cannot create tap devices: is there a /dev/net/tun?")??;
+        .context("cannot create tap devices: does /dev/net/tun exist?")??;
     for (tap, (host, address)) in taps.into_iter().zip(ENDS) {
         let ip = |on, line: String| finish(hosts.command(on, "ip").args(line.split(' ')));
         ip(
@@ -129,7 +130,7 @@ fn sample(
                 .split_off(1)
         });
         transfer(settings.time * intervals, Arc::clone(&received))?;
-        Ok(watcher.join().expect("the watcher does not panic"))
+        Ok(watcher.join().expect("the watcher should not panic"))
     })
 }
 
