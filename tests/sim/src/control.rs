@@ -189,7 +189,7 @@ impl Handle {
     }
 
     fn end(&self, node: NodeId, status: Status, why: &str) {
-        assert_ne!(node, HOST, "the world itself does not crash");
+        assert_ne!(node, HOST, "the host node cannot crash");
         let shared = &self.shared;
         let (old, machine) = {
             let mut nodes = shared.nodes.borrow_mut();
@@ -204,7 +204,7 @@ impl Handle {
             (old, entry.machine)
         };
         shared.note(Tag::Node, u64::from(node.0), 1, || {
-            format!("{} ends: {why}", self.name(node))
+            format!("{} stops: {why}", self.name(node))
         });
         let cell = Rc::clone(&shared.machines.borrow()[machine].disk);
         cell.process_ended(node, old);
@@ -259,7 +259,7 @@ impl Handle {
             std::mem::take(&mut nodes[node.index()].parked)
         };
         self.shared.note(Tag::Node, u64::from(node.0), 4, || {
-            format!("{} goes on", self.name(node))
+            format!("{} resumes", self.name(node))
         });
         self.shared.executor.borrow_mut().make_ready(parked);
         crate::network::hearing_changed(&self.shared);

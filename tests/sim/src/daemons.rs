@@ -28,7 +28,7 @@ pub const SUPERUSER: &str = "hdfs";
 pub const NAMENODE_DIR: &str = "/name";
 
 fn host(net: u8, index: usize, port: u16) -> SocketAddr {
-    let host = u8::try_from(index + 1).expect("few nodes");
+    let host = u8::try_from(index + 1).expect("the node index fits in a u8");
     SocketAddr::from(([10, 0, net, host], port))
 }
 
@@ -295,7 +295,7 @@ pub async fn datanode_of_one<E: Env>(env: E, index: usize) {
 pub async fn await_datanodes<E: Env>(env: &E, dfs: &DistributedFileSystem<E>, count: usize) {
     let path = "/ready";
     let options = CreateOptions {
-        replication: Some(u16::try_from(count).expect("few nodes")),
+        replication: Some(u16::try_from(count).expect("the node count fits in a u16")),
         ..CreateOptions::default()
     };
     loop {

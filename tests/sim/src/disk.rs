@@ -239,7 +239,7 @@ impl Drop for Wait {
 
 /// Panics on a reply of the wrong kind, which indicates a bug in this module.
 fn mismatch(reply: &Reply) -> ! {
-    panic!("the simulated disk gave an answer of the wrong kind: {reply:?}")
+    panic!("the simulated disk returned the wrong kind of reply: {reply:?}")
 }
 
 impl Disk for SimDisk {
@@ -480,7 +480,7 @@ impl File for SimFile {
         self.check("write", &buf, &range, offset);
         assert!(
             self.options.write,
-            "write to {}: it was opened for reading only",
+            "write to {}: the file was opened read-only",
             self.path.display()
         );
         let write = WriteOp::new(offset, &buf.as_ref()[range]);

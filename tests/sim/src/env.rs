@@ -152,7 +152,7 @@ impl Env for SimEnv {
         world.count("queue lengths told", 1);
         if length > most {
             let name = world.name(self.node);
-            let detail = format!("{length} {queue} wait at {name}, {most} are the most");
+            let detail = format!("{length} {queue} are queued at {name}, but the limit is {most}");
             world.violate(Invariant::P9, detail);
         }
     }

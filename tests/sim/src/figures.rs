@@ -55,8 +55,9 @@ pub fn record(run: &Record<'_>) -> io::Result<()> {
 pub fn sum_up() -> io::Result<()> {
     let text = fs::read_to_string(root().join("tests/FIGURES.md"))?;
     let path = root().join("README.md");
-    let readme = with_sums(&fs::read_to_string(&path)?, &text)
-        .ok_or_else(|| io::Error::other("README.md lacks the marks of the simulator's figures"))?;
+    let readme = with_sums(&fs::read_to_string(&path)?, &text).ok_or_else(|| {
+        io::Error::other("README.md is missing the markers for the simulator figures")
+    })?;
     fs::write(path, readme)
 }
 
@@ -198,7 +199,7 @@ mod tests {
         let twice = with_row(&with_row("# Runs\n", &line), &line);
         assert_eq!(twice.matches(TABLE).count(), 1);
         let readme = format!("before\n{README_START}old\n{README_END}after\n");
-        let readme = with_sums(&readme, &twice).expect("the marks are there");
+        let readme = with_sums(&readme, &twice).expect("the markers are present");
         assert!(
             readme.contains("| cluster | 6 | 2 | 6 | 14 | 200 |"),
             "{readme}"

@@ -50,7 +50,9 @@ mod tests {
     fn a_line_is_captured_even_if_another_thread_reached_it_first() {
         let say = || tracing::info!("the disk is full");
         let ((), log) = logged(|| {
-            std::thread::spawn(say).join().expect("it ends");
+            std::thread::spawn(say)
+                .join()
+                .expect("the thread does not panic");
             say();
         });
         assert_eq!(log.matches("the disk is full").count(), 1, "{log}");

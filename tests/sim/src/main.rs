@@ -120,7 +120,7 @@ fn main() -> ExitCode {
         return match sum_up() {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
-                eprintln!("README.md is as it was: {error}");
+                eprintln!("README.md was not updated: {error}");
                 ExitCode::FAILURE
             }
         };
@@ -152,7 +152,7 @@ fn main() -> ExitCode {
 }
 
 /// A hint for users who are looking for a planted fault that is not compiled into this build.
-const MORE_FAULTS: &str = "Faults in Hadal's own code: .ci/planted cargo run --release -p sim -- --list (tests/sim/README.md)";
+const MORE_FAULTS: &str = "To list the faults that can be planted in Hadal's own code, run: .ci/planted cargo run --release -p sim -- --list (see tests/sim/README.md)";
 
 fn list() {
     for scenario in registry() {
@@ -230,7 +230,7 @@ fn run(scenario: &'static dyn Scenario, options: &Options) -> ExitCode {
     let runs = (passed + failed as u64).max(1);
     let virtual_seconds = (runs * options.minutes * 60) as f64;
     println!(
-        "  {:.3} CPU s per seed, {:.0} times real time per core, {:.1} s in all",
+        "  {:.3} CPU s per seed, {:.0} times real time per core, {:.1} s total",
         summary.busy_seconds / runs as f64,
         virtual_seconds / summary.busy_seconds.max(1e-9),
         started.elapsed().as_secs_f64(),
@@ -245,15 +245,13 @@ fn run(scenario: &'static dyn Scenario, options: &Options) -> ExitCode {
     } else if failed == 0 {
         for name in scenario.floors() {
             if summary.counters.get(name) == 0 {
-                println!(
-                    "warning: nothing counted for `{name}`: these seeds prove nothing about it"
-                );
+                println!("warning: `{name}` never occurred, so these seeds do not test it");
             }
         }
         let full = is_full(runs, options.minutes);
         for short in short(scenario, &summary.counters, runs, options.minutes) {
             println!(
-                "{}: `{}` came to {}, its floor is {}: these seeds prove too little about it",
+                "{}: `{}` reached {}, below its minimum of {}, so these seeds do not test it enough",
                 if full { "FAILED" } else { "warning" },
                 short.name,
                 short.count,
@@ -274,7 +272,7 @@ fn run(scenario: &'static dyn Scenario, options: &Options) -> ExitCode {
             counters: &summary.counters,
         };
         if let Err(error) = record(&row) {
-            println!("not recorded: {error}");
+            println!("cannot record the run: {error}");
             succeeded = false;
         }
     }
@@ -303,7 +301,7 @@ fn trace(scenario: &dyn Scenario, seed: u64, options: &Options) -> ExitCode {
     );
     run.log = Some(Box::new(BufWriter::new(file)));
     let outcome = run_caught(scenario, &mut run);
-    println!("events of seed {seed} in {path}");
+    println!("wrote the events for seed {seed} to {path}");
     println!("seed {seed} trace hash {:#018x}", run.trace_hash);
     match outcome {
         Ok(counters) => {

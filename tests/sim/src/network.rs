@@ -244,7 +244,7 @@ impl Net for SimNet {
                     return made.ok_or_else(|| {
                         NetError::new(
                             NetErrorKind::Lost,
-                            format!("{addr}: lost in the hand-shake"),
+                            format!("{addr}: connection lost during the handshake"),
                         )
                     });
                 }
@@ -256,7 +256,7 @@ impl Net for SimNet {
                     let now = self.shared.now.get();
                     if now >= deadline {
                         let detail = format!(
-                            "{addr}: no answer within {} ms",
+                            "{addr}: no response within {} ms",
                             self.shared.config.net.handshake_timeout_ms
                         );
                         return Err(NetError::new(NetErrorKind::Unreachable, detail));

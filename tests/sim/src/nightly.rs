@@ -53,7 +53,7 @@ impl Nightly {
         let mut good = is_deterministic(cluster, self.share(DETERMINISM));
         good &= finds_planted(self.threads);
         for (name, seeds) in OTHER_SCENARIOS {
-            let scenario = find(Some(name)).expect("it is in the registry");
+            let scenario = find(Some(name)).expect("the scenario is registered");
             good &= sweep_and_record(scenario, self.share(seeds), 1, self.threads);
         }
         let mut from = self.seeds.start;
@@ -98,7 +98,7 @@ fn sweep_and_record(
         row.scenario, row.seeds, row.passed
     );
     if let Err(error) = record(&row) {
-        println!("not recorded: {error}");
+        println!("cannot record the run: {error}");
         return false;
     }
     failed == 0
@@ -121,10 +121,10 @@ fn is_deterministic(scenario: &dyn Scenario, seeds: Range<u64>) -> bool {
     let here: Vec<(u64, u64, u64)> = seeds
         .map(|seed| (seed, hash_of(scenario, seed), hash_of(scenario, seed)))
         .collect();
-    let elsewhere = match elsewhere.join().expect("it only runs a program") {
+    let elsewhere = match elsewhere.join().expect("the thread only runs a subprocess") {
         Ok(output) => String::from_utf8_lossy(&output.stdout).into_owned(),
         Err(error) => {
-            println!("determinism: no other process: {error}");
+            println!("determinism: cannot start the second process: {error}");
             return false;
         }
     };
@@ -138,7 +138,7 @@ fn is_deterministic(scenario: &dyn Scenario, seeds: Range<u64>) -> bool {
         })
         .map(|(seed, _, _)| seed)
         .collect();
-    println!("determinism: seeds {range} three times, differing: {differing:?}");
+    println!("determinism: ran seeds {range} three times, mismatches: {differing:?}");
     differing.is_empty()
 }
 

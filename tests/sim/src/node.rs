@@ -161,7 +161,7 @@ impl MachineClock {
     pub(crate) fn set_rate_ppm(&mut self, now: u64, rate_ppm: i32) {
         assert!(
             rate_ppm.abs() <= 50_000,
-            "rate error {rate_ppm} ppm is beyond the fault model's 5 %"
+            "clock drift of {rate_ppm} ppm exceeds the fault model's limit of 5%"
         );
         self.base = self.tick(now);
         self.since = now;

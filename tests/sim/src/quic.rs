@@ -60,7 +60,7 @@ impl Hub {
             let hubs = hubs.borrow();
             let hub = hubs
                 .get(index)
-                .expect("a world's sockets stay on its thread");
+                .expect("sockets must be used on their world's thread");
             hub.upgrade()
         })?;
         let shared = hub.shared.upgrade()?;

@@ -383,7 +383,7 @@ impl Handle {
         let value = slot.borrow_mut().take();
         value.unwrap_or_else(|| {
             panic!(
-                "seed {}: the task did not end within an hour of virtual time; violation: {:?}",
+                "seed {}: the task did not finish within an hour of virtual time; violation: {:?}",
                 self.seed(),
                 self.violation()
             )
@@ -462,7 +462,7 @@ impl Handle {
         shared.polls.set(shared.polls.get() + 1);
         assert!(
             shared.polls.get() <= shared.config.poll_limit,
-            "seed {}: task '{name}' of {} spins: {} polls at the same virtual instant; repeat with: {}",
+            "seed {}: task '{name}' on {} is spinning: {} polls at the same virtual instant; repeat with: {}",
             self.seed(),
             self.name(node),
             shared.config.poll_limit,
@@ -488,7 +488,7 @@ impl Handle {
                 shared.executor.borrow_mut().finish(key);
                 shared.polling.set(false);
                 report::panicked(&format!(
-                    "seed {}: task '{name}' of {} panicked at virtual {:.6} s (trace hash {:#018x}); repeat with: {}",
+                    "seed {}: task '{name}' on {} panicked at virtual time {:.6} s (trace hash {:#018x}); repeat with: {}",
                     self.seed(),
                     self.name(node),
                     shared.now.get() as f64 / 1e9,

@@ -192,7 +192,7 @@ fn client_follows_and_remembers_standby_hint() {
     assert_eq!(
         scene.fakes[0].calls.borrow()[0],
         scene.fakes[1].calls.borrow()[0],
-        "the same call id on retry"
+        "a retry should reuse the call ID"
     );
 }
 
@@ -226,7 +226,7 @@ fn call_is_retried_after_namenode_startup_fails() {
     let (dfs, background) = Dfs::new(world.env_of(client), options);
     world.spawn_on(client, "background", background.run());
     let made = world.block_on(client, async move { dfs.mkdirs("/a", 0o755, true).await });
-    assert!(made.expect("the second start answers"));
+    assert!(made.expect("the call should succeed after the second startup"));
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn content_summary_is_retried_only_once() {
         scene.client,
         async move { dfs.content_summary("/large").await },
     );
-    let error = counted.expect_err("nobody answers");
+    let error = counted.expect_err("no NameNode should respond");
     assert!(error.to_string().contains("/large"), "{error}");
     let calls = scene.fakes.iter().map(|fake| fake.calls.borrow().len());
     assert_eq!(calls.sum::<usize>(), 2);
@@ -338,11 +338,11 @@ fn client_waits_for_slow_namenode_while_no_peer_is_active() {
         .world
         .at(Duration::from_millis(3_000), move |_| world.resume(node));
     let (outcome, took) = scene.mkdirs();
-    assert!(outcome.expect("the slow one answers"));
+    assert!(outcome.expect("the slow NameNode should respond"));
     assert!((2_900..3_300).contains(&took), "took {took} ms");
     assert!(
         scene.fakes[1].calls.borrow().is_empty(),
-        "a standby is asked for its state only"
+        "the standby should only be queried for its state"
     );
 }
 
@@ -361,7 +361,7 @@ fn standby_error_is_returned_when_failover_window_ends() {
     let scene = scene(&[Behavior::Standby(""), Behavior::Standby("")]);
     let (outcome, took) = scene.mkdirs();
     assert_eq!(
-        outcome.expect_err("nobody is active").class(),
+        outcome.expect_err("no NameNode is active").class(),
         Some(FaultClass::Standby)
     );
     assert!((14_000..=15_100).contains(&took), "gave up after {took} ms");
@@ -370,7 +370,7 @@ fn standby_error_is_returned_when_failover_window_ends() {
         .iter()
         .map(|fake| fake.calls.borrow().len())
         .sum();
-    assert!((20..200).contains(&attempts), "asked {attempts} times");
+    assert!((20..200).contains(&attempts), "made {attempts} calls");
 }
 
 #[test]
@@ -409,7 +409,7 @@ fn client_waits_for_long_call_while_namenode_is_active() {
             .world
             .at(Duration::from_secs(100), move |_| world.pause(node));
         let (outcome, took) = scene.mkdirs();
-        outcome.expect_err("its NameNode was stopped");
+        outcome.expect_err("the NameNode was paused");
         assert!(
             (100_000..=103_000).contains(&took),
             "gave up after {took} ms"
@@ -423,7 +423,11 @@ fn error_names_every_unreachable_namenode() {
     for node in &scene.nodes {
         scene.world.crash(*node, Crash::Process);
     }
-    let error = scene.mkdirs().0.expect_err("all are dead").to_string();
+    let error = scene
+        .mkdirs()
+        .0
+        .expect_err("all NameNodes are down")
+        .to_string();
     for part in [
         "nn1 at 10.0.1.1:8020",
         "nn2 at 10.0.1.2:8020",
@@ -462,7 +466,7 @@ fn dropping_client_closes_all_connections() {
     } = scene(&[Behavior::Active]);
     let using = dfs.clone();
     let made = world.block_on(client, async move { using.mkdirs("/a", 0o755, true).await });
-    assert!(made.expect("it is active"));
+    assert!(made.expect("the NameNode is active"));
     assert_eq!(fakes[0].connections.get(), 1);
     drop(dfs);
     world.run_for(Duration::from_millis(50));

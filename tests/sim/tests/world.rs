@@ -28,9 +28,9 @@ fn idle(world: &World, name: &str, host: u8) -> sim::NodeId {
 }
 
 fn hash_of(seed: u64) -> u64 {
-    let scenario = find(None).expect("a default scenario");
+    let scenario = find(None).expect("the default scenario exists");
     let mut run = Run::new(scenario.name(), seed, 1, None);
-    run_caught(scenario, &mut run).expect("no promise is violated");
+    run_caught(scenario, &mut run).expect("no invariant should be violated");
     run.trace_hash
 }
 
@@ -45,11 +45,12 @@ fn the_same_seed_gives_the_same_trace() {
         hashes.reverse();
         hashes
     });
-    assert_eq!(here, again.join().expect("no panic"));
+    assert_eq!(here, again.join().expect("the thread should not panic"));
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
         .args(["--hashes", "--seeds", "0..4", "--minutes", "1"])
         .output();
-    let text = String::from_utf8(output.expect("the simulator runs").stdout).expect("text");
+    let text =
+        String::from_utf8(output.expect("failed to run the simulator").stdout).expect("text");
     let expected: String = here
         .iter()
         .enumerate()
@@ -83,7 +84,7 @@ fn every_planted_bug_is_found_within_300_seeds() {
 
 /// Runs a `cluster` seed that once failed.
 fn assert_cluster_seed_passes(seed: u64, minutes: u64) {
-    let cluster = find(Some("cluster")).expect("the whole cluster");
+    let cluster = find(Some("cluster")).expect("the cluster scenario exists");
     let mut run = Run::new(cluster.name(), seed, minutes, None);
     run_caught(cluster, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
 }
@@ -200,7 +201,7 @@ fn duels_leave_one_writer_and_every_acknowledged_edit() {
 #[cfg(planted_faults)]
 #[test]
 fn bugs_planted_in_the_cluster_are_found_within_300_seeds() {
-    let cluster = find(Some("cluster")).expect("the whole cluster");
+    let cluster = find(Some("cluster")).expect("the cluster scenario exists");
     let bugs = [cluster.planted(), cluster.finds_disk_bugs()].concat();
     // Skip this fault, because only one seed in 200 detects it. It is covered by `--nightly` and by
     // a test in `nodes/core/blocks`.
@@ -213,7 +214,7 @@ fn bugs_planted_in_the_cluster_are_found_within_300_seeds() {
 /// The cluster upholds its invariants, and the sweep actually exercises what it checks.
 #[test]
 fn cluster_upholds_invariants() {
-    let cluster = find(Some("cluster")).expect("the whole cluster");
+    let cluster = find(Some("cluster")).expect("the cluster scenario exists");
     let summary = sweep(cluster, 1000..1040, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
     });
@@ -240,7 +241,7 @@ fn cluster_upholds_invariants() {
 /// time.
 #[test]
 fn cluster_survives_a_year_of_operation() {
-    let year = find(Some("year")).expect("a year of a cluster's life");
+    let year = find(Some("year")).expect("the year scenario exists");
     let summary = sweep(year, 1000..1004, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
     });
@@ -253,7 +254,7 @@ fn cluster_survives_a_year_of_operation() {
 /// Clients that contend for the same few paths never lose data or see bytes from the wrong file.
 #[test]
 fn files_stay_isolated_under_path_contention() {
-    let contention = find(Some("contention")).expect("clients on the same names");
+    let contention = find(Some("contention")).expect("the contention scenario exists");
     let summary = sweep(contention, 1012..1030, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
     });
@@ -265,7 +266,7 @@ fn files_stay_isolated_under_path_contention() {
 
 /// Runs a `contention` seed that once failed.
 fn assert_contention_seed_passes(seed: u64) {
-    let contention = find(Some("contention")).expect("clients on the same names");
+    let contention = find(Some("contention")).expect("the contention scenario exists");
     let mut run = Run::new(contention.name(), seed, 1, None);
     run_caught(contention, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
 }
@@ -296,12 +297,12 @@ fn a_flush_is_not_acknowledged_once_the_block_is_dropped() {
 
 #[test]
 fn ledger_upholds_invariants_under_every_fault() {
-    let ledger = find(Some("ledger")).expect("the ledger");
+    let ledger = find(Some("ledger")).expect("the ledger scenario exists");
     let summary = sweep(ledger, 1000..1060, 2, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
     });
     assert!(summary.failures.is_empty());
-    let records = find(Some("records")).expect("the records");
+    let records = find(Some("records")).expect("the records scenario exists");
     let records_summary = sweep(records, 1000..1030, 2, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
     });
@@ -315,7 +316,7 @@ fn ledger_upholds_invariants_under_every_fault() {
     for fault in sim::nemesis::Fault::ALL {
         assert!(
             summary.counters.get(fault.counter()) > 0,
-            "{fault:?} never struck"
+            "{fault:?} was never injected"
         );
     }
 }
@@ -324,7 +325,7 @@ fn ledger_upholds_invariants_under_every_fault() {
 /// with the number of seeds and minutes.
 #[test]
 fn counter_below_its_floor_is_reported() {
-    let cluster = find(Some("cluster")).expect("the whole cluster");
+    let cluster = find(Some("cluster")).expect("the cluster scenario exists");
     let mut counters = Counters::default();
     for name in cluster.exercised() {
         counters.add(name, 30);
@@ -355,7 +356,7 @@ fn command_line_output_and_exit_codes_are_stable() {
         Command::new(env!("CARGO_BIN_EXE_sim"))
             .args(args)
             .output()
-            .expect("the simulator runs")
+            .expect("failed to run the simulator")
     };
     let passed = run(&["--seeds", "0..3", "--minutes", "1"]);
     let text = String::from_utf8_lossy(&passed.stdout).into_owned();
@@ -392,7 +393,7 @@ fn command_line_output_and_exit_codes_are_stable() {
     assert_eq!(
         missed.status.code(),
         Some(1),
-        "a planted bug that is not found is a failure"
+        "an undetected planted fault should fail the run"
     );
     assert_eq!(run(&["--planted", "no-such-bug"]).status.code(), Some(255));
     assert_eq!(run(&["--seeds", "7"]).status.code(), Some(255));
@@ -444,7 +445,7 @@ fn machine_clocks_drift_independently() {
     let starts = (fast_env.now(), slow_env.now());
     assert!(
         starts.0.0.abs_diff(starts.1.0) > 1_000_000_000,
-        "ticks of two machines are not comparable"
+        "the ticks of two machines should be unrelated"
     );
     assert_eq!(fast_env.wall_ms() - slow_env.wall_ms(), 1000);
     let env = fast_env.clone();
@@ -485,7 +486,7 @@ fn processes_stop_crash_restart_and_pause() {
     world.spawn_on(node, "stopper", async move {
         env.stop(7, "enough");
         env.spawn("never", async {
-            panic!("a stopped process starts nothing")
+            panic!("a stopped process must not start new tasks")
         });
         env.sleep_until(env.now()).await;
         std::future::pending::<()>().await;
@@ -499,11 +500,15 @@ fn processes_stop_crash_restart_and_pause() {
             reason: "enough".to_owned()
         }
     );
-    assert_eq!(lives.borrow().len(), 4, "nothing of a stopped process runs");
+    assert_eq!(
+        lives.borrow().len(),
+        4,
+        "a stopped process must not run any code"
+    );
 }
 
 #[test]
-#[should_panic(expected = "task 'spinner' of dn1 spins")]
+#[should_panic(expected = "task 'spinner' on dn1 is spinning")]
 fn spinning_task_fails_the_run() {
     let world = World::new(5);
     let node = idle(&world, "dn1", 1);
@@ -539,12 +544,15 @@ fn shards_have_endpoints_and_share_the_machine() {
     let tenant = world.add_node_with(&tenant, |_| Box::pin(std::future::pending()));
     assert_eq!(world.env_of(tenant).now(), env.now());
     world.crash(tenant, Crash::Process);
-    assert!(world.is_up(node), "a crashed process leaves its neighbours");
+    assert!(
+        world.is_up(node),
+        "a process crash should not affect other processes on the machine"
+    );
     world.restart(tenant);
     world.crash(node, Crash::Power);
     assert!(
         !world.is_up(tenant),
-        "a power failure takes the whole machine"
+        "a power failure should take down the entire machine"
     );
 }
 
@@ -567,10 +575,10 @@ fn random_streams_are_independent_and_seeded() {
 
 #[test]
 fn logging_does_not_change_the_run() {
-    let scenario = find(None).expect("a default scenario");
+    let scenario = find(None).expect("the default scenario exists");
     let mut run = Run::new(scenario.name(), 11, 1, None);
     run.log = Some(Box::new(std::io::sink()));
-    run_caught(scenario, &mut run).expect("no promise is violated");
+    run_caught(scenario, &mut run).expect("no invariant should be violated");
     assert_eq!(run.trace_hash, hash_of(11));
 }
 

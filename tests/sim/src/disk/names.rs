@@ -26,8 +26,7 @@ struct Change {
 
 /// Converts a path to a tree key.
 fn text(path: &Path) -> &str {
-    path.to_str()
-        .expect("paths of the simulated world are UTF-8")
+    path.to_str().expect("simulated paths are valid UTF-8")
 }
 
 /// Returns the directory that contains `name`, or `None` for the root.

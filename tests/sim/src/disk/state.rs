@@ -182,14 +182,14 @@ impl DiskState {
                 self.inode(inode)?.set_length(length);
                 Ok(Reply::Done)
             }
-            other => unreachable!("{other:?} is performed elsewhere"),
+            other => unreachable!("{other:?} is handled elsewhere"),
         }
     }
 
     pub(super) fn inode(&mut self, inode: u64) -> io::Result<&mut Inode> {
         self.inodes
             .get_mut(&inode)
-            .ok_or_else(|| eio("the file is gone from the medium"))
+            .ok_or_else(|| eio("the file no longer exists on the medium"))
     }
 
     /// Updates the used space for a file whose length becomes `length`. Fails if the disk does not
@@ -263,7 +263,7 @@ impl DiskState {
                 return Err(if fault == Some(DiskFault::Full) {
                     full()
                 } else {
-                    eio("the write did a part")
+                    eio("the write was only partially applied")
                 });
             }
             Some(DiskFault::Writeback) if !direct && !dsync => {

@@ -12,7 +12,7 @@ const FILE: &str = "/d/f";
 
 fn world(seed: u64) -> (World, NodeId) {
     let world = World::new(seed);
-    let addr = "10.0.0.1:8485".parse().expect("an address");
+    let addr = "10.0.0.1:8485".parse().expect("a valid address");
     let node = world.add_node("jn1", Role::Journalnode, addr, |_| Box::pin(async {}));
     world.block_on(node, {
         let env = world.env_of(node);
@@ -20,7 +20,7 @@ fn world(seed: u64) -> (World, NodeId) {
             env.disk()
                 .create_dir_all(Path::new("/d"))
                 .await
-                .expect("a directory")
+                .expect("the directory is created")
         }
     });
     (world, node)
@@ -37,11 +37,11 @@ async fn create(env: &SimEnv, options: OpenOptions) -> SimFile {
         .disk()
         .open(Path::new(FILE), options)
         .await
-        .expect("a file");
+        .expect("the file opens");
     env.disk()
         .sync_dir(Path::new("/d"))
         .await
-        .expect("a durable name");
+        .expect("the directory is synced");
     file
 }
 
@@ -100,7 +100,11 @@ fn synced_bytes_survive_and_unsynced_ones_are_lost_kept_or_torn() {
         "torn at 4096",
         "torn at 512",
     ];
-    assert_eq!(seen, BTreeSet::from(all), "120 seeds show every outcome");
+    assert_eq!(
+        seen,
+        BTreeSet::from(all),
+        "120 seeds should produce every outcome"
+    );
 }
 
 #[test]
@@ -122,15 +126,15 @@ fn writes_are_reordered_but_older_never_overwrites_newer() {
     }
     assert!(
         outcomes.contains(&(0, 2)),
-        "the later write without the earlier one: {outcomes:?}"
+        "a later write should sometimes survive without the earlier one: {outcomes:?}"
     );
     assert!(
         outcomes.contains(&(3, 0)),
-        "the last one alone: {outcomes:?}"
+        "sometimes only the last write should survive: {outcomes:?}"
     );
     assert!(
         outcomes.contains(&(1, 0)),
-        "the first version alone: {outcomes:?}"
+        "sometimes only the first write should survive: {outcomes:?}"
     );
     for seed in 0..100 {
         let (world, node) = world(seed);
@@ -167,11 +171,14 @@ fn dsync_writes_are_durable_and_direct_ones_alone_are_not() {
                     .expect("written");
             });
             let kept = after_power_failure(&world, node).expect("named") == vec![7; ALIGN];
-            assert!(kept || !dsync, "seed {seed}: a dsync write is gone");
+            assert!(kept || !dsync, "seed {seed}: a dsync write was lost");
             direct_lost |= !kept;
         }
     }
-    assert!(direct_lost, "O_DIRECT without a sync can be lost");
+    assert!(
+        direct_lost,
+        "an unsynced O_DIRECT write should sometimes be lost"
+    );
 }
 
 #[test]
@@ -184,7 +191,7 @@ fn names_are_durable_only_after_sync_dir() {
                 .disk()
                 .open(Path::new(FILE), OpenOptions::create())
                 .await
-                .expect("a file");
+                .expect("the file opens");
             write(env.disk(), &file, b"x", 0).await.expect("written");
             file.sync_data().await.expect("synced");
         });
@@ -198,7 +205,7 @@ fn names_are_durable_only_after_sync_dir() {
                 .disk()
                 .open(Path::new("/d/new"), OpenOptions::create_new())
                 .await
-                .expect("a file");
+                .expect("the file opens");
             write(env.disk(), &new, b"new", 0).await.expect("written");
             new.sync_data().await.expect("synced");
             env.disk()
@@ -206,14 +213,18 @@ fn names_are_durable_only_after_sync_dir() {
                 .await
                 .expect("renamed");
         });
-        let bytes = after_power_failure(&world, node).expect("old or new, never none");
+        let bytes =
+            after_power_failure(&world, node).expect("either the old or the new file exists");
         assert!(bytes == b"old" || bytes == b"new", "seed {seed}: {bytes:?}");
         undone += u32::from(bytes == b"old");
     }
-    assert!(lost > 5 && lost < 55, "creations are lost and kept: {lost}");
+    assert!(
+        lost > 5 && lost < 55,
+        "creates should sometimes be lost and sometimes kept: {lost} lost"
+    );
     assert!(
         undone > 5 && undone < 55,
-        "renames are undone and kept: {undone}"
+        "renames should sometimes be undone and sometimes kept: {undone} undone"
     );
 }
 
@@ -226,7 +237,7 @@ fn page_cache_survives_a_process_crash() {
                 .disk()
                 .open(Path::new(FILE), OpenOptions::create())
                 .await
-                .expect("a file");
+                .expect("the file opens");
             write(env.disk(), &file, b"unsynced", 0)
                 .await
                 .expect("written");
@@ -261,12 +272,14 @@ fn planned_faults_hit_the_chosen_operation_and_a_failed_sync_is_final() {
                 .expect("written");
             disk.fail_op(disk.operations(), DiskFault::Eio);
             assert!(file.sync_data().await.is_err());
-            file.sync_data().await.expect("the second sync lies");
+            file.sync_data()
+                .await
+                .expect("the second sync falsely reports success");
         });
         assert_eq!(world.disk_of(node).disk_counters().errors, 1);
         lost |= after_power_failure(&world, node).expect("named") != vec![1; 4096];
     }
-    assert!(lost, "bytes of a failed sync can be gone");
+    assert!(lost, "a failed sync should sometimes lose bytes");
 }
 
 /// A crash can be scheduled for the k-th operation, either before or after the operation takes
@@ -284,7 +297,7 @@ fn crashes_can_be_planned_before_and_after_an_operation() {
             let file = create(&env, OpenOptions::create()).await;
             disk.fail_op(disk.operations(), fault);
             let _ = write(env.disk(), &file, b"four", 0).await;
-            panic!("the node is gone before it hears of its write");
+            panic!("the node should crash before the write returns");
         });
         assert!(world.run_until(std::time::Duration::from_secs(9), || !world.is_up(node)));
         assert_eq!(
@@ -309,18 +322,18 @@ fn space_runs_out_and_comes_back() {
         assert!(
             write(env.disk(), &file, &[1; 8000], 8000)
                 .await
-                .expect_err("does not fit")
+                .expect_err("the write does not fit")
                 .is_full()
         );
         assert!(
             file.allocate(0, 20_000)
                 .await
-                .expect_err("does not fit")
+                .expect_err("the allocation does not fit")
                 .is_full()
         );
         write(env.disk(), &file, &[2; 8000], 0)
             .await
-            .expect("overwriting needs no room");
+            .expect("overwriting needs no extra space");
         assert_eq!(available(&env).await, 2000);
         drop(file);
         env.disk()
@@ -341,7 +354,9 @@ fn files_grow_where_space_cannot_be_reserved() {
         let refused = file.reserve(0, 8000).await.expect_err("refused");
         assert!(refused.is_unsupported(), "{refused}");
         for end in [8000, 50] {
-            file.allocate(0, end).await.expect("grows without it");
+            file.allocate(0, end)
+                .await
+                .expect("the file grows without a reservation");
             assert_eq!(file.length().await.expect("known"), 8000);
         }
     });
@@ -372,7 +387,7 @@ fn buffers_are_aligned_and_bounded() {
         assert_eq!(
             env.world().counters().get("second buffer"),
             0,
-            "waits at the bound"
+            "the second buffer should wait at the limit"
         );
         drop(bytes::Bytes::from_owner(first).slice(5..10));
         env.world().sleep(std::time::Duration::from_secs(1)).await;
@@ -395,8 +410,18 @@ fn locks_are_exclusive_and_released_on_process_exit() {
     world.crash(node, Crash::Process);
     world.restart(node);
     on(&world, node, move |env| async move {
-        drop(env.disk().lock(path).await.expect("free after the crash"));
-        drop(env.disk().lock(path).await.expect("free after the drop"));
+        drop(
+            env.disk()
+                .lock(path)
+                .await
+                .expect("the lock is free after the crash"),
+        );
+        drop(
+            env.disk()
+                .lock(path)
+                .await
+                .expect("the lock is free after the drop"),
+        );
     });
 }
 
@@ -424,7 +449,7 @@ fn bit_rot_lost_writes_wipes_and_restores_work() {
     assert_eq!(
         after_power_failure(&world, node).expect("named"),
         vec![0; 4096],
-        "the lost write never was"
+        "the lost write should never reach the medium"
     );
     assert!(disk.flip_bit(Path::new(FILE), 8 * 100 + 3));
     assert_eq!(disk.peek(Path::new(FILE)).expect("named")[100], 8);
@@ -438,7 +463,7 @@ fn bit_rot_lost_writes_wipes_and_restores_work() {
             .disk()
             .open(Path::new(FILE), OpenOptions::create().direct().dsync())
             .await
-            .expect("a file");
+            .expect("the file opens");
         let disk = env.world().disk_of(env.node());
         disk.fail_op(disk.operations(), DiskFault::Misdirected);
         write(env.disk(), &file, &[5; ALIGN], 0)
@@ -447,7 +472,7 @@ fn bit_rot_lost_writes_wipes_and_restores_work() {
         assert_eq!(
             disk.peek(Path::new(FILE)).expect("named")[..ALIGN],
             [0; ALIGN],
-            "it landed elsewhere"
+            "the write should have landed elsewhere"
         );
         assert!(file.length().await.expect("known") > ALIGN as u64);
     });

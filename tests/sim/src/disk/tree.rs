@@ -103,7 +103,7 @@ impl DiskState {
             if to.starts_with(from) {
                 return Err(fail(
                     io::ErrorKind::InvalidInput,
-                    "a directory cannot move below itself",
+                    "cannot move a directory into itself",
                 ));
             }
             for (path, entry) in self.names.below(from) {

@@ -140,7 +140,7 @@ impl Client {
         block: &LocatedBlockProto,
         range: Range<u64>,
     ) -> Result<bytes::Bytes, Error> {
-        let mut outcome = Err(io::Error::other("the block has no replica").into());
+        let mut outcome = Err(io::Error::other("the block has no replicas").into());
         for node in &block.locs {
             let read = async {
                 Connection::to_datanode(&self.env, node)

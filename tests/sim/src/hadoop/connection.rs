@@ -81,7 +81,7 @@ pub fn write_request(block: &LocatedBlockProto, checksum: DataChecksum) -> OpWri
 
 #[expect(
     clippy::missing_errors_doc,
-    reason = "each method fails with its connection, as `Error` describes"
+    reason = "every method fails when the connection does, as described by `Error`"
 )]
 impl Connection {
     /// Opens a connection without sending anything.
@@ -209,7 +209,7 @@ impl Connection {
             let message = take_message(buffer, "response").expect("a message")?;
             assert!(
                 before - buffer.len() >= 5,
-                "the Go client reads 5 bytes at first"
+                "the Go client always starts by reading 5 bytes"
             );
             Some(message)
         })
@@ -263,8 +263,10 @@ impl Connection {
         let response = self
             .request(&Operation::ReadBlock(Box::new(request)))
             .await?;
-        let info = response.read_op_checksum_info.expect("the checksum's type");
-        let checksum = DataChecksum::parse(&info.checksum).expect("a known checksum");
+        let info = response
+            .read_op_checksum_info
+            .expect("the response has checksum info");
+        let checksum = DataChecksum::parse(&info.checksum).expect("a known checksum type");
         assert!(
             (info.chunk_offset..info.chunk_offset + u64::from(checksum.chunk())).contains(&offset)
         );

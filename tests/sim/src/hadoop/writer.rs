@@ -77,7 +77,7 @@ impl Client {
         Ok(Writer {
             client: self,
             path: path.into(),
-            file_id: created.fs.expect("the file's status").file_id,
+            file_id: created.fs.expect("the response has a file status").file_id,
             block_size: block_size as usize,
             previous: None,
             data: Vec::new(),
@@ -88,7 +88,7 @@ impl Client {
 
 #[expect(
     clippy::missing_errors_doc,
-    reason = "each method fails when the NameNode refuses, or no DataNode is left"
+    reason = "every method fails if the NameNode rejects a call or no DataNode is left"
 )]
 impl Writer<'_> {
     /// Returns the DataNodes in the current pipeline. The list is empty between blocks.
@@ -167,7 +167,12 @@ impl Writer<'_> {
         // The Java client only sends the last packet after all the others have been acknowledged.
         self.push(Ending::Flush).await?;
         self.push(Ending::LastInBlock).await?;
-        let mut block = self.pipeline.take().expect("it has just been used").block.b;
+        let mut block = self
+            .pipeline
+            .take()
+            .expect("the pipeline was just used")
+            .block
+            .b;
         block.num_bytes = Some(std::mem::take(&mut self.data).len() as u64);
         self.previous = Some(block);
         Ok(())
@@ -219,7 +224,7 @@ impl Writer<'_> {
                 .call::<EmptyProto>("abandonBlock", &request)
                 .await?;
         }
-        Err(io::Error::other("no pipeline can be set up").into())
+        Err(io::Error::other("cannot set up a pipeline").into())
     }
 
     /// Sets up a pipeline. On failure, returns the index of the bad node.

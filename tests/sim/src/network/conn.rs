@@ -95,7 +95,7 @@ impl SimConn {
             Some(conn) => conn.sides[handle.side].ended.clone(),
             None => Some(NetError::new(
                 NetErrorKind::Closed,
-                "the connection is forgotten",
+                "the connection no longer exists",
             )),
         }
     }
@@ -136,7 +136,7 @@ impl Conn for SimConn {
             let Some(conn) = net.conn(handle.key) else {
                 return Poll::Ready(Err(NetError::new(
                     NetErrorKind::Closed,
-                    "the connection is forgotten",
+                    "the connection no longer exists",
                 )));
             };
             let side = &mut conn.sides[handle.side];
@@ -163,7 +163,7 @@ impl Conn for SimConn {
             let Some(conn) = net.conn(handle.key) else {
                 return Poll::Ready(Err(NetError::new(
                     NetErrorKind::Closed,
-                    "the connection is forgotten",
+                    "the connection no longer exists",
                 )));
             };
             let side = &mut conn.sides[handle.side];

@@ -93,7 +93,7 @@ pub(crate) fn happen(shared: &WorldState, event: NetEvent) {
         NetEvent::Idle { conn, side, since } => {
             let Some(state) = net.conn(conn) else { return };
             if state.sides[side].silent_since == Some(since) {
-                lose(shared, &mut net, conn, side, "idle time-out");
+                lose(shared, &mut net, conn, side, "idle timeout");
             }
         }
         NetEvent::Unknown { conn, side } => {
@@ -399,7 +399,7 @@ pub(crate) fn node_ended(shared: &WorldState, node: NodeId) {
                 }
                 conn.sides[side].gone = true;
                 conn.sides[side].ended.get_or_insert_with(|| {
-                    NetError::new(NetErrorKind::Closed, "the process ended")
+                    NetError::new(NetErrorKind::Closed, "the process exited")
                 });
                 conn.sides[side].waiting.clear();
                 if at_once {

@@ -85,7 +85,7 @@ impl Handle {
             *link = super::state::Link::default();
         }
         self.shared
-            .note(Tag::Link, u64::MAX, 0, || "all links mended".to_owned());
+            .note(Tag::Link, u64::MAX, 0, || "all links healed".to_owned());
         links_healed(&self.shared);
     }
 
@@ -98,7 +98,7 @@ impl Handle {
         }
         self.shared
             .note(Tag::Link, u64::from(a.0), u64::from(b.0) | 2 << 32, || {
-                format!("mended {a:?} and {b:?}")
+                format!("healed the link between {a:?} and {b:?}")
             });
         links_healed(&self.shared);
     }
@@ -156,7 +156,7 @@ impl Handle {
         drop(net);
         self.shared
             .note(Tag::Link, u64::from(a.0), u64::from(b.0) | 3 << 32, || {
-                format!("{count} connections of {a:?} and {b:?} reset")
+                format!("reset {count} connections between {a:?} and {b:?}")
             });
         count
     }

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 fn gone() -> NetError {
-    NetError::new(NetErrorKind::Closed, "the connection is forgotten")
+    NetError::new(NetErrorKind::Closed, "the connection no longer exists")
 }
 
 /// The sending half of a stream.

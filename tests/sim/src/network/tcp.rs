@@ -64,7 +64,7 @@ fn reset(error: hadal_env::NetError) -> io::Error {
 impl TcpStream for SimStream {
     async fn read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
         let room = buffer.capacity() - buffer.len();
-        assert!(room > 0, "a read without room");
+        assert!(room > 0, "the read buffer has no spare capacity");
         let most = self.portion(room);
         let bytes = poll_fn(|cx| self.recv.borrow().poll_read(most, cx)).await;
         let bytes = bytes.map_err(reset)?.unwrap_or_default();

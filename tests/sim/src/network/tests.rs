@@ -58,7 +58,7 @@ async fn read(recv: &mut SimRecv, count: usize) -> Vec<u8> {
                 .read_chunk(count - all.len())
                 .await
                 .expect("bytes")
-                .expect("not the end"),
+                .expect("the stream has not ended"),
         );
     }
     all
@@ -82,7 +82,10 @@ fn streams_are_ordered_and_end() {
         let sent: Vec<u8> = (0..50_000u32).map(|number| number as u8).collect();
         let mut chunks: Vec<Bytes> = sent.chunks(777).map(Bytes::copy_from_slice).collect();
         send.write_chunks(&mut chunks).await.expect("written");
-        assert!(chunks.iter().all(Bytes::is_empty), "slots are emptied");
+        assert!(
+            chunks.iter().all(Bytes::is_empty),
+            "the written chunks should be left empty"
+        );
         send.finish();
         assert_eq!(read(&mut recv, sent.len()).await, sent);
         assert_eq!(recv.read_chunk(1).await, Ok(None));
@@ -105,18 +108,18 @@ fn the_expected_peer_is_checked() {
                 .net()
                 .connect(addr(1), &expect)
                 .await
-                .expect_err("another peer");
+                .expect_err("the peer does not match");
             assert_eq!(error.kind, NetErrorKind::Untrusted, "{error}");
         }
         env.net()
             .connect(addr(1), &Expect::role(Role::Journalnode))
             .await
-            .expect("the role is enough");
+            .expect("matching the role is enough");
         let error = env
             .net()
             .connect(addr(9), &Expect::role(Role::Journalnode))
             .await
-            .expect_err("nobody there");
+            .expect_err("nothing is listening at this address");
         assert_eq!(error.kind, NetErrorKind::Unreachable);
     });
 }
@@ -131,21 +134,27 @@ fn certificates_expire_are_revoked_and_renewed() {
     on(&world, client, move |env| async move {
         let (world, expect) = (env.world(), Expect::role(Role::Journalnode));
         let connect_once = async || env.net().connect(addr(1), &expect).await;
-        let conn = connect_once().await.expect("it is valid");
+        let conn = connect_once().await.expect("the certificate is valid");
         world.set_wall_offset_ms(client, DAY.as_millis() as i64);
         assert_eq!(conn.closed().await.kind, NetErrorKind::Closed);
-        let error = connect_once().await.expect_err("it has expired");
+        let error = connect_once()
+            .await
+            .expect_err("the certificate has expired");
         assert_eq!(error.kind, NetErrorKind::Untrusted);
 
         world.certify(server, 3 * DAY);
-        let conn = connect_once().await.expect("it was renewed");
+        let conn = connect_once().await.expect("the certificate was renewed");
         world.revoke(server);
         assert_eq!(conn.closed().await.kind, NetErrorKind::Closed);
-        let error = connect_once().await.expect_err("it was revoked");
+        let error = connect_once()
+            .await
+            .expect_err("the certificate was revoked");
         assert_eq!(error.kind, NetErrorKind::Untrusted);
 
         world.certify(server, 3 * DAY);
-        connect_once().await.expect("it was renewed again");
+        connect_once()
+            .await
+            .expect("the certificate was renewed again");
     });
 }
 
@@ -183,7 +192,11 @@ fn writers_wait_for_credit() {
         }
     });
     world.run_for(Duration::from_secs(2));
-    assert_eq!(written.get(), 9000, "the fourth chunk does not fit");
+    assert_eq!(
+        written.get(),
+        9000,
+        "the fourth chunk should not fit in the window"
+    );
     let conn = conns.borrow().first().expect("accepted").clone();
     let handle = world.handle();
     let _halves = world.block_on(server, async move {
@@ -192,7 +205,11 @@ fn writers_wait_for_credit() {
         handle.sleep(Duration::from_secs(1)).await;
         (send, recv)
     });
-    assert_eq!(written.get(), 15_000, "credit for 5 000 bytes came back");
+    assert_eq!(
+        written.get(),
+        15_000,
+        "credit for 5000 bytes should have been returned"
+    );
 }
 
 #[test]
@@ -210,13 +227,20 @@ fn brief_partition_delays_messages_and_long_one_ends_the_connection() {
         ping(&mut send, &mut recv).await;
         assert!(
             env.now().since(before) >= Duration::from_secs(2),
-            "nothing passes a cut"
+            "no data should cross a cut link"
         );
-        assert!(!conn.is_closed(), "two seconds are below the idle time-out");
+        assert!(
+            !conn.is_closed(),
+            "two seconds is less than the idle timeout"
+        );
         env.world().cut(server, client);
         let before = env.now();
         assert_eq!(conn.closed().await.kind, NetErrorKind::Lost);
-        assert_eq!(env.now().since(before).as_secs(), 5, "the idle time-out");
+        assert_eq!(
+            env.now().since(before).as_secs(),
+            5,
+            "the connection should close after the idle timeout"
+        );
         let error = recv.read_chunk(10).await.expect_err("lost");
         assert_eq!(error.kind, NetErrorKind::Lost);
         let error = env
@@ -276,7 +300,7 @@ fn a_one_way_cut_ends_the_deaf_side_first() {
         assert_eq!(
             env.now().since(before).as_secs(),
             10,
-            "heard the server until the server gave up"
+            "the client should hear the server until the server times out"
         );
     });
 }
@@ -299,7 +323,10 @@ fn crashed_peer_is_detected_immediately_or_by_timeout() {
             late += 1
         }
     }
-    assert!(at_once > 0 && late > 0, "{at_once} at once, {late} late");
+    assert!(
+        at_once > 0 && late > 0,
+        "{at_once} immediate, {late} after a timeout"
+    );
     // A restarted peer does not recognize the old connection.
     for seed in 0..20 {
         let (world, server, client) = world(seed);
@@ -443,10 +470,10 @@ fn open_streams_are_bounded() {
             env2.world().sleep(Duration::from_secs(9)).await;
         });
         env.world().sleep(Duration::from_secs(1)).await;
-        assert_eq!(opened.get(), 0, "the third waits");
+        assert_eq!(opened.get(), 0, "the third stream should wait");
         held.clear();
         env.world().sleep(Duration::from_secs(1)).await;
-        assert_eq!(opened.get(), 3, "the third goes on");
+        assert_eq!(opened.get(), 3, "the third stream should open now");
     });
 }
 
@@ -463,6 +490,6 @@ fn a_dropped_connection_closes_and_an_address_can_move() {
     });
     assert!(
         world.run_until(Duration::from_secs(5), || world.task_count() <= 2),
-        "the server's tasks ended with the connection"
+        "the server's tasks should end when the connection closes"
     );
 }

@@ -81,7 +81,7 @@ impl Runtime for SimRuntime {
     fn wrap_udp_socket(&self, _socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         Err(io::Error::new(
             io::ErrorKind::Unsupported,
-            "a simulated node has no sockets of the machine; use Datagrams::env",
+            "a simulated node cannot use host sockets; use Datagrams::env",
         ))
     }
 

@@ -199,7 +199,7 @@ fn start_clients(
     if !world.run_until(START_LIMIT, || ready.get()) {
         world.violate(
             Invariant::P7,
-            format!("a new cluster does not start within {START_LIMIT:?} without faults"),
+            format!("a new cluster did not start within {START_LIMIT:?}, even with no faults"),
         );
         return None;
     }
@@ -268,7 +268,7 @@ impl Scenario for WholeCluster {
             "unsynced writes lost",
             "edits compared",
             "acknowledged edits found at a majority",
-            "finalised edits compared",
+            "finalized edits compared",
             "epochs of writers during faults",
             "duels",
             "JournalNode wiped",

@@ -259,7 +259,10 @@ impl Scenario for SharedNames {
             is_ready.set(true);
         });
         if !world.run_until(START_LIMIT, || ready.get()) {
-            world.violate(Invariant::P7, "a new cluster does not start without faults");
+            world.violate(
+                Invariant::P7,
+                "a new cluster did not start, even with no faults",
+            );
             return run.finish(&world);
         }
 
@@ -268,7 +271,7 @@ impl Scenario for SharedNames {
                 let (scene, workers) = (scene.clone(), rng.range(1, MAX_WORKERS));
                 let start =
                     move |env: SimEnv| -> Task { Box::pin(scene.clone().client(env, workers)) };
-                let host = u8::try_from(index).expect("few clients");
+                let host = u8::try_from(index).expect("client index fits in a u8");
                 let address = SocketAddr::from(([10, 0, 4, host], 40_000));
                 let spec = NodeSpec::new(format!("user{index}"), Role::Client, address);
                 world.add_node_with(&spec, start)
@@ -291,7 +294,7 @@ impl Scenario for SharedNames {
         world.run_for(Duration::from_millis(3 * SOFT_LIMIT_MS));
         if world.violation().is_none() && !world.run_until(STOP_LIMIT, || scene.running.get() == 0)
         {
-            let detail = format!("{} operations do not end", scene.running.get());
+            let detail = format!("{} operations did not finish", scene.running.get());
             world.violate(Invariant::P7, detail);
         }
         settle(&world, &scene, dfs, admin);
@@ -315,6 +318,6 @@ fn settle(world: &Handle, scene: &Scene, dfs: Dfs, admin: NodeId) {
         done.set(true);
     });
     if !world.run_until(SETTLE_LIMIT, || settled.get()) {
-        world.violate(Invariant::P7, "the checks do not end");
+        world.violate(Invariant::P7, "the final checks timed out");
     }
 }

@@ -192,7 +192,7 @@ impl Scene {
             self.frontier.get() > before
         });
         if !progressed {
-            let detail = format!("nothing is written within {HEAL_LIMIT:?} after the last fault");
+            let detail = format!("nothing was written within {HEAL_LIMIT:?} of the last fault");
             return handle.violate(Invariant::P7, detail);
         }
         let listed = Rc::new(RefCell::new(None));
@@ -205,11 +205,17 @@ impl Scene {
         });
         let listed = listed.borrow();
         let Some(listed) = listed.as_ref() else {
-            return handle.violate(Invariant::P7, "the root cannot be listed after healing");
+            return handle.violate(
+                Invariant::P7,
+                "cannot list the root directory after healing",
+            );
         };
         handle.count("directories found again", made.len() as u64);
         if let Some(lost) = made.difference(listed).next() {
-            handle.violate(Invariant::P2, format!("the acknowledged {lost} is lost"));
+            handle.violate(
+                Invariant::P2,
+                format!("acknowledged directory {lost} is missing"),
+            );
         }
     }
 }
@@ -269,7 +275,7 @@ impl Scenario for Duel {
             "directories found again",
             "reads of a pair",
             "acknowledged edits found at a majority",
-            "finalised edits compared",
+            "finalized edits compared",
             "schedule acceptance",
             "schedule equal length",
             "schedule longer tail",
@@ -321,7 +327,7 @@ impl Scenario for Duel {
         if !started {
             world.violate(
                 Invariant::P7,
-                format!("nothing is written within {START_LIMIT:?} without faults"),
+                format!("nothing was written within {START_LIMIT:?}, even with no faults"),
             );
             return run.finish(&world);
         }

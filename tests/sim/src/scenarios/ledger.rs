@@ -93,7 +93,7 @@ impl Ctx {
         for record in records {
             if *record != Record::make(record.client, record.sequence) {
                 let detail = format!(
-                    "{} reads back record {:?} with bytes nobody sent",
+                    "{} read back record {:?} with contents that no client sent",
                     self.handle.name(server),
                     record.id()
                 );
@@ -108,7 +108,7 @@ impl Ctx {
         let lost: Vec<_> = acked.difference(&present).collect();
         if let Some(first) = lost.first() {
             let detail = format!(
-                "{} lost {} of {} acknowledged records, first {first:?}",
+                "{} lost {} of {} acknowledged records, starting with {first:?}",
                 self.handle.name(server),
                 lost.len(),
                 acked.len()
@@ -135,7 +135,10 @@ async fn within<T>(
     let deadline = env.now().after_ms(limit_ms);
     match select(pin!(work), pin!(env.sleep_until(deadline))).await {
         Either::Left((result, _)) => result,
-        Either::Right(_) => Err(NetError::new(NetErrorKind::Lost, "no answer in time")),
+        Either::Right(_) => Err(NetError::new(
+            NetErrorKind::Lost,
+            "timed out waiting for a response",
+        )),
     }
 }
 
@@ -160,7 +163,7 @@ async fn serve(env: SimEnv, ctx: Ctx) {
             ctx.handle.violate(
                 Invariant::P2,
                 format!(
-                    "{}: bad record in finished {}",
+                    "{}: corrupt record in finished segment {}",
                     ctx.handle.name(env.node()),
                     path.display()
                 ),
@@ -356,7 +359,7 @@ fn check_progress(world: &Handle, ctx: &Ctx, servers: &[NodeId]) {
     if !all_acked() {
         world.violate(
             Invariant::P7,
-            "a server acknowledges nothing for a minute after the last fault",
+            "a server acknowledged nothing for a minute after the last fault",
         );
         return;
     }

@@ -75,14 +75,14 @@ fn certificates() -> &'static Certificates {
         let identity = |ca: &ClusterCa, role, name| {
             let issued = ca
                 .issue(role, name, &[], Validity::days(1))
-                .expect("a certificate");
+                .expect("failed to issue a certificate");
             Identity::from_pem(
                 ca.certificate_pem(),
                 &issued.certificate_pem,
                 &issued.key_pem,
                 SystemTime::now(),
             )
-            .expect("an identity")
+            .expect("failed to load the identity")
         };
         let (ours, other) = (ca("simulated"), ca("another"));
         Certificates {
@@ -220,7 +220,7 @@ impl Scenario for QuicInTheLoop {
         let limit = until + client::LIMIT * 3;
         let all = world.run_until(limit, || *done.borrow() == CLIENTS + 1);
         if !all && world.violation().is_none() {
-            let detail = format!("{} of {} clients ended", done.borrow(), CLIENTS + 1);
+            let detail = format!("only {} of {} clients finished", done.borrow(), CLIENTS + 1);
             world.violate(Invariant::P7, detail);
         }
         let datagrams = ctx.net.counters();
@@ -314,5 +314,5 @@ fn endpoint(
 ) -> QuicEnv {
     ctx.net
         .env(env, addr, identity, &options(), listen)
-        .expect("an endpoint")
+        .expect("failed to create the endpoint")
 }

@@ -46,7 +46,7 @@ fn check(world: &Handle, model: &mut Model, contents: &Contents) {
             world.violate(
                 Invariant::P2,
                 format!(
-                    "the record is unreadable; version {} was durable",
+                    "the record is unreadable, but version {} was durable",
                     model.durable
                 ),
             );
@@ -60,7 +60,7 @@ fn check(world: &Handle, model: &mut Model, contents: &Contents) {
                 world.violate(
                     Invariant::P5,
                     format!(
-                        "the record holds bytes nobody stored ({} of them)",
+                        "the record holds {} bytes that were never stored",
                         bytes.len()
                     ),
                 );
@@ -70,7 +70,7 @@ fn check(world: &Handle, model: &mut Model, contents: &Contents) {
     };
     if found < model.durable || found > model.attempted {
         let detail = format!(
-            "found version {found}; {} was durable, {} attempted",
+            "found version {found}, but the last durable version is {} and the last attempted version is {}",
             model.durable, model.attempted
         );
         world.violate(Invariant::P2, detail);

@@ -24,5 +24,5 @@ fn transfer_completes_while_client_reads_continuously() {
             return;
         }
     }
-    panic!("the copy waits for the client to pause");
+    panic!("the transfer was starved by the client");
 }

@@ -26,7 +26,7 @@ fn idle_writers_release_their_buffers() {
     for (id, data) in (1..).zip(&data) {
         let writer = scene
             .open(block(id, 1, 0), WriteStage::Create, &[0, 1])
-            .expect("set up");
+            .expect("pipeline setup should succeed");
         let sent = scene.send(writer, &data[..parts[0]], 0, FrameKind::KeepAlive);
         writers.push(sent.unwrap_or_else(|fault| panic!("writer {id}: {fault}")));
     }
@@ -34,7 +34,9 @@ fn idle_writers_release_their_buffers() {
         let mut later = Vec::new();
         for (writer, data) in writers.into_iter().zip(&data) {
             let sent = scene.send(writer, &data[..part[1]], part[0], FrameKind::KeepAlive);
-            later.push(sent.unwrap_or_else(|fault| panic!("to {}: {fault}", part[1])));
+            later.push(
+                sent.unwrap_or_else(|fault| panic!("writing up to offset {}: {fault}", part[1])),
+            );
         }
         writers = later;
     }
@@ -60,19 +62,19 @@ fn datanode_reports_busy_until_stalled_readers_are_dropped() {
         .map(|_| scene.open_reader(0, 1).expect("opened"))
         .collect();
     scene.world.run_for(Duration::from_secs(1));
-    let read = scene.read(0, 1).expect_err("no buffer is left");
+    let read = scene.read(0, 1).expect_err("all buffers are in use");
     assert_eq!(read.class, FaultClass::Busy, "{read}");
     let writer = scene
         .open(block(2, 1, 0), WriteStage::Create, &[0])
-        .expect("set up");
+        .expect("pipeline setup should succeed");
     let written = scene.send(writer, &data[..40_000], 0, FrameKind::Flush);
-    let written = written.map(|_| ()).expect_err("no buffer is left");
+    let written = written.map(|_| ()).expect_err("all buffers are in use");
     assert_eq!(written.class, FaultClass::Busy, "{written}");
     let mut tries = 0;
     while scene.read(0, 1).map_err(|fault| fault.class) != Ok(data.clone()) {
         scene.world.run_for(Duration::from_secs(2));
         tries += 1;
-        assert!(tries < 20, "the readers are not given up");
+        assert!(tries < 20, "the stalled readers were never dropped");
     }
     scene.put(block(3, 1, 0), &data, &[0]);
     drop(stalled);

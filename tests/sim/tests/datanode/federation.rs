@@ -53,8 +53,13 @@ fn blocks_with_same_id_are_distinct_across_nameservices() {
         let finished = block(1, 1, data(nameservice).len() as u64);
         let is_reported =
             |by: usize| scene.namenodes[by].reported("dn1", finished, ChangeKind::Received);
-        scene.until("the finished replica is told", |_| is_reported(nameservice));
-        assert!(!is_reported(1 - nameservice), "only to its own NameNode");
+        scene.until("the finalized replica is reported", |_| {
+            is_reported(nameservice)
+        });
+        assert!(
+            !is_reported(1 - nameservice),
+            "the replica should be reported only to its own NameNode"
+        );
     }
     // One NameNode replicates its block and then deletes the original. The other nameservice's
     // replica is unaffected.
@@ -92,22 +97,25 @@ fn nameservice_works_while_another_is_down() {
     scene.world.crash(scene.nodes[0], Crash::Power);
     let reports = scene.namenodes[1].count("dn1", "BlockReport");
     scene.world.restart(scene.nodes[0]);
-    scene.until("the living one has a report", |scene| {
+    scene.until("the surviving NameNode receives a block report", |scene| {
         scene.namenodes[1].count("dn1", "BlockReport") > reports
     });
     in_pool(&scene, 1, || {
         assert_eq!(scene.read(0, 1), Ok(data(1)));
         scene.put(block(2, 1, 0), &data(1), &[0]);
     });
-    let fault = scene.read(0, 1).expect_err("its NameNode is down");
+    let fault = scene.read(0, 1).expect_err("the pool's NameNode is down");
     assert_eq!(fault.class, FaultClass::Retry, "{fault}");
     scene.world.restart(dead);
-    scene.until("the other pool is served, too", |scene| {
+    scene.until("the other pool is served as well", |scene| {
         scene.read(0, 1) == Ok(data(0))
     });
     for namenode in &scene.namenodes {
         let registration = namenode.registration("dn1").expect("registered");
-        assert_eq!(registration.uuid, uuid, "it is one DataNode");
+        assert_eq!(
+            registration.uuid, uuid,
+            "the DataNode should have the same UUID in both nameservices"
+        );
     }
 }
 
@@ -119,7 +127,7 @@ fn nameservice_epochs_are_independent() {
         claims: vec![claim(HaState::Active, 9, 10), claim(HaState::Active, 1, 10)],
         ..plan(1)
     });
-    scene.until("both are obeyed", |scene| {
+    scene.until("both epochs are acknowledged", |scene| {
         let acknowledged = |at: usize, epoch| {
             let received = scene.namenodes[at].received.borrow();
             let mut latest = received.iter().rev();
@@ -160,7 +168,7 @@ fn token_is_valid_only_in_its_own_nameservice() {
     for (namenode, signer) in scene.namenodes.iter().zip(&signers) {
         *namenode.keys.borrow_mut() = signer.keys(Tick(0));
     }
-    scene.until("both have a report", |scene| {
+    scene.until("both NameNodes receive a block report", |scene| {
         let mut namenodes = scene.namenodes.iter();
         namenodes.all(|namenode| namenode.count("dn1", "BlockReport") > 0)
     });
@@ -170,7 +178,9 @@ fn token_is_valid_only_in_its_own_nameservice() {
         in_pool(&scene, nameservice, || {
             *scene.token.borrow_mut() = tokens[1 - nameservice].clone();
             let opened = scene.open(block(1, 1, 0), WriteStage::Create, &[0]);
-            let refused = opened.map(drop).expect_err("a foreign token");
+            let refused = opened
+                .map(drop)
+                .expect_err("the token belongs to another nameservice");
             assert_eq!(refused.class, FaultClass::InvalidToken, "{refused}");
             *scene.token.borrow_mut() = tokens[nameservice].clone();
             scene.put(block(1, 1, 0), &data(nameservice), &[0]);
@@ -196,12 +206,20 @@ fn disk_failure_affects_all_nameservices() {
             ..FaultRates::default()
         };
         disk.set_rates(failing);
-        let sent = scene.send(writer.expect("set up"), &data(0), 0, FrameKind::Sync);
-        assert!(sent.is_err(), "nothing is acknowledged on a failed disk");
+        let sent = scene.send(
+            writer.expect("pipeline setup should succeed"),
+            &data(0),
+            0,
+            FrameKind::Sync,
+        );
+        assert!(
+            sent.is_err(),
+            "a write to a failed disk must not be acknowledged"
+        );
         disk.set_rates(FaultRates::default());
     };
     fail_a_write(1);
-    scene.until("both NameNodes know of the failed volume", |scene| {
+    scene.until("both NameNodes learn of the failed volume", |scene| {
         scene.namenodes.iter().all(|namenode| {
             let received = namenode.received.borrow();
             let mut latest = received.iter().rev();

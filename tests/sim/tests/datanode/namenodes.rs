@@ -29,13 +29,13 @@ fn every_namenode_receives_registration_and_reports() {
     let scene = Scene::ready(&Plan::pair(1));
     scene.put(block(1, 1, 0), &content(1, 5_000), &[0]);
     for namenode in &scene.namenodes {
-        scene.until("the finished replica is told", |_| {
+        scene.until("the finalized replica is reported", |_| {
             namenode.reported("dn1", block(1, 1, 5_000), ChangeKind::Received)
         });
     }
     // A full report requested by one NameNode goes to both.
     scene.namenodes[0].queue_command("dn1", 1, 1, Action::ReportNow);
-    scene.until("both have a second full report", |scene| {
+    scene.until("both NameNodes receive a second full report", |scene| {
         scene
             .namenodes
             .iter()
@@ -50,7 +50,7 @@ fn every_namenode_receives_registration_and_reports() {
                 Request::BlockReport { report } => Some(report.clone()),
                 _ => None,
             });
-        let report = last.expect("a full report");
+        let report = last.expect("a full report was received");
         assert_eq!(report.finalized.len(), 24, "one packed entry is 24 bytes");
         assert_eq!(report.acknowledged, Epoch(1));
     }
@@ -72,7 +72,7 @@ fn receiving_received_and_deleted_replicas_are_reported() {
     };
     let writer = scene
         .open(block(1, 1, 0), WriteStage::Create, &[0])
-        .expect("set up");
+        .expect("pipeline setup should succeed");
     reported("opened", 0, ChangeKind::Receiving);
     scene
         .send(writer, &content(1, 700), 0, FrameKind::Finish)
@@ -86,7 +86,9 @@ fn receiving_received_and_deleted_replicas_are_reported() {
         block: block(1, 1, 0),
         token: Default::default(),
     };
-    let refused = scene.call(0, request).expect_err("another pool");
+    let refused = scene
+        .call(0, request)
+        .expect_err("the block belongs to another pool");
     assert_eq!(
         refused.message,
         "block belongs to BP BP-other instead of BP BP-test"
@@ -104,7 +106,7 @@ fn only_commands_from_acknowledged_active_are_executed() {
     }
     // This epoch has not been acknowledged.
     scene.namenodes[0].queue_command("dn1", 2, 1, invalidate(1));
-    scene.until("the orders are out", |scene| {
+    scene.until("the commands are delivered", |scene| {
         !scene
             .namenodes
             .iter()
@@ -113,7 +115,7 @@ fn only_commands_from_acknowledged_active_are_executed() {
     scene.world.run_for(Duration::from_secs(2));
     assert!(scene.replica(0, 1).is_some());
     scene.namenodes[0].queue_command("dn1", 1, 1, invalidate(1));
-    scene.until("the active's order is done", |scene| {
+    scene.until("the active NameNode's command is executed", |scene| {
         scene.replica(0, 1).is_none()
     });
 }
@@ -133,7 +135,7 @@ fn report_omits_replicas_being_deleted() {
     scene.world.disk_of(scene.nodes[0]).set_slow(50_000);
     namenode.queue_command("dn1", 1, 1, invalidate(1));
     namenode.queue_command("dn1", 1, 2, Action::ReportNow);
-    scene.until("another report", |_| {
+    scene.until("another block report arrives", |_| {
         namenode.count("dn1", "BlockReport") > before
     });
     assert!(!namenode.reported("dn1", block(1, 1, 5_000), ChangeKind::Deleted));
@@ -143,7 +145,11 @@ fn report_omits_replicas_being_deleted() {
         Request::BlockReport { report } => ReportEntries::new(report.finalized.clone()),
         _ => None,
     });
-    let mut ids: Vec<u64> = listed.expect("a list").iter().map(|it| it.id.0).collect();
+    let mut ids: Vec<u64> = listed
+        .expect("the report lists replicas")
+        .iter()
+        .map(|it| it.id.0)
+        .collect();
     ids.sort_unstable();
     assert_eq!(ids, [2, 3]);
     let digested = latest.find_map(|request| match request {
@@ -168,7 +174,7 @@ fn deletions_in_one_command_share_flushes() {
     let before = disk.disk_counters().syncs;
     let blocks = (1..=REPLICAS).map(|id| block(id, 1, 0)).collect();
     scene.namenodes[0].queue_command("dn1", 1, 1, Action::Invalidate { blocks });
-    scene.until("all are told as deleted", |scene| {
+    scene.until("all replicas are reported as deleted", |scene| {
         (1..=REPLICAS)
             .all(|id| scene.namenodes[0].reported("dn1", block(id, 1, 5_000), ChangeKind::Deleted))
     });
@@ -180,7 +186,7 @@ fn deletions_in_one_command_share_flushes() {
     let reports = scene.namenodes[0].count("dn1", "BlockReport");
     scene.world.crash(scene.nodes[0], Crash::Power);
     scene.world.restart(scene.nodes[0]);
-    scene.until("it reports again", |scene| {
+    scene.until("the DataNode sends another block report", |scene| {
         scene.namenodes[0].count("dn1", "BlockReport") > reports
     });
     assert_eq!(scene.replicas(0), []);
@@ -210,7 +216,9 @@ fn storage_creation_is_retried_after_failure() {
         let disk = scene.world.disk_of(scene.nodes[0]);
         disk.fail_op(k, DiskFault::Eio);
         scene.namenodes[0].fail_next("VersionRequest", FaultClass::Retry);
-        scene.until("both are told of a storage", |scene| reported(scene, 1));
+        scene.until("both NameNodes learn of a storage", |scene| {
+            reported(scene, 1)
+        });
         assert_eq!(scene.world.status(scene.nodes[0]), Status::Up, "{k}");
         struck += usize::from(disk.forget_planned() == 0);
         let before: Vec<usize> = scene
@@ -220,7 +228,7 @@ fn storage_creation_is_retried_after_failure() {
             .collect();
         scene.world.crash(scene.nodes[0], Crash::Process);
         scene.world.restart(scene.nodes[0]);
-        scene.until("both storages are told to both", |scene| {
+        scene.until("both storages are reported to both NameNodes", |scene| {
             let counts = scene
                 .namenodes
                 .iter()
@@ -228,7 +236,10 @@ fn storage_creation_is_retried_after_failure() {
             counts.zip(&before).all(|(now, before)| now >= before + 2)
         });
     }
-    assert!(struck > 10, "{struck} of {operations}");
+    assert!(
+        struck > 10,
+        "only {struck} of {operations} faults were triggered"
+    );
 }
 
 /// The DataNode retries a NameNode from another cluster only occasionally, and keeps serving its
@@ -241,7 +252,7 @@ fn foreign_namenode_does_not_block_own_namenode() {
     };
     let scene = Scene::new(&plan);
     // The DataNode joins the cluster of whichever NameNode responds first.
-    scene.until("one serves", |scene| {
+    scene.until("one NameNode receives a block report", |scene| {
         let reports = |n: usize| scene.namenodes[n].count("dn1", "BlockReport");
         reports(0) + reports(1) > 0
     });
@@ -251,7 +262,11 @@ fn foreign_namenode_does_not_block_own_namenode() {
         .collect();
     assert_eq!(served.len(), 1);
     let other = &scene.namenodes[1 - served[0]];
-    assert_eq!(other.count("dn1", "VersionRequest"), 1, "not asked again");
+    assert_eq!(
+        other.count("dn1", "VersionRequest"),
+        1,
+        "the foreign NameNode should not be contacted again"
+    );
     assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
 }
 
@@ -270,12 +285,16 @@ fn datanode_waits_for_own_cluster_at_startup() {
     scene.world.restart(scene.nodes[0]);
     scene.world.run_for(Duration::from_secs(100));
     assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
-    let registration = namenode.registration("dn1").expect("it shows itself");
+    let registration = namenode
+        .registration("dn1")
+        .expect("the DataNode should identify itself");
     assert_eq!(registration.info.cluster_id, info("CID-a").cluster_id);
     assert_eq!(namenode.count("dn1", "Heartbeat"), 0);
     *namenode.info.borrow_mut() = info("CID-a");
     scene.world.run_for(REJECTION_BACKOFF);
-    scene.until("it reports", |_| namenode.count("dn1", "BlockReport") > 0);
+    scene.until("the DataNode sends a block report", |_| {
+        namenode.count("dn1", "BlockReport") > 0
+    });
     assert!(scene.read(0, 1).is_ok());
 }
 
@@ -297,7 +316,7 @@ fn rejected_datanode_recovers_once_accepted() {
     assert_eq!(reports(), reported);
     *scene.namenodes[0].info.borrow_mut() = info("CID-a");
     scene.world.run_for(REJECTION_BACKOFF);
-    scene.until("registered again", |_| reports() > reported);
+    scene.until("the DataNode registers again", |_| reports() > reported);
     assert!(scene.read(0, 1).is_ok());
     // The NameNode runs a different version, or the host is missing from its include list.
     for class in [FaultClass::IncorrectVersion, FaultClass::Forbidden] {
@@ -305,7 +324,9 @@ fn rejected_datanode_recovers_once_accepted() {
         scene.namenodes[0].fail_next("Register", class);
         scene.namenodes[0].queue_command("dn1", 0, 0, Action::Register);
         scene.world.run_for(REJECTION_BACKOFF);
-        scene.until("taken back", |_| registrations() == before + 2);
+        scene.until("the DataNode is accepted again", |_| {
+            registrations() == before + 2
+        });
         scene.world.run_for(Duration::from_secs(5));
         assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
         assert!(scene.read(0, 1).is_ok());
@@ -328,13 +349,15 @@ fn registration_response_from_other_namespace_is_rejected() {
         let namenode = &scene.namenodes[0];
         *namenode.registered_as.borrow_mut() = Some(other);
         namenode.queue_command("dn1", 0, 0, Action::Register);
-        scene.until("it asks", |_| namenode.count("dn1", "Register") == 2);
+        scene.until("the DataNode tries to register", |_| {
+            namenode.count("dn1", "Register") == 2
+        });
         let beats = namenode.count("dn1", "Heartbeat");
         scene.world.run_for(Duration::from_secs(20));
         assert_eq!(namenode.count("dn1", "Heartbeat"), beats);
         *namenode.registered_as.borrow_mut() = None;
         scene.world.run_for(REJECTION_BACKOFF);
-        scene.until("it is served again", |_| {
+        scene.until("heartbeats resume", |_| {
             namenode.count("dn1", "Heartbeat") > beats
         });
     }
@@ -362,11 +385,14 @@ fn register_command_from_standby_is_executed() {
     let standby = &scene.namenodes[1];
     standby.fail_next("Register", FaultClass::Retry);
     standby.queue_command("dn1", 0, 0, Action::Register);
-    scene.until("both phases again, and a full report", |_| {
-        standby.count("dn1", "VersionRequest") >= 2
-            && standby.count("dn1", "Register") >= 3
-            && standby.count("dn1", "BlockReport") >= 2
-    });
+    scene.until(
+        "the DataNode repeats both handshake phases and sends a full report",
+        |_| {
+            standby.count("dn1", "VersionRequest") >= 2
+                && standby.count("dn1", "Register") >= 3
+                && standby.count("dn1", "BlockReport") >= 2
+        },
+    );
     assert_eq!(scene.namenodes[0].count("dn1", "Register"), 1);
 }
 
@@ -380,7 +406,7 @@ fn deposed_namenode_is_ignored_after_power_failure() {
     // The old active NameNode does not know that it was deposed.
     *scene.namenodes[1].claim.borrow_mut() = claim(HaState::Active, 2, 8);
     scene.namenodes[1].queue_command("dn1", 2, 1, invalidate(1));
-    scene.until("the new active is obeyed", |scene| {
+    scene.until("the new active NameNode's command is executed", |scene| {
         scene.replica(0, 1).is_none()
     });
     *scene.namenodes[1].claim.borrow_mut() = claim(HaState::Standby, 0, 0);
@@ -388,7 +414,7 @@ fn deposed_namenode_is_ignored_after_power_failure() {
     *scene.namenodes[0].claim.borrow_mut() = claim(HaState::Active, 1, 1_000);
     scene.namenodes[0].queue_command("dn1", 1, 1, invalidate(2));
     scene.world.restart(scene.nodes[0]);
-    scene.until("the old order is out", |scene| {
+    scene.until("the deposed NameNode's command is delivered", |scene| {
         !scene.namenodes[0].has_queued_commands()
     });
     scene.world.run_for(Duration::from_secs(3));
@@ -424,18 +450,29 @@ fn corrupt_transfer_source_is_reported_to_every_namenode() {
         };
         queue_command(1);
         let bad = |namenode: &crate::scene::Namenode| namenode.count("dn1", "ReportBadBlocks");
-        scene.until("told to both", |_| bad(active) >= 1 && bad(standby) >= 1);
-        scene.until("the failed copy is told after the bad replica", |_| {
-            active.count("dn1", "TransferFailed") == 1
+        scene.until("the corrupt replica is reported to both NameNodes", |_| {
+            bad(active) >= 1 && bad(standby) >= 1
         });
+        scene.until(
+            "the failed transfer is reported after the corrupt replica",
+            |_| active.count("dn1", "TransferFailed") == 1,
+        );
         // The second transfer finds the same corruption. The response to this report is lost, so
         // the report is sent again.
         queue_command(2);
-        scene.until("told until it is taken", |_| bad(active) >= 3);
+        scene.until("the report is retried until it is accepted", |_| {
+            bad(active) >= 3
+        });
         scene.world.run_for(Duration::from_secs(20));
         assert_eq!(bad(active), 3);
-        assert!(bad(standby) <= 2, "once for each time it was found");
-        assert!(scene.replica(1, 1).is_none(), "no rotten copy");
+        assert!(
+            bad(standby) <= 2,
+            "the standby should get at most one report per detection"
+        );
+        assert!(
+            scene.replica(1, 1).is_none(),
+            "the corrupt replica should not be replicated"
+        );
         let received = active.received.borrow();
         let reported = received.iter().find_map(|(_, request)| match request {
             Request::ReportBadBlocks { blocks } => Some(blocks.clone()),
@@ -473,7 +510,7 @@ fn stale_replica_that_blocks_transfer_is_reported_again() {
         namenode.queue_command("dn1", 1, sequence, Action::Transfer { work });
     };
     copy(1);
-    scene.until("reported again", |_| reported() > 1);
+    scene.until("the stale replica is reported again", |_| reported() > 1);
     assert_eq!(scene.replica(1, 1).expect("kept").block, outdated);
     let blocks = vec![outdated];
     namenode.queue_command("dn2", 1, 1, Action::Invalidate { blocks });
@@ -493,13 +530,14 @@ fn dead_namenode_causes_no_delay_and_catches_up() {
     scene.world.crash(dead, Crash::Process);
     scene.put(block(1, 1, 0), &content(1, 5_000), &[0]);
     let finished = block(1, 1, 5_000);
-    scene.until("the other is told", |scene| {
+    scene.until("the replica is reported to the other NameNode", |scene| {
         scene.namenodes[0].reported("dn1", finished, ChangeKind::Received)
     });
     scene.world.restart(dead);
-    scene.until("told once it is back", |scene| {
-        scene.namenodes[1].reported("dn1", finished, ChangeKind::Received)
-    });
+    scene.until(
+        "the replica is reported to the restarted NameNode",
+        |scene| scene.namenodes[1].reported("dn1", finished, ChangeKind::Received),
+    );
 }
 
 /// Replaces NameNode 2 with NameNode 3 at runtime. Reloading the same list has no effect, and an
@@ -521,17 +559,21 @@ fn namenode_can_be_replaced_at_runtime() {
     scene.world.crash(scene.nodes[0], Crash::Process);
     scene.world.restart(scene.nodes[0]);
     let reports = |n: usize| scene.namenodes[n].count("dn1", "BlockReport");
-    scene.until("both have a report", |_| reports(0) > 0 && reports(1) > 0);
+    scene.until("both NameNodes receive a block report", |_| {
+        reports(0) > 0 && reports(1) > 0
+    });
     assert_eq!(scene.namenodes[2].count("dn1", "Register"), 0);
     *scene.list.borrow_mut() = vec![everyone[0].clone(), everyone[2].clone()];
     for _ in 0..2 {
         let answer = scene.administer(0, admin::Request::RefreshNamenodes);
         assert_eq!(answer.map(|answer| answer.name()), Ok("Done"));
     }
-    scene.until("the new one has a report", |_| reports(2) > 0);
+    scene.until("the new NameNode receives a block report", |_| {
+        reports(2) > 0
+    });
     scene.put(block(1, 1, 0), &content(1, 700), &[0]);
     for n in [0, 2] {
-        scene.until("changes are told", |scene| {
+        scene.until("the new replica is reported", |scene| {
             scene.namenodes[n].reported("dn1", block(1, 1, 700), ChangeKind::Received)
         });
     }
@@ -543,7 +585,9 @@ fn namenode_can_be_replaced_at_runtime() {
     assert_eq!(scene.namenodes[2].count("dn1", "Register"), 1);
     scene.list.borrow_mut().clear();
     let refused = scene.administer(0, admin::Request::RefreshNamenodes);
-    let message = refused.expect_err("an empty list").message;
+    let message = refused
+        .expect_err("an empty list should be rejected")
+        .message;
     assert!(
         message.starts_with("must pass at least one NameNode"),
         "{message}"

@@ -17,12 +17,12 @@ fn gs(stamp: u64) -> GenerationStamp {
 #[track_caller]
 fn assert_finalized(scene: &Scene, nodes: &[usize], id: u64, stamp: u64, data: &[u8]) {
     for node in nodes {
-        let replica = scene.replica(*node, id).expect("a replica");
+        let replica = scene.replica(*node, id).expect("the replica should exist");
         assert_eq!(replica.block, block(id, stamp, data.len() as u64));
         assert_eq!(replica.state, ReplicaState::Finalized);
         assert!(
             scene.read(*node, id).is_ok_and(|bytes| bytes == data),
-            "dn{} differs",
+            "dn{} has the wrong contents",
             node + 1
         );
     }
@@ -45,7 +45,7 @@ fn append_continues_from_unaligned_tail() {
         let stage = WriteStage::Append { old: gs(1) };
         let writer = scene
             .open(block(1, 2, length as u64), stage, &[0, 1])
-            .expect("set up");
+            .expect("pipeline setup should succeed");
         assert_eq!(
             scene.replica(0, 1).expect("here").state,
             ReplicaState::Rbw,
@@ -59,7 +59,7 @@ fn append_continues_from_unaligned_tail() {
                 scene
                     .read(node, 1)
                     .is_ok_and(|bytes| bytes == data[..length + more / 2]),
-                "flushed bytes are seen"
+                "flushed bytes should be visible"
             );
         }
         scene
@@ -67,15 +67,18 @@ fn append_continues_from_unaligned_tail() {
             .map(|_| ())
             .expect("written");
         assert_finalized(&scene, &[0, 1], 1, 2, &data);
-        scene.until("told with the new stamp", |scene| {
-            ["dn1", "dn2"].iter().all(|node| {
-                scene.namenodes[0].reported(
-                    node,
-                    block(1, 2, data.len() as u64),
-                    ChangeKind::Received,
-                )
-            })
-        });
+        scene.until(
+            "the replicas are reported with the new generation stamp",
+            |scene| {
+                ["dn1", "dn2"].iter().all(|node| {
+                    scene.namenodes[0].reported(
+                        node,
+                        block(1, 2, data.len() as u64),
+                        ChangeKind::Received,
+                    )
+                })
+            },
+        );
         // Repeating the setup is rejected as stale and has no effect.
         let again = scene.open(block(1, 2, length as u64), stage, &[0, 1]);
         assert_eq!(
@@ -96,7 +99,7 @@ fn partially_set_up_append_is_recovered() {
     let stage = |old| WriteStage::Append { old: gs(old) };
     let first = scene
         .open(block(1, 2, 1_000), stage(1), &[0])
-        .expect("set up");
+        .expect("pipeline setup should succeed");
     let plain = scene.open(block(1, 3, 1_000), stage(1), &[0, 1]);
     assert_eq!(
         plain.err().map(|fault| fault.class),
@@ -105,10 +108,10 @@ fn partially_set_up_append_is_recovered() {
     let recovery = WriteStage::AppendRecovery { old: gs(1) };
     let writer = scene
         .open(block(1, 4, 1_000), recovery, &[0, 1])
-        .expect("set up again");
+        .expect("append recovery should succeed");
     assert!(
         scene.send(first, &data, 1_000, FrameKind::Finish).is_err(),
-        "the first writer is stopped"
+        "the first writer should be stopped"
     );
     scene
         .send(writer, &data, 1_000, FrameKind::Finish)
@@ -157,7 +160,7 @@ fn failed_close_is_recovered() {
         length: 3_000,
     };
     let refused = scene.open(block(1, 3, 3_000), lost, &[0, 1]);
-    assert!(refused.is_err(), "the node behind is gone");
+    assert!(refused.is_err(), "the downstream node is down");
 }
 
 /// Returns what a reader sees on the first node while that node has bytes that the next node has
@@ -169,7 +172,7 @@ fn read_while_downstream_is_paused(data: &[u8]) -> Vec<u8> {
     let pushed = scene.push(writer, data, 3_000, FrameKind::Flush);
     let _writer = pushed.expect("sent");
     scene.world.run_for(Duration::from_secs(1));
-    scene.read(0, 1).expect("it can be read")
+    scene.read(0, 1).expect("the replica should be readable")
 }
 
 /// Bytes that only the first node has would be lost if it died, so readers must only see bytes that
@@ -199,7 +202,7 @@ fn replacement_node_receives_replica_and_joins_pipeline() {
         let data = content(9, end);
         let writer = scene
             .open(block(1, 1, 0), WriteStage::Create, &[0, 1])
-            .expect("set up");
+            .expect("pipeline setup should succeed");
         let writer = if flushed > 0 {
             scene
                 .send(writer, &data[..flushed], 0, FrameKind::Flush)
@@ -221,7 +224,7 @@ fn replacement_node_receives_replica_and_joins_pipeline() {
         };
         let writer = scene
             .open(block(1, 2, flushed as u64), stage, &[0, 2])
-            .expect("the pipeline goes on");
+            .expect("pipeline recovery should succeed");
         scene
             .send(writer, &data, flushed / 2, FrameKind::Finish)
             .map(|_| ())
@@ -237,11 +240,13 @@ fn node_joins_append_with_existing_replica() {
     let scene = Scene::ready(&Plan::new(2));
     let data = content(9, 6_000);
     scene.put(block(1, 1, 0), &data[..5_001], &[0, 1]);
-    scene.copy(0, block(1, 1, 5_001), 1).expect("it is there");
+    scene
+        .copy(0, block(1, 1, 5_001), 1)
+        .expect("the existing replica should be accepted");
     let stage = WriteStage::AppendRecovery { old: gs(1) };
     let writer = scene
         .open(block(1, 2, 5_001), stage, &[0, 1])
-        .expect("set up");
+        .expect("pipeline setup should succeed");
     scene
         .send(writer, &data, 5_001, FrameKind::Finish)
         .map(|_| ())
@@ -263,16 +268,16 @@ fn node_joins_after_partially_failed_recovery() {
         acked: 5_001,
     };
     let half = scene.open(block(1, 2, 5_001), stage, &[0, 1]);
-    assert!(half.is_err(), "the node behind is gone");
+    assert!(half.is_err(), "the downstream node is down");
     assert_eq!(
         scene.replica(0, 1).expect("here").block,
         block(1, 2, 5_001),
-        "raised already"
+        "the generation stamp should already be bumped"
     );
     scene.copy(0, block(1, 1, 5_001), 2).expect("copied");
     let writer = scene
         .open(block(1, 3, 5_001), stage, &[0, 2])
-        .expect("the pipeline goes on");
+        .expect("pipeline recovery should succeed");
     scene
         .send(writer, &data, 5_001, FrameKind::Finish)
         .map(|_| ())
@@ -301,7 +306,7 @@ fn restarted_node_rejoins_its_pipeline() {
         .expect("flushed");
     drop(writer);
     scene.world.restart(scene.nodes[1]);
-    scene.until("registered again", |scene| {
+    scene.until("the DataNode registers again", |scene| {
         scene.namenodes[0].count("dn2", "BlockReport") >= 2
     });
     let outdated = scene.replica(1, 1).expect("kept");
@@ -309,7 +314,7 @@ fn restarted_node_rejoins_its_pipeline() {
     scene.copy(0, block(1, 2, 7_000), 1).expect("copied");
     let writer = scene
         .open(block(1, 3, 7_000), streaming(2, 7_000), &[0, 1])
-        .expect("the pipeline goes on");
+        .expect("pipeline recovery should succeed");
     scene
         .send(writer, &data, 7_000, FrameKind::Finish)
         .map(|_| ())
@@ -340,7 +345,7 @@ fn stalled_last_node_is_blamed() {
         let scene = Scene::ready(&plan);
         let writer = scene
             .open(block(1, 1, 0), WriteStage::Create, &[0, 1, 2])
-            .expect("set up");
+            .expect("pipeline setup should succeed");
         scene.world.pause(scene.nodes[2]);
         assert_eq!(scene.send_until_broken(writer), Ok(Some(2)), "seed {seed}");
     }
@@ -369,7 +374,7 @@ fn frame_with_overflowing_offset_is_rejected() {
     let scene = Scene::ready(&Plan::new(1));
     let writer = scene
         .open(block(1, 1, 0), WriteStage::Create, &[0])
-        .expect("set up");
+        .expect("pipeline setup should succeed");
     let refused = scene.send_at(writer, u64::MAX - 3, &content(1, 100));
     assert_eq!(
         refused.err().map(|fault| fault.class),
@@ -409,7 +414,7 @@ fn interrupted_transfer_leaves_no_replica() {
             targets: scene.targets(&[1]),
         }];
         scene.namenodes[0].queue_command("dn1", 1, 1, Action::Transfer { work });
-        scene.until("some of it is on the disk", |_| {
+        scene.until("part of the replica is on disk", |_| {
             let files = disk(1).files();
             files.iter().any(|(path, _)| path.ends_with("blk_1"))
         });
@@ -417,7 +422,9 @@ fn interrupted_transfer_leaves_no_replica() {
         assert_eq!(partial.state, ReplicaState::Temporary);
         disk(1).set_slow(slow);
         scene.world.crash(scene.nodes[0], Crash::Process);
-        scene.until("it is removed", |scene| scene.replicas(1).is_empty());
+        scene.until("the partial replica is removed", |scene| {
+            scene.replicas(1).is_empty()
+        });
         disk(1).set_slow(1);
         scene.copy(2, whole, 1).expect("copied");
     }

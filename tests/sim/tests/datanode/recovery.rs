@@ -72,7 +72,7 @@ fn committed(scene: &Scene, namenode: usize) -> Commit {
 #[track_caller]
 fn recovered(scene: &Scene, nodes: &[usize], stamp: u64, data: &[u8]) {
     for node in nodes {
-        let replica = scene.replica(*node, ID).expect("a replica");
+        let replica = scene.replica(*node, ID).expect("the replica should exist");
         assert_eq!(replica.block, block(ID, stamp, data.len() as u64));
         assert_eq!(replica.state, ReplicaState::Finalized);
         assert!(scene.read(*node, ID).is_ok_and(|bytes| bytes == data));
@@ -97,7 +97,7 @@ fn recovery_synchronizes_open_replicas_and_stops_writer() {
         assert_eq!(commit.nodes.len(), 3);
         recovered(&scene, &[0, 1, 2], 9, &data);
         let sent = scene.send(writer, &content(4, length + 600), length, FrameKind::Finish);
-        assert!(sent.is_err(), "the writer's replica is frozen");
+        assert!(sent.is_err(), "the frozen replica should reject the writer");
         recovered(&scene, &[0, 1, 2], 9, &data);
     }
 }
@@ -130,7 +130,7 @@ fn restarted_replicas_are_used_only_if_none_is_open() {
             scene.world.restart(scene.nodes[*node]);
         }
         drop(writer);
-        scene.until("registered again", |scene| {
+        scene.until("the restarted DataNodes register again", |scene| {
             restarted.iter().all(|node| {
                 scene.namenodes[0].count(&format!("dn{}", node + 1), "BlockReport") >= 2
             })
@@ -166,7 +166,7 @@ fn preempted_recovery_commits_nothing() {
     };
     let action = Action::RecoverBlock { work: vec![work] };
     scene.namenodes[0].queue_command("dn2", 1, 1, action);
-    scene.until("frozen for that one", |scene| {
+    scene.until("the replica is frozen for the other recovery", |scene| {
         scene.replica(1, ID).expect("here").state == ReplicaState::Rur
     });
     recover(&scene, 0, 1, 9, None);
@@ -183,7 +183,7 @@ fn recovery_drops_empty_block() {
     let scene = Scene::ready(&Plan::new(2));
     let _writer = scene
         .open(block(ID, 1, 0), WriteStage::Create, &[0, 1])
-        .expect("set up");
+        .expect("pipeline setup should succeed");
     recover(&scene, 0, 1, 9, None);
     let commit = committed(&scene, 0);
     assert!(commit.delete && commit.length == 0 && commit.nodes.is_empty());
@@ -212,7 +212,7 @@ fn recovery_commits_to_new_active_after_failover() {
     // The paused node makes the recovery wait for its timeout, which leaves time for a failover.
     scene.world.pause(scene.nodes[1]);
     recover(&scene, 0, 1, 9, None);
-    scene.until("the recovery runs", |scene| {
+    scene.until("the recovery is running", |scene| {
         scene.replica(0, ID).expect("here").state == ReplicaState::Rur
     });
     *scene.namenodes[0].claim.borrow_mut() = claim(HaState::Standby, 0, 0);

@@ -49,7 +49,7 @@ fn corrupt_replicas(scene: &Scene) -> [BlockId; 2] {
 fn scanner_reports_corruption_to_every_namenode() {
     let scene = Scene::ready(&plan());
     let corrupt_replicas = corrupt_replicas(&scene);
-    scene.until("both are told", |scene| {
+    scene.until("both NameNodes learn of the corrupt replicas", |scene| {
         (0..2).all(|namenode| {
             corrupt_replicas
                 .iter()
@@ -96,7 +96,7 @@ fn replica_is_scanned_immediately_after_failed_read() {
         (replica.file_offset / 4096 - 1) * 4096 * 8
     ));
     assert!(scene.read(0, 2).is_err());
-    scene.until("it is told", |scene| {
+    scene.until("the corrupt replica is reported", |scene| {
         reported_corrupt(scene, 0) == [corrupt_replicas[0]]
     });
 }
@@ -112,7 +112,7 @@ fn verify_reports_only_corrupt_replicas() {
     let [corrupt_replicas, _] = corrupt_replicas(&scene);
     let blocks = vec![block(1, 1, 5_000), block(2, 1, 5_000)];
     scene.namenodes[0].queue_command("dn1", 1, 1, Action::Verify { blocks });
-    scene.until("it is told", |scene| {
+    scene.until("the corrupt replica is reported", |scene| {
         reported_corrupt(scene, 0) == [corrupt_replicas]
     });
     scene.world.run_for(Duration::from_secs(60));
@@ -153,7 +153,7 @@ fn scanner_resumes_after_restart() {
     reported.dedup();
     assert!(
         reported.len() >= 28,
-        "only {} of 30 were read",
+        "only {} of 30 replicas were scanned",
         reported.len()
     );
 }

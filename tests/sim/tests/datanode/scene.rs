@@ -112,7 +112,7 @@ impl Namenode {
     }
 
     pub(crate) fn fail_next(&self, request: &'static str, class: FaultClass) {
-        let fault = Fault::new(class, "by the test");
+        let fault = Fault::new(class, "injected by the test");
         self.faults.borrow_mut().push_back((request, fault));
     }
 
@@ -418,7 +418,7 @@ impl Scene {
     /// their first reports.
     pub(crate) fn ready(plan: &Plan) -> Self {
         let scene = Self::new(plan);
-        scene.until("all DataNodes registered and reported", |scene| {
+        scene.until("all DataNodes have registered and reported", |scene| {
             scene.namenodes.iter().all(|namenode| {
                 (1..=plan.datanodes)
                     .all(|n| namenode.count(&format!("dn{n}"), "BlockReport") >= plan.dirs)
@@ -431,14 +431,14 @@ impl Scene {
     pub(crate) fn until(&self, what: &str, done: impl Fn(&Self) -> bool) {
         assert!(
             self.world.run_until(TIMEOUT, || done(self)),
-            "not within {TIMEOUT:?}: {what}"
+            "timed out after {TIMEOUT:?} waiting until: {what}"
         );
     }
 
     /// Waits for a DataNode to exit. Returns its exit code and final message.
     #[track_caller]
     pub(crate) fn exit(&self, index: usize) -> (i32, String) {
-        self.until("the DataNode ends", |scene| {
+        self.until("the DataNode exits", |scene| {
             matches!(
                 scene.world.status(scene.nodes[index]),
                 Status::Exited { .. }
@@ -484,7 +484,10 @@ impl Scene {
             let deadline = env.now().after_ms(TIMEOUT.as_millis() as u64);
             match select(pin!(task), pin!(env.sleep_until(deadline))).await {
                 Either::Left((answer, _)) => answer,
-                Either::Right(_) => Err(Fault::new(FaultClass::Retry, "no answer")),
+                Either::Right(_) => Err(Fault::new(
+                    FaultClass::Retry,
+                    "timed out waiting for a response",
+                )),
             }
         })
     }
@@ -603,7 +606,7 @@ impl Scene {
             loop {
                 let ack = writer.acks.next().await;
                 let ack = ack.map_err(|error| lost(error.to_string()))?;
-                let ack = ack.ok_or_else(|| lost("no node is blamed".into()))?;
+                let ack = ack.ok_or_else(|| lost("no node was blamed".into()))?;
                 if ack.fault.is_some() {
                     return Ok(ack.bad_node);
                 }
@@ -637,7 +640,12 @@ impl Scene {
         then: FrameKind,
     ) -> Writer {
         let writer = self.open(block, WriteStage::Create, pipeline);
-        let sent = self.send(writer.expect("set up"), data, 0, then);
+        let sent = self.send(
+            writer.expect("pipeline setup should succeed"),
+            data,
+            0,
+            then,
+        );
         sent.unwrap_or_else(|fault| panic!("{then:?}: {fault}"))
     }
 
@@ -743,7 +751,7 @@ impl Scene {
                     .next()
                     .await
                     .map_err(|error| Fault::new(FaultClass::Retry, error.to_string()))?
-                    .ok_or_else(|| Fault::new(FaultClass::Retry, "ended early"))?;
+                    .ok_or_else(|| Fault::new(FaultClass::Retry, "the stream ended early"))?;
                 match frame.head.kind {
                     FrameKind::Data => {
                         let data = frame.payload.concat();
@@ -752,13 +760,14 @@ impl Scene {
                             .flat_map(|chunk| crc32c(chunk).to_le_bytes())
                             .collect();
                         if found != frame.aux {
-                            return Err(Fault::new(FaultClass::Corrupt, "bad chunk"));
+                            return Err(Fault::new(FaultClass::Corrupt, "checksum mismatch"));
                         }
                         bytes.extend_from_slice(&data);
                     }
                     FrameKind::Finish => return Ok(bytes),
                     FrameKind::Abort => {
-                        return Err(decode(frame.aux, frames.version()).expect("a fault"));
+                        return Err(decode(frame.aux, frames.version())
+                            .expect("an abort frame carries a fault"));
                     }
                     other => panic!("{other:?}"),
                 }
@@ -832,7 +841,7 @@ impl Writer {
                 .next()
                 .await
                 .map_err(|error| Fault::new(FaultClass::Retry, error.to_string()))?
-                .ok_or_else(|| Fault::new(FaultClass::Retry, "the pipeline ended the stream"))?;
+                .ok_or_else(|| Fault::new(FaultClass::Retry, "the pipeline closed the stream"))?;
             if let Some(fault) = ack.fault {
                 return Err(fault);
             }

@@ -64,14 +64,14 @@ const CLIENT_OPERATIONS: [(&str, Access, Operation); 8] = [
             token,
         })
     }),
-    ("copy for a pipeline", write(0), |scene| {
+    ("pipeline transfer", write(0), |scene| {
         scene.copy(0, block(1, 1, LENGTH), 1).map(drop)
     }),
     ("create", write(1), |scene| {
         let stage = WriteStage::Create;
         scene.open(block(1, 1, 0), stage, &[2]).map(drop)
     }),
-    ("close again", write(2), |scene| {
+    ("close recovery", write(2), |scene| {
         let (old, length) = (GenerationStamp(1), LENGTH);
         let stage = WriteStage::CloseRecovery { old, length };
         scene.open(block(1, 2, LENGTH), stage, &[0]).map(drop)
@@ -85,7 +85,7 @@ const CLIENT_OPERATIONS: [(&str, Access, Operation); 8] = [
 
 /// Operations that are restricted to a single role, regardless of the token.
 const INTERNAL_OPERATIONS: [(&str, Role, Operation); 6] = [
-    ("begin of a recovery", Role::Datanode, |scene| {
+    ("start of replica recovery", Role::Datanode, |scene| {
         let request = Request::InitReplicaRecovery {
             pool: pool(),
             block: block(1, 1, LENGTH),
@@ -93,7 +93,7 @@ const INTERNAL_OPERATIONS: [(&str, Role, Operation); 6] = [
         };
         scene.call(0, request).map(drop)
     }),
-    ("end of a recovery", Role::Datanode, |scene| {
+    ("end of replica recovery", Role::Datanode, |scene| {
         let request = Request::UpdateReplica {
             pool: pool(),
             block: block(1, 1, LENGTH),
@@ -106,16 +106,16 @@ const INTERNAL_OPERATIONS: [(&str, Role, Operation); 6] = [
     ("copy", Role::Datanode, |scene| {
         scene.open(block(1, 2, 0), WriteStage::Copy, &[0]).map(drop)
     }),
-    ("copy for a pipeline", Role::Datanode, |scene| {
+    ("pipeline transfer", Role::Datanode, |scene| {
         let stage = WriteStage::TransferRbw;
         scene.open(block(1, 2, 0), stage, &[0]).map(drop)
     }),
-    ("copy for the balancer", Role::Datanode, |scene| {
+    ("balancer transfer", Role::Datanode, |scene| {
         let delete_hint = DatanodeUuid(0);
         let stage = WriteStage::Replace { delete_hint };
         scene.open(block(1, 2, 0), stage, &[0]).map(drop)
     }),
-    ("order of the balancer", Role::Admin, |scene| {
+    ("balancer command", Role::Admin, |scene| {
         let request = Request::ReplaceBlock {
             pool: pool(),
             block: block(1, 1, LENGTH),
@@ -138,15 +138,15 @@ fn refused(scene: &Scene, operation: &str, attempt: Operation) -> Fault {
     let fault = outcome.expect_err(operation);
     let caller = scene.world.name(scene.client);
     let mut lines = log.lines();
-    let is_reported = lines.any(|line| line.contains("refused") && line.contains(&caller));
-    assert!(is_reported, "{caller} at {operation}: {log}");
+    let is_reported = lines.any(|line| line.contains("rejected") && line.contains(&caller));
+    assert!(is_reported, "{caller} attempting {operation}: {log}");
     fault
 }
 
 /// Makes all subsequent requests with a certificate for `role`.
 fn switch_role(scene: &mut Scene, role: Role) {
     let number = (1..).zip(Role::ALL).find(|(_, known)| *known == role);
-    let number = number.expect("all are listed").0;
+    let number = number.expect("every role is listed").0;
     let address = SocketAddr::from(([10, 0, 9, number], 40_000));
     let idle = |_| -> Task { Box::pin(std::future::pending()) };
     let name = format!("a-{role}");
@@ -169,7 +169,7 @@ fn scene(keys: Vec<BlockKey>, token: &BlockToken) -> Scene {
     });
     let namenode = &scene.namenodes[0];
     *namenode.keys.borrow_mut() = keys;
-    scene.until("all DataNodes registered and reported", |scene| {
+    scene.until("all DataNodes have registered and reported", |scene| {
         let namenode = &scene.namenodes[0];
         (1..=3).all(|n| namenode.count(&format!("dn{n}"), "BlockReport") > 0)
     });
@@ -187,7 +187,7 @@ fn every_operation_requires_valid_token() {
     let right = create_token(&namenode, 3, &["dn1", "dn3"]);
     let reading = sign(&namenode, "alice", 1, Access::Read);
     let mut forged = right.bytes.to_vec();
-    *forged.last_mut().expect("it is long") ^= 1;
+    *forged.last_mut().expect("the token is not empty") ^= 1;
     let forged = BlockToken {
         bytes: forged.into(),
     };
@@ -198,11 +198,11 @@ fn every_operation_requires_valid_token() {
         ("is for blk_2", sign(&namenode, "alice", 2, write(3)), None),
         ("is for user bob", sign(&namenode, "bob", 1, write(3)), None),
         ("expired", sign(&earlier, "alice", 1, write(3)), None),
-        ("unknown here", sign(&stranger, "alice", 1, write(3)), None),
+        ("unknown key", sign(&stranger, "alice", 1, write(3)), None),
         ("is forged", forged, None),
-        ("is for reading only", reading.clone(), Some(Access::Read)),
+        ("is read-only", reading.clone(), Some(Access::Read)),
         (
-            "is for generation stamps up to 0",
+            "is only valid for generation stamps up to 0",
             sign(&namenode, "alice", 1, write(0)),
             Some(write(0)),
         ),
@@ -256,7 +256,7 @@ fn certificate_without_token_grants_no_block_access() {
             let fault = refused(&scene, operation, attempt);
             // A JournalNode is not allowed to talk to a DataNode at all.
             let is_refused = fault.class == FaultClass::InvalidToken || role == Role::Journalnode;
-            assert!(is_refused, "{role} at {operation}: {fault}");
+            assert!(is_refused, "{role} attempting {operation}: {fault}");
         }
     }
     assert_eq!(scene.replicas(0), before);
@@ -275,7 +275,7 @@ fn used_token_cannot_modify_closed_replica() {
     let attack = |closed_under| {
         *scene.token.borrow_mut() = sign(1);
         let seen = || {
-            let replica = scene.replica(0, 1).expect("it is there");
+            let replica = scene.replica(0, 1).expect("the replica should exist");
             (replica.block, replica.state)
         };
         let before = seen();
@@ -301,7 +301,7 @@ fn used_token_cannot_modify_closed_replica() {
     *scene.token.borrow_mut() = sign(2);
     let old = GenerationStamp(1);
     let writer = scene.open(block(1, 2, length), WriteStage::Append { old }, &[0]);
-    let writer = writer.expect("set up");
+    let writer = writer.expect("pipeline setup should succeed");
     let written = scene.send(writer, &all, length as usize, FrameKind::Finish);
     drop(written.expect("written"));
     attack(2);
@@ -324,15 +324,15 @@ fn used_token_cannot_create_another_replica() {
         let fault = outcome.expect_err(reason);
         assert_eq!(fault.class, FaultClass::InvalidToken, "{fault}");
         assert!(fault.message.contains(reason), "{fault}");
-        assert!(log.contains("refused"), "{log}");
+        assert!(log.contains("rejected"), "{log}");
     };
-    refused(2, "creates no replica here");
+    refused(2, "does not allow creating a replica on this DataNode");
     let delete = Action::Invalidate {
         blocks: vec![block(1, 1, LENGTH)],
     };
     scene.namenodes[0].queue_command("dn1", 1, 1, delete);
     scene.until("deleted", |scene| scene.replicas(0).is_empty());
-    refused(0, "was used already");
+    refused(0, "has already been used");
     let renew_keys = || {
         let now = Tick::from_ms(scene.world.now().as_millis() as u64);
         *scene.namenodes[0].keys.borrow_mut() = namenode.keys(now);
@@ -341,7 +341,7 @@ fn used_token_cannot_create_another_replica() {
     scene.world.crash(scene.nodes[0], Crash::Process);
     renew_keys();
     scene.world.restart(scene.nodes[0]);
-    scene.until("it is back", |scene| {
+    scene.until("the DataNode registers again", |scene| {
         scene.namenodes[0].count("dn1", "Register") > 1
     });
     refused(0, "too old");
@@ -349,7 +349,7 @@ fn used_token_cannot_create_another_replica() {
     renew_keys();
     let beats = || scene.namenodes[0].count("dn2", "Heartbeat");
     let before = beats();
-    scene.until("dn2 knows how old the key is", |_| beats() > before + 1);
+    scene.until("dn2 learns the age of the key", |_| beats() > before + 1);
     refused(1, "too old");
     assert!((0..3).all(|datanode| scene.replicas(datanode).is_empty()));
 }
@@ -367,7 +367,7 @@ fn internal_operations_are_restricted_to_one_role() {
             let fault = refused(&scene, operation, attempt);
             // A JournalNode is not allowed to talk to a DataNode at all.
             let is_refused = fault.class == FaultClass::Forbidden || role == Role::Journalnode;
-            assert!(is_refused, "{role} at {operation}: {fault}");
+            assert!(is_refused, "{role} attempting {operation}: {fault}");
         }
     }
     assert_eq!(scene.replicas(0), before);
@@ -386,8 +386,8 @@ fn failed_setup_is_retried_with_new_generation_stamp() {
         scene.open(block(2, stamp, 0), WriteStage::Create, nodes)
     };
     // The first attempt reached only one node.
-    drop(create(1, &[0]).expect("set up"));
-    let writer = create(2, &[0, 2]).expect("set up again");
+    drop(create(1, &[0]).expect("pipeline setup should succeed"));
+    let writer = create(2, &[0, 2]).expect("the second setup should succeed");
     let data = content(2, 1000);
     let writer = scene.send(writer, &data, 0, FrameKind::Flush);
     drop(writer.expect("acknowledged"));
@@ -395,7 +395,7 @@ fn failed_setup_is_retried_with_new_generation_stamp() {
     let fault = create(3, &[0]).map(drop).expect_err("refused");
     assert_eq!(fault.class, FaultClass::InvalidToken, "{fault}");
     for node in [0, 2] {
-        let replica = scene.replica(node, 2).expect("it is there");
+        let replica = scene.replica(node, 2).expect("the replica should exist");
         assert_eq!(replica.block, block(2, 2, 1000));
     }
 }

@@ -22,7 +22,7 @@ fn set_aside() -> Scene {
         upgrade: UPGRADE,
     };
     scene.namenodes[0].queue_command("dn1", 1, 1, action);
-    scene.until("both are told as deleted", |scene| {
+    scene.until("both replicas are reported as deleted", |scene| {
         let namenode = &scene.namenodes[0];
         let is_reported = |block| namenode.reported("dn1", block, ChangeKind::Deleted);
         blocks.iter().copied().all(is_reported)
@@ -41,7 +41,7 @@ fn kept(scene: &Scene) -> Vec<TxId> {
             Request::Heartbeat { heartbeat } => Some(heartbeat.set_aside.clone()),
             _ => None,
         });
-    last.expect("heartbeats come all the time")
+    last.expect("a heartbeat was received")
 }
 
 /// Makes all NameNodes report that the upgrade was rolled back.
@@ -59,7 +59,7 @@ fn restart(scene: &Scene) {
     let before = scene.namenodes[0].count("dn1", "BlockReport");
     scene.world.crash(scene.nodes[0], Crash::Power);
     scene.world.restart(scene.nodes[0]);
-    scene.until("it reports again", |scene| {
+    scene.until("the DataNode sends another block report", |scene| {
         scene.namenodes[0].count("dn1", "BlockReport") > before
     });
 }
@@ -69,34 +69,40 @@ fn rollback_restores_replicas_from_trash() {
     for is_restarted in [true, false] {
         let scene = set_aside();
         restart(&scene);
-        assert_eq!(scene.replicas(0), [], "not by themselves");
+        assert_eq!(
+            scene.replicas(0),
+            [],
+            "a restart alone should not restore the replicas"
+        );
         roll_back(&scene);
         if is_restarted {
             restart(&scene);
         } else {
             scene.namenodes[0].queue_command("dn1", 1, 2, Action::Register);
         }
-        scene.until("they are there again", |scene| {
+        scene.until("the replicas are restored", |scene| {
             scene.replicas(0).len() == LENGTHS.len()
         });
         for (id, length) in (1..).zip(LENGTHS) {
             assert_eq!(scene.read(0, id), Ok(content(id, length)));
         }
-        scene.until("nothing is kept any more", |scene| kept(scene).is_empty());
+        scene.until("the trash is empty", |scene| kept(scene).is_empty());
     }
 }
 
 #[test]
 fn emptied_trash_is_not_restored() {
     let scene = set_aside();
-    scene.until("it says so", |scene| kept(scene) == [UPGRADE]);
+    scene.until("the heartbeat reports the trash", |scene| {
+        kept(scene) == [UPGRADE]
+    });
     let empty = Action::EmptyTrash { upgrade: UPGRADE };
     scene.namenodes[0].queue_command("dn1", 1, 2, empty);
-    scene.until("nothing is kept any more", |scene| kept(scene).is_empty());
+    scene.until("the trash is empty", |scene| kept(scene).is_empty());
     roll_back(&scene);
     let before = scene.namenodes[0].count("dn1", "Register");
     scene.namenodes[0].queue_command("dn1", 1, 3, Action::Register);
-    scene.until("it registers again", |scene| {
+    scene.until("the DataNode registers again", |scene| {
         scene.namenodes[0].count("dn1", "Register") > before
     });
     assert_eq!(scene.replicas(0), []);

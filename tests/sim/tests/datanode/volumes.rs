@@ -24,10 +24,13 @@ fn fail_a_write(scene: &Scene, id: u64) {
     let disk = scene.world.disk_of(scene.nodes[0]);
     let writer = scene
         .open(block(id, 1, 0), WriteStage::Create, &[0])
-        .expect("set up");
+        .expect("pipeline setup should succeed");
     disk.set_rates(FAILING);
     let sent = scene.send(writer, &content(id, 5_000), 0, FrameKind::Sync);
-    assert!(sent.is_err(), "nothing is acknowledged on a failed disk");
+    assert!(
+        sent.is_err(),
+        "a write to a failed disk must not be acknowledged"
+    );
     disk.set_rates(FaultRates::default());
 }
 
@@ -85,10 +88,10 @@ fn other_volume_keeps_serving_after_tolerated_failure() {
     }
     fail_a_write(&scene, 3);
     scene.until(
-        "the failure is told",
+        "the failure is reported",
         |scene| matches!(&reported_errors(scene, 0)[..], [error] if error.starts_with("volume ")),
     );
-    scene.until("the heartbeat says so", |scene| {
+    scene.until("the heartbeat reports the failed volume", |scene| {
         let received = scene.namenodes[0].received.borrow();
         let (_, last) = received.last().expect("something");
         matches!(last, Request::Heartbeat { heartbeat }
@@ -101,7 +104,7 @@ fn other_volume_keeps_serving_after_tolerated_failure() {
         .into_iter()
         .filter(|id| scene.read(0, *id).is_ok_and(|bytes| bytes == data))
         .collect();
-    assert_eq!(left.len(), 1, "one volume each");
+    assert_eq!(left.len(), 1, "each volume should have held one replica");
     scene.put(block(4, 1, 0), &data, &[0]);
     assert_eq!(scene.read(0, 4), Ok(data));
     fail_a_write(&scene, 5);
@@ -129,7 +132,7 @@ fn heartbeats_report_disk_latency() {
         scene.put(block(id, 1, 0), &data, &[0]);
         scene.put(block(100 + id, 1, 0), &data, &[1]);
     }
-    scene.until("the slow disk is known", |scene| {
+    scene.until("the slow disk is reported", |scene| {
         let (quick, slow) = (sync_us(scene, "dn1"), sync_us(scene, "dn2"));
         quick > 0 && slow > 10 * quick
     });

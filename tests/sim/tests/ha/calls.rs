@@ -46,14 +46,14 @@ fn many_calls_share_a_slow_sync() {
     let probed_at = cluster.world.now();
     assert_eq!(cluster.state(0), Some(HaState::Active));
     assert!((cluster.world.now() - probed_at).as_millis() <= 20);
-    cluster.until("all are made", |_| all_done(&started));
+    cluster.until("all directories are created", |_| all_done(&started));
     let together_ms = (cluster.world.now() - began).as_millis() as u64;
     for one in &started {
         assert!(one.borrow_mut().take().expect("done").is_ok());
     }
     assert!(
         together_ms <= 20 * alone_ms,
-        "one takes {alone_ms} ms, two hundred take {together_ms} ms"
+        "one call took {alone_ms} ms, but 200 calls took {together_ms} ms"
     );
 }
 
@@ -81,13 +81,16 @@ fn unreachable_caller_and_silent_journalnode_do_not_delay_others() {
     for at in 0..30 {
         let (dfs, path) = (bob.clone(), format!("/home/bob-{at}"));
         let (made, ms) = cluster.timed(bob_at, async move { dfs.mkdirs(&path, 0o755, true).await });
-        assert!(made.expect("the active and two JournalNodes are well"));
+        assert!(made.expect("the active NameNode and two JournalNodes are healthy"));
         assert!(ms <= AT_ONCE_MS, "bob waited {ms} ms");
     }
-    assert!(!all_done(&cut_off), "alice cannot have heard");
+    assert!(
+        !all_done(&cut_off),
+        "alice should not have received her responses yet"
+    );
     cluster.world.resume(cluster.journalnodes[2]);
     cluster.world.heal();
-    cluster.until("alice hears", |_| all_done(&cut_off));
+    cluster.until("alice receives her responses", |_| all_done(&cut_off));
     for one in &cut_off {
         assert!(one.borrow_mut().take().expect("done").expect("made"));
     }
@@ -99,7 +102,7 @@ fn unreachable_caller_and_silent_journalnode_do_not_delay_others() {
 #[test]
 fn silent_journalnode_does_not_delay_startup() {
     let cluster = Cluster::start(33, &automatic());
-    cluster.until("one is active", |cluster| cluster.active().is_some());
+    cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     cluster.mkdirs("/before");
     for nn in &cluster.namenodes {
         cluster.world.crash(*nn, Crash::Process);
@@ -109,10 +112,10 @@ fn silent_journalnode_does_not_delay_startup() {
     for nn in &cluster.namenodes {
         cluster.world.restart(*nn);
     }
-    cluster.until("one is active", |cluster| cluster.active().is_some());
+    cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     assert!(cluster.exists("/before"));
     let took = cluster.world.now() - began;
-    assert!(took <= Duration::from_secs(15), "it took {took:?}");
+    assert!(took <= Duration::from_secs(15), "startup took {took:?}");
 }
 
 /// All JournalNodes and NameNodes lose power during writes, and then restart one at a time. A
@@ -121,7 +124,7 @@ fn silent_journalnode_does_not_delay_startup() {
 fn power_failure_of_entire_quorum_loses_no_edits() {
     for seed in 34..38 {
         let cluster = Cluster::start(seed, &automatic());
-        cluster.until("one is active", |cluster| cluster.active().is_some());
+        cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
         let mut acknowledged = Vec::new();
         for at in 0..20 {
             let path = format!("/{at}");
@@ -149,11 +152,11 @@ fn power_failure_of_entire_quorum_loses_no_edits() {
         for nn in &cluster.namenodes {
             cluster.world.restart(*nn);
         }
-        cluster.until("one is active", |cluster| cluster.active().is_some());
+        cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
         for path in &acknowledged {
             assert!(cluster.exists(path), "seed {seed}: {path}");
         }
-        cluster.until("the others' calls end", |_| all_done(&in_flight));
+        cluster.until("the in-flight calls finish", |_| all_done(&in_flight));
         for (at, one) in in_flight.iter().enumerate() {
             if one.borrow_mut().take().expect("done").is_ok() {
                 assert!(cluster.exists(&format!("/under-way-{at}")), "seed {seed}");
@@ -183,9 +186,12 @@ fn standby_responds_to_probes_while_catching_up() {
         cluster.until("made", |_| all_done(&started));
     }
     let end = cluster.stats(0).last_applied;
-    assert!(cluster.stats(1).last_applied < end, "it was cut off");
+    assert!(
+        cluster.stats(1).last_applied < end,
+        "the partitioned standby should be behind"
+    );
     cluster.world.heal();
-    cluster.until("it has caught up", |cluster| {
+    cluster.until("the standby has caught up", |cluster| {
         for _ in 0..5 {
             let began = cluster.world.now();
             let health = cluster.send_admin(1, Request::CheckHealth);

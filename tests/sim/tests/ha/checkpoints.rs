@@ -55,7 +55,7 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
     assert!((8..=11).contains(&made.len()), "{made:?}");
     assert!(
         arrived.len() >= 6 && arrived.is_subset(&made),
-        "{arrived:?} of {made:?}"
+        "received {arrived:?}, saved {made:?}"
     );
     cluster.world.restart(cluster.namenodes[2]);
     let (made, arrived) = live("back", 5);
@@ -83,7 +83,7 @@ fn standby_rejects_reads_immediately_while_saving() {
     for at in 0..50 {
         cluster.mkdirs(&format!("/{at}"));
     }
-    cluster.until("it saves", |cluster| {
+    cluster.until("the standby starts saving an image", |cluster| {
         !cluster.files(standby, "fsimage.ckpt").is_empty()
     });
     let incarnation = cluster.world.incarnation(standby);
@@ -93,17 +93,20 @@ fn standby_rejects_reads_immediately_while_saving() {
             reader,
             async move { client_dfs.try_file_status("/0").await },
         );
-        let error = refused.expect_err("a standby answers no reads");
+        let error = refused.expect_err("a standby should reject reads");
         assert_eq!(error.class(), Some(FaultClass::Standby), "{error}");
-        assert!(ms <= AT_ONCE_MS, "refused after {ms} ms");
+        assert!(ms <= AT_ONCE_MS, "the read was rejected after {ms} ms");
         let began = cluster.world.now();
         let health = cluster.send_admin(1, Request::CheckHealth);
         assert!(matches!(health, Ok(Response::Health { healthy: true, .. })));
         assert!((cluster.world.now() - began).as_millis() as u64 <= AT_ONCE_MS);
-        assert!(cluster.images(1).is_empty(), "it saves all the while");
+        assert!(
+            cluster.images(1).is_empty(),
+            "the save should still be in progress"
+        );
     }
     cluster.world.disk_of(standby).set_slow(1);
-    cluster.until("the image is there", |cluster| {
+    cluster.until("the image is saved", |cluster| {
         !cluster.images(1).is_empty()
     });
     assert_eq!(cluster.world.incarnation(standby), incarnation);
@@ -136,14 +139,20 @@ fn image_waits_for_in_flight_edits() {
         let saving = cluster.begin_request(0, Request::SaveNamespace);
         cluster.world.run_for(Duration::from_millis(300));
         let made = making.borrow();
-        assert!(made.is_none(), "the edit is under way: {made:?}");
+        assert!(
+            made.is_none(),
+            "the edit should still be in flight: {made:?}"
+        );
         drop(made);
         let saved = saving.borrow();
-        assert!(saved.is_none(), "before it was durable: {saved:?}");
+        assert!(
+            saved.is_none(),
+            "the image was saved before the edit was durable: {saved:?}"
+        );
         drop(saved);
         assert!(cluster.images(0).is_empty());
         cluster.slow_journal(1);
-        cluster.until("all is done", |_| {
+        cluster.until("all calls finish", |_| {
             making.borrow().is_some() && saving.borrow().is_some() && safe_mode.borrow().is_some()
         });
         let made = making.borrow_mut().take().expect("done");
@@ -158,7 +167,7 @@ fn image_waits_for_in_flight_edits() {
         };
         assert!(cluster.send_admin(0, leave).is_ok());
         cluster.mkdirs("/later");
-        cluster.until("the segment ends", |cluster| {
+        cluster.until("the segment is finalized", |cluster| {
             let mut jns = cluster.journalnodes.iter();
             jns.all(|jn| segments(cluster, *jn).len() > 1)
         });
@@ -166,7 +175,7 @@ fn image_waits_for_in_flight_edits() {
         // After a restart, the image and the segments that follow it restore everything.
         cluster.world.crash(cluster.namenodes[0], Crash::Power);
         cluster.world.restart(cluster.namenodes[0]);
-        cluster.until("it is active again", |cluster| {
+        cluster.until("the NameNode is active again", |cluster| {
             cluster.make_active(0).is_ok()
         });
         for path in ["/a", "/under-way", "/later"] {
@@ -192,7 +201,7 @@ fn save_is_rejected_until_journal_is_fully_read() {
     for node in nodes() {
         cluster.world.restart(*node);
     }
-    cluster.until("it is loaded", |cluster| {
+    cluster.until("the NameNode has loaded its namespace", |cluster| {
         cluster.state(0) == Some(HaState::Standby)
     });
     cluster.world.run_for(Duration::from_secs(5));
@@ -201,10 +210,14 @@ fn save_is_rejected_until_journal_is_fully_read() {
     };
     assert!(cluster.send_admin(0, enter).is_ok());
     let refused = cluster.send_admin(0, Request::SaveNamespace);
-    let refused = refused.expect_err("edits are missing").to_string();
-    assert!(refused.contains("not read to its end"), "{refused}");
+    let refused = refused
+        .expect_err("the save should be rejected while edits are missing")
+        .to_string();
+    assert!(refused.contains("has not been fully read"), "{refused}");
     assert!(cluster.images(0).is_empty());
-    cluster.until("it is active", |cluster| cluster.make_active(0).is_ok());
+    cluster.until("the NameNode is active", |cluster| {
+        cluster.make_active(0).is_ok()
+    });
     let saved = cluster.send_admin(0, Request::SaveNamespace);
     assert!(matches!(saved, Ok(Response::AtTxid { .. })), "{saved:?}");
     assert!(cluster.exists("/a") && cluster.exists("/b"));
@@ -258,17 +271,20 @@ fn image_upload_does_not_delay_calls() {
         cluster.mkdirs(&format!("/{at}"));
     }
     let standby = cluster.namenodes[1];
-    cluster.until("an image is made", |cluster| {
+    cluster.until("the standby starts saving an image", |cluster| {
         !cluster.files(standby, "fsimage.ckpt").is_empty()
     });
     let began = cluster.world.now();
-    cluster.until("an image is on its way", |cluster| {
+    cluster.until("the upload starts", |cluster| {
         !cluster.files(active, "fsimage.ckpt").is_empty()
     });
     // The image is larger than 4 KiB, so it takes a while at this rate. The standby throttles the
     // save to the upload rate, because it shares its disk and CPU with other work.
     let took = cluster.world.now() - began;
-    assert!(took >= Duration::from_secs(2), "written within {took:?}");
+    assert!(
+        took >= Duration::from_secs(2),
+        "the image was written in only {took:?}"
+    );
     let mut calls = 0;
     while cluster.images(0).is_empty() {
         let began = cluster.world.now();
@@ -278,11 +294,11 @@ fn image_upload_does_not_delay_calls() {
         let ms = (cluster.world.now() - began).as_millis() as u64;
         assert!(ms <= 3 * AT_ONCE_MS, "three calls took {ms} ms");
         calls += 1;
-        assert!(calls < 10_000, "the image never arrives");
+        assert!(calls < 10_000, "the image never arrived");
     }
     assert!(
         calls >= 20,
-        "it arrived before anything could be asked: {calls}"
+        "the image arrived too quickly, after only {calls} rounds of calls"
     );
     assert_eq!(cluster.active().map(namenode_name), Some("nn1".into()));
 }
@@ -292,8 +308,8 @@ fn image_upload_does_not_delay_calls() {
 #[test]
 fn image_never_contains_discarded_edits() {
     let cluster = Cluster::start(28, &automatic());
-    cluster.until("one is active", |cluster| cluster.active().is_some());
-    let old = cluster.active().expect("just seen");
+    cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
+    let old = cluster.active().expect("a NameNode was just active");
     cluster.mkdirs_for_all("/a");
     cluster.world.run_for(Duration::from_secs(2));
     for jn in &cluster.journalnodes {
@@ -316,20 +332,25 @@ fn image_never_contains_discarded_edits() {
     }
     assert!(safe_mode.borrow_mut().take().expect("answered").is_ok());
     let saving = cluster.begin_request(old, Request::SaveNamespace);
-    cluster.until("the other one is active", |cluster| {
+    cluster.until("the other NameNode is active", |cluster| {
         cluster.state(1 - old) == Some(HaState::Active)
     });
     for at in 0..5 {
         cluster.mkdirs(&format!("/{at}"));
     }
     cluster.world.heal();
-    cluster.until("who ordered it is answered", |_| saving.borrow().is_some());
-    let outcome = saving.borrow_mut().take().expect("answered");
-    let outcome = outcome.expect_err("it was saved").to_string();
-    assert!(outcome.contains("discarded"), "{outcome}");
-    cluster.until("the old one has followed", |cluster| {
-        cluster.state(old) == Some(HaState::Standby) && cluster.stats(old).behind_txids == 0
+    cluster.until("the save request gets a response", |_| {
+        saving.borrow().is_some()
     });
+    let outcome = saving.borrow_mut().take().expect("answered");
+    let outcome = outcome.expect_err("the save should fail").to_string();
+    assert!(outcome.contains("discarded"), "{outcome}");
+    cluster.until(
+        "the old active NameNode has caught up as a standby",
+        |cluster| {
+            cluster.state(old) == Some(HaState::Standby) && cluster.stats(old).behind_txids == 0
+        },
+    );
     assert!(cluster.images(old).is_empty());
     assert!(!cluster.exists("/a/lost"));
     assert!(lost.borrow_mut().take().is_none_or(|made| made.is_err()));

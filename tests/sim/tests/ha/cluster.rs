@@ -79,7 +79,7 @@ pub(crate) async fn namenode(env: SimEnv, index: usize, setup: Setup) {
         let ended = hadal_namenode::roll_back(env.clone(), config).await;
         let ended = ended.map(drop).map_err(|error| error.to_string());
         *setup.rollback.outcome.borrow_mut() = Some(ended);
-        return env.stop(0, "the rollback has ended");
+        return env.stop(0, "the rollback has finished");
     }
     loop {
         match daemons::run_namenode(env.clone(), config.clone()).await {
@@ -149,7 +149,7 @@ impl Cluster {
         };
         let all: Vec<usize> = (0..setup.namenodes).collect();
         let up = |cluster: &Self| all.iter().all(|nn| cluster.state(*nn).is_some());
-        cluster.until("all NameNodes are loaded", up);
+        cluster.until("all NameNodes have loaded their namespace", up);
         cluster
     }
 
@@ -161,7 +161,7 @@ impl Cluster {
             }
             self.world.run_for(Duration::from_millis(100));
         }
-        panic!("not within a minute: {what}");
+        panic!("timed out after a minute waiting until: {what}");
     }
 
     pub(crate) fn send_admin(&self, nn: usize, request: Request) -> Result<Response, ClientError> {
@@ -200,7 +200,7 @@ impl Cluster {
             self.admin,
             async move { dfs.mkdirs(&path, 0o755, true).await },
         );
-        assert!(made.expect("a directory"));
+        assert!(made.expect("mkdirs should succeed"));
     }
 
     pub(crate) fn exists(&self, path: &str) -> bool {
@@ -208,7 +208,7 @@ impl Cluster {
         let status = self
             .world
             .block_on(self.admin, async move { dfs.try_file_status(&path).await });
-        status.expect("an answer").is_some()
+        status.expect("the status call should succeed").is_some()
     }
 
     /// Creates a client on its own machine, configured with only the NameNodes in `known`.
@@ -285,7 +285,7 @@ impl Cluster {
             self.admin,
             async move { dfs.mkdirs(&path, 0o777, true).await },
         );
-        assert!(made.expect("a directory"));
+        assert!(made.expect("mkdirs should succeed"));
     }
 
     /// Makes the disks of all JournalNodes `factor` times slower.
@@ -324,7 +324,7 @@ impl Cluster {
                 disk.sync_dir(to).await.unwrap();
                 moved
             });
-            assert!(moved > 0, "no finalised segment in {from}");
+            assert!(moved > 0, "no finalized segment in {from}");
         }
         for jn in &self.journalnodes {
             self.world.crash(*jn, Crash::Process);

@@ -26,7 +26,7 @@ const FAILOVER_MS: u64 = 2_000;
 fn failover_happens_only_when_active_dies() {
     for seed in 51..56 {
         let cluster = Cluster::start(seed, &automatic());
-        cluster.until("one is active", |cluster| cluster.active().is_some());
+        cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
         let first = cluster.active().expect("active");
         let epoch = cluster.stats(first).epoch;
         let nodes = cluster.namenodes.iter().chain(&cluster.journalnodes);
@@ -42,7 +42,7 @@ fn failover_happens_only_when_active_dies() {
         assert_eq!(
             cluster.stats(first).epoch,
             epoch,
-            "seed {seed}: a claim without need"
+            "seed {seed}: the journal was claimed unnecessarily"
         );
         let began = cluster.world.now();
         cluster
@@ -66,9 +66,9 @@ fn active_according_to_journalnode(cluster: &Cluster, from: NodeId, index: usize
     let view = cluster.world.block_on(from, async move {
         let expect = Expect::node(Role::Journalnode, journalnode_name(index));
         let conn = env.net().connect(journalnode_address(index), &expect).await;
-        let conn = conn.expect("a connection");
+        let conn = conn.expect("failed to connect");
         let opened = CallClient::<ElectionProtocol>::open(&conn).await;
-        let (client, driver) = opened.expect("a stream");
+        let (client, driver) = opened.expect("failed to open a call stream");
         env.spawn("calls", async move {
             driver.await;
         });
@@ -91,7 +91,7 @@ fn active_according_to_journalnode(cluster: &Cluster, from: NodeId, index: usize
 #[test]
 fn every_namenode_and_journalnode_reports_the_active() {
     let cluster = Cluster::start(57, &automatic());
-    cluster.until("one is active", |cluster| cluster.active().is_some());
+    cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     let (alice, _) = cluster.client("alice", &[0, 1], 1_000);
     let check = |cluster: &Cluster, silent: Option<usize>| {
         let active = cluster.active().expect("active");
@@ -101,7 +101,7 @@ fn every_namenode_and_journalnode_reports_the_active() {
             let result = cluster
                 .timed(node, async move { dfs.service_state().await })
                 .0;
-            let (state, hint) = result.expect("an answer");
+            let (state, hint) = result.expect("the state query should succeed");
             if nn == active {
                 assert_eq!(state, HaState::Active);
             } else {
@@ -127,7 +127,7 @@ fn every_namenode_and_journalnode_reports_the_active() {
     let second = check(&cluster, Some(first));
     assert_ne!(first, second);
     cluster.world.restart(cluster.namenodes[first]);
-    cluster.until("it is back", |cluster| {
+    cluster.until("the restarted NameNode is a standby", |cluster| {
         cluster.state(first) == Some(HaState::Standby)
     });
     cluster.world.run_for(Duration::from_secs(1));
@@ -145,7 +145,7 @@ async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
         .await
         .expect("connected");
     let opened = CallClient::<DatanodeProtocol>::open(&conn).await;
-    let (client, driver) = opened.expect("a stream");
+    let (client, driver) = opened.expect("failed to open a call stream");
     env.spawn("calls", async move {
         driver.await;
     });
@@ -177,7 +177,7 @@ async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
 #[test]
 fn namenode_sends_no_commands_after_lease_expires() {
     let cluster = Cluster::start(58, &automatic());
-    cluster.until("one is active", |cluster| cluster.active().is_some());
+    cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     let active = cluster.active().expect("active");
     let address = SocketAddr::from(([10, 0, 2, 1], 9866));
     let spec = NodeSpec::new("dn1", Role::Datanode, address);
@@ -192,11 +192,14 @@ fn namenode_sends_no_commands_after_lease_expires() {
         .world
         .block_on(datanode, last_command_ms(env, active));
     let lease_ms = u64::from(namenode_config(active, &automatic()).ha.lease_ttl_ms);
-    let last_ms = last_ms.expect("the lease goes on for a while");
-    assert!(last_ms < lease_ms, "{last_ms} ms after the last renewal");
+    let last_ms = last_ms.expect("the lease should remain valid for a while");
+    assert!(
+        last_ms < lease_ms,
+        "a command was sent {last_ms} ms after the last renewal"
+    );
     assert_eq!(
         cluster.active(),
         Some(1 - active),
-        "the other one took over"
+        "the other NameNode should have taken over"
     );
 }

@@ -38,7 +38,7 @@ fn checkpoint_does_not_start_while_claiming_journal() {
     let cluster = Cluster::start(29, &checked_every(CHECK_MS));
     assert_eq!(cluster.make_active(0), Ok(()));
     write(&cluster, "first");
-    cluster.until("there is an image", |cluster| !cluster.images(1).is_empty());
+    cluster.until("an image exists", |cluster| !cluster.images(1).is_empty());
     // The next check comes `CHECK_MS` after this image.
     let saved = cluster.world.now();
     let images = cluster.images(1);
@@ -59,10 +59,13 @@ fn checkpoint_does_not_start_while_claiming_journal() {
         let begun = cluster.files(cluster.namenodes[1], "fsimage.ckpt");
         assert!(begun.is_empty(), "{begun:?}");
     }
-    assert!(transition.borrow().is_none(), "it claims all the while");
+    assert!(
+        transition.borrow().is_none(),
+        "the claim should still be in progress"
+    );
     assert_eq!(cluster.images(1), images);
     cluster.slow_journal(1);
-    cluster.until("it is active", |_| transition.borrow().is_some());
+    cluster.until("the NameNode is active", |_| transition.borrow().is_some());
     let outcome = transition.borrow_mut().take().expect("answered");
     assert!(outcome.is_ok(), "{outcome:?}");
     assert_eq!(cluster.images(1), images);
@@ -79,21 +82,26 @@ fn promotion_cancels_save_and_leaves_directory_usable() {
     let standby = cluster.namenodes[1];
     cluster.world.disk_of(standby).set_slow(400_000);
     write(&cluster, "a");
-    cluster.until("it saves", |cluster| {
+    cluster.until("the standby starts saving an image", |cluster| {
         !cluster.files(standby, "fsimage.ckpt").is_empty()
     });
     let incarnation = cluster.world.incarnation(standby);
     cluster.world.crash(cluster.namenodes[0], Crash::Process);
     let began = cluster.world.now();
-    cluster.until("it is active", |cluster| cluster.make_active(1).is_ok());
+    cluster.until("the NameNode is active", |cluster| {
+        cluster.make_active(1).is_ok()
+    });
     let took = cluster.world.now() - began;
     assert!(
         took <= Duration::from_secs(2),
         "the promotion took {took:?}"
     );
-    assert!(cluster.images(1).is_empty(), "it was saving all the while");
+    assert!(
+        cluster.images(1).is_empty(),
+        "the save should not have finished"
+    );
     cluster.world.disk_of(standby).set_slow(1);
-    cluster.until("the save is given up", |cluster| {
+    cluster.until("the save is canceled", |cluster| {
         cluster.stats(1).checkpoints_cancelled == 1
     });
     assert!(cluster.files(standby, "fsimage.ckpt").is_empty());
@@ -119,7 +127,7 @@ fn handover_cancels_upload() {
     assert_eq!(cluster.make_active(0), Ok(()));
     let first = cluster.namenodes[0];
     write(&cluster, "a");
-    cluster.until("an image is on its way", |cluster| {
+    cluster.until("the upload starts", |cluster| {
         !cluster.files(first, "fsimage.ckpt").is_empty()
     });
     let began = cluster.world.now();
@@ -131,17 +139,14 @@ fn handover_cancels_upload() {
     let moved = cluster.send_admin(0, command);
     assert!(moved.is_ok(), "{moved:?}");
     let took = cluster.world.now() - began;
-    assert!(
-        took <= Duration::from_secs(1),
-        "the hand-over took {took:?}"
-    );
+    assert!(took <= Duration::from_secs(1), "the handover took {took:?}");
     assert_eq!(cluster.state(1), Some(HaState::Active));
     assert!(cluster.images(0).is_empty());
-    cluster.until("the upload is given up", |cluster| {
+    cluster.until("the upload is canceled", |cluster| {
         cluster.stats(1).checkpoints_cancelled > 0
     });
     write(&cluster, "b");
-    cluster.until("the other one makes images", |cluster| {
+    cluster.until("the new standby saves an image", |cluster| {
         cluster.images(0).pop_last() > cluster.images(1).pop_last()
     });
     assert!(cluster.exists("/a-0") && cluster.exists("/b-0"));
@@ -171,22 +176,26 @@ fn promotion_in_safe_mode_is_rejected_when_configured() {
     };
     let message = cluster
         .send_admin(0, command)
-        .expect_err("in safe mode")
+        .expect_err("failover should fail in safe mode")
         .to_string();
     assert!(message.contains("safe mode"), "{message}");
-    cluster.until("the first serves again", |cluster| {
+    cluster.until("the first NameNode is active again", |cluster| {
         cluster.state(0) == Some(HaState::Active)
     });
     cluster.mkdirs("/b");
     cluster.world.crash(cluster.namenodes[0], Crash::Process);
     let incarnation = cluster.world.incarnation(cluster.namenodes[1]);
-    let message = cluster.make_active(1).expect_err("in safe mode");
+    let message = cluster
+        .make_active(1)
+        .expect_err("promotion should fail in safe mode");
     for word in ["safe mode", "ha.not_become_active_in_safe_mode"] {
         assert!(message.contains(word), "{word}: {message}");
     }
     assert_eq!(cluster.state(1), Some(HaState::Standby));
     assert_eq!(cluster.world.incarnation(cluster.namenodes[1]), incarnation);
     safe_mode(SafeModeAction::Leave);
-    cluster.until("it may", |cluster| cluster.make_active(1).is_ok());
+    cluster.until("the promotion succeeds", |cluster| {
+        cluster.make_active(1).is_ok()
+    });
     assert!(cluster.exists("/a") && cluster.exists("/b"));
 }

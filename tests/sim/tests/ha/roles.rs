@@ -14,7 +14,7 @@ fn second_namenode_cannot_become_active() {
     assert_eq!(
         cluster.state(0),
         Some(HaState::Standby),
-        "nobody stands by itself"
+        "no NameNode should become active on its own"
     );
     assert_eq!(cluster.make_active(0), Ok(()));
     let message = cluster.make_active(1).expect_err("refused");
@@ -23,12 +23,12 @@ fn second_namenode_cannot_become_active() {
     assert_eq!(cluster.state(1), Some(HaState::Standby));
     cluster.mkdirs("/by-the-first");
     cluster.world.crash(cluster.namenodes[0], Crash::Process);
-    cluster.until("the second is active", |cluster| {
+    cluster.until("the second NameNode is active", |cluster| {
         cluster.make_active(1).is_ok()
     });
     assert!(cluster.exists("/by-the-first"));
     cluster.world.restart(cluster.namenodes[0]);
-    cluster.until("the first is back", |cluster| {
+    cluster.until("the first NameNode is back as a standby", |cluster| {
         cluster.state(0) == Some(HaState::Standby)
     });
     assert_eq!(cluster.state(1), Some(HaState::Active));
@@ -45,13 +45,15 @@ fn promotion_fails_while_journal_is_unreachable() {
     for jn in &cluster.journalnodes {
         cluster.world.cut(cluster.namenodes[1], *jn);
     }
-    let message = cluster.make_active(1).expect_err("no journal");
+    let message = cluster
+        .make_active(1)
+        .expect_err("the journal is unreachable");
     for name in ["jn1", "jn2", "jn3"] {
         assert!(message.contains(name), "{name}: {message}");
     }
     assert_eq!(cluster.state(1), Some(HaState::Standby));
     cluster.world.heal();
-    cluster.until("it becomes active", |cluster| {
+    cluster.until("the NameNode becomes active", |cluster| {
         cluster.make_active(1).is_ok()
     });
     assert!(cluster.exists("/a"));
@@ -74,7 +76,7 @@ fn journal_gap_fails_promotion_without_crashing() {
     }
     cluster.move_segments(EDITS, HIDDEN_DIR);
     cluster.world.restart(cluster.namenodes[1]);
-    cluster.until("it is loaded", |cluster| {
+    cluster.until("the NameNode has loaded its namespace", |cluster| {
         cluster.state(1) == Some(HaState::Standby)
     });
     let incarnation = cluster.world.incarnation(cluster.namenodes[1]);
@@ -92,7 +94,7 @@ fn journal_gap_fails_promotion_without_crashing() {
     assert_eq!(cluster.world.incarnation(cluster.namenodes[1]), incarnation);
     assert_eq!(cluster.state(1), Some(HaState::Standby));
     cluster.move_segments(HIDDEN_DIR, EDITS);
-    cluster.until("it becomes active", |cluster| {
+    cluster.until("the NameNode becomes active", |cluster| {
         cluster.state(1) == Some(HaState::Active) || cluster.make_active(1).is_ok()
     });
     for path in ["/0", "/4", "/behind"] {
@@ -106,8 +108,8 @@ fn journal_gap_fails_promotion_without_crashing() {
 #[test]
 fn handover_finishes_when_journal_is_lost() {
     let cluster = Cluster::start(24, &automatic());
-    cluster.until("one is active", |cluster| cluster.active().is_some());
-    let old = cluster.active().expect("just seen");
+    cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
+    let old = cluster.active().expect("a NameNode was just active");
     let new = 1 - old;
     cluster.mkdirs("/a");
     cluster.world.run_for(Duration::from_secs(2));
@@ -127,14 +129,14 @@ fn handover_finishes_when_journal_is_lost() {
             force_active: false,
         },
     );
-    cluster.until("the other one is active", |cluster| {
+    cluster.until("the other NameNode is active", |cluster| {
         cluster.state(new) == Some(HaState::Active)
     });
     cluster.world.heal();
-    cluster.until("the old one follows", |cluster| {
+    cluster.until("the old active NameNode is a standby", |cluster| {
         cluster.state(old) == Some(HaState::Standby)
     });
-    cluster.until("everybody is answered", |_| {
+    cluster.until("both calls get a response", |_| {
         making.borrow().is_some() && handover.borrow().is_some()
     });
     assert!(making.borrow_mut().take().expect("answered").is_ok());
@@ -151,7 +153,9 @@ fn silent_journalnode_does_not_delay_promotion() {
         ..automatic()
     };
     let cluster = Cluster::start(25, &alone);
-    cluster.until("it is active", |cluster| cluster.active().is_some());
+    cluster.until("the NameNode is active", |cluster| {
+        cluster.active().is_some()
+    });
     for at in 0..5 {
         cluster.mkdirs(&format!("/{at}"));
     }
@@ -162,7 +166,9 @@ fn silent_journalnode_does_not_delay_promotion() {
     let silent = cluster.world.disk_of(cluster.journalnodes[0]);
     silent.set_slow(100_000_000);
     cluster.world.restart(cluster.namenodes[0]);
-    cluster.until("it is active again", |cluster| cluster.active().is_some());
+    cluster.until("the NameNode is active again", |cluster| {
+        cluster.active().is_some()
+    });
     silent.set_slow(1);
     for path in ["/0", "/4", "/behind"] {
         assert!(cluster.exists(path), "{path}");

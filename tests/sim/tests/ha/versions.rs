@@ -30,7 +30,7 @@ fn send_admin(cluster: &Cluster, request: &Request) -> Result<Response, Fault> {
         }
         cluster.world.run_for(Duration::from_millis(100));
     }
-    panic!("no answer to {request:?}");
+    panic!("no response to {request:?}");
 }
 
 fn upgrade(cluster: &Cluster, action: UpgradeAction) -> UpgradeStatus {
@@ -57,14 +57,14 @@ fn replace_all(cluster: &Cluster, formats: FormatRange, name: &str) {
     for (at, jn) in cluster.journalnodes.iter().enumerate() {
         replace_software(cluster, *jn, formats);
         cluster.mkdirs(&format!("/{name}-jn{at}"));
-        cluster.until("all JournalNodes follow", |cluster| {
+        cluster.until("all JournalNodes have caught up", |cluster| {
             let active = cluster.active().map(|active| cluster.stats(active));
             active.is_some_and(|stats| stats.journal_lag.iter().all(|lag| lag.behind == Some(0)))
         });
     }
     for (at, nn) in cluster.namenodes.iter().enumerate() {
         replace_software(cluster, *nn, formats);
-        cluster.until("all NameNodes are loaded", |cluster| {
+        cluster.until("all NameNodes have loaded their namespace", |cluster| {
             (0..cluster.namenodes.len()).all(|nn| cluster.state(nn).is_some())
         });
         cluster.mkdirs(&format!("/{name}-nn{at}"));
@@ -79,11 +79,11 @@ fn cluster_upgrades_one_node_at_a_time() {
     cluster.mkdirs("/before");
     let begun = upgrade(&cluster, UpgradeAction::Prepare).upgrade;
     assert!(begun.is_some());
-    cluster.until("the image for a rollback", |cluster| {
+    cluster.until("the rollback image exists", |cluster| {
         upgrade(cluster, UpgradeAction::Query).has_image
     });
     for nn in &cluster.namenodes {
-        cluster.until("every NameNode has it", |cluster| {
+        cluster.until("every NameNode has the rollback image", |cluster| {
             !cluster.files(*nn, "fsimage_rollback_").is_empty()
         });
     }
@@ -94,7 +94,7 @@ fn cluster_upgrades_one_node_at_a_time() {
     assert!(refused.message.contains("finalize"), "{refused:?}");
 
     // A NameNode that is down when the upgrade is finalized learns about it from the journal.
-    let away = cluster.namenodes[1 - cluster.active().expect("one is active")];
+    let away = cluster.namenodes[1 - cluster.active().expect("a NameNode is active")];
     cluster.world.crash(away, Crash::Process);
     let ended = upgrade(&cluster, UpgradeAction::Finalize);
     assert!(ended.finalized_ms.is_some());
@@ -102,22 +102,22 @@ fn cluster_upgrades_one_node_at_a_time() {
     assert_eq!(note(&cluster), Ok(Response::Done));
     assert!(!cluster.files(away, "fsimage_rollback_").is_empty());
     cluster.world.restart(away);
-    cluster.until("all NameNodes are loaded", |cluster| {
+    cluster.until("all NameNodes have loaded their namespace", |cluster| {
         (0..cluster.namenodes.len()).all(|nn| cluster.state(nn).is_some())
     });
     for (at, nn) in cluster.namenodes.iter().enumerate() {
-        cluster.until("every NameNode knows it", |cluster| {
+        cluster.until("every NameNode has applied the finalization", |cluster| {
             cluster.stats(at).note == "of the next version"
                 && cluster.files(*nn, "fsimage_rollback_").is_empty()
         });
     }
-    let standby = 1 - cluster.active().expect("one is active");
+    let standby = 1 - cluster.active().expect("a NameNode is active");
     let standby = cluster.namenodes[standby];
     cluster.world.run_for(Duration::from_secs(5));
     replace_software(&cluster, standby, FormatRange::default());
-    cluster.until("the old software gives up", |cluster| {
+    cluster.until("the old version exits", |cluster| {
         matches!(cluster.world.status(standby), Status::Exited { reason, .. }
-            if reason.contains("is stored in format version 2"))
+            if reason.contains("uses format version 2"))
     });
     assert!(cluster.exists("/before") && cluster.exists("/during-nn1"));
 }
@@ -153,18 +153,18 @@ fn interrupted_rollback_completes_and_runs_only_once() {
     };
     let roll_back = || {
         begin();
-        cluster.until("the rollback ends", |_| ended());
+        cluster.until("the rollback finishes", |_| ended());
         let outcome = setup.rollback.outcome.take();
-        outcome.expect("it has ended")
+        outcome.expect("the rollback has finished")
     };
     cluster.mkdirs("/before");
     upgrade(&cluster, UpgradeAction::Prepare);
-    cluster.until("there is an image to go back to", |cluster| {
+    cluster.until("the rollback image exists", |cluster| {
         let images = cluster.files(first, "fsimage_rollback_");
         images.iter().any(|name| !name.ends_with(".ckpt"))
     });
     cluster.mkdirs("/since");
-    let refused = roll_back().expect_err("the other NameNode serves");
+    let refused = roll_back().expect_err("the other NameNode is still serving");
     assert!(refused.contains("is running"), "{refused}");
     assert!(cluster.exists("/since"));
 
@@ -177,14 +177,17 @@ fn interrupted_rollback_completes_and_runs_only_once() {
         assert!(cluster.world.run_until(Duration::from_secs(60), step));
         cluster.world.crash(first, Crash::Process);
         cluster.world.restart(first);
-        cluster.until("it does not serve like this", |cluster| {
-            matches!(cluster.world.status(first), Status::Exited { reason, .. }
+        cluster.until(
+            "the NameNode exits because of the unfinished rollback",
+            |cluster| {
+                matches!(cluster.world.status(first), Status::Exited { reason, .. }
                 if reason.contains("-rollingUpgrade rollback"))
-        });
+            },
+        );
     }
-    roll_back().expect("it is completed");
-    let refused = roll_back().expect_err("nothing is open any more");
-    assert!(refused.contains("no image for a rollback"), "{refused}");
+    roll_back().expect("the rollback should complete");
+    let refused = roll_back().expect_err("no upgrade is in progress");
+    assert!(refused.contains("has no rollback image"), "{refused}");
     cluster.world.restart(first);
     assert!(cluster.exists("/before") && !cluster.exists("/since"));
 }

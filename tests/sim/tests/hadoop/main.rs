@@ -48,7 +48,7 @@ impl Scene {
 fn thrown<T: std::fmt::Debug>(outcome: Result<T, Error>) -> String {
     match outcome {
         Err(Error::Remote { class, .. }) => class,
-        other => panic!("no exception: {other:?}"),
+        other => panic!("expected an exception, got {other:?}"),
     }
 }
 

@@ -33,7 +33,7 @@ impl Scene {
         let Ok(admin::Response::NamenodeStats { stats }) =
             client.call(&admin::Request::NamenodeStats).await
         else {
-            panic!("no statistics");
+            panic!("expected NameNode statistics");
         };
         stats.requests.iter().map(|shard| shard.requests).sum()
     }
@@ -199,7 +199,7 @@ async fn flood(connection: &Connection) -> i32 {
             return call;
         }
     }
-    panic!("the server takes calls without limit from a client that reads no response");
+    panic!("the server accepted unlimited calls from a client that never reads responses");
 }
 
 #[test]

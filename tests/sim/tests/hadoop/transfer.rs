@@ -42,7 +42,7 @@ fn checksum(kind: ChecksumTypeProto, bytes_per_checksum: u32) -> DataChecksum {
 fn rejection<T>(outcome: Result<T, Error>) -> BlockOpResponseProto {
     match outcome.map(drop) {
         Err(Error::Refused(response)) => *response,
-        other => panic!("not refused: {other:?}"),
+        other => panic!("expected a rejection, got {other:?}"),
     }
 }
 

@@ -21,12 +21,14 @@ fn revocations(ca: &ClusterCa, revoked: &IssuedCertificate) -> String {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("revoked-in-the-simulator");
     // Remove any leftovers from an earlier run.
     drop(std::fs::remove_dir_all(&dir));
-    std::fs::create_dir_all(&dir).expect("a directory");
+    std::fs::create_dir_all(&dir).expect("failed to create the directory");
     let file = dir.join("revoked.pem");
     std::fs::write(&file, &revoked.certificate_pem).expect("written");
-    let serial = ca.serial_of(&file).expect("a certificate");
+    let serial = ca
+        .serial_of(&file)
+        .expect("failed to read the serial number");
     let list = ca.revoke(&dir, &[serial]).expect("revoked");
-    std::fs::read_to_string(list).expect("a list")
+    std::fs::read_to_string(list).expect("failed to read the revocation list")
 }
 
 /// Every node rejects an invalid certificate during the handshake, regardless of role, and logs the
@@ -43,21 +45,26 @@ fn every_node_rejects_invalid_certificates() {
             not_after: not_before + HOUR,
         };
         let issued = ca.issue(Role::Namenode, "nn9", &[], validity);
-        issued.expect("a certificate")
+        issued.expect("failed to issue a certificate")
     };
     let good = issue(&ours, now - HOUR / 2);
     let revoked = issue(&ours, now - HOUR / 2);
     let trusted = format!("{}{}", ours.certificate_pem(), revocations(&ours, &revoked));
     let identity = |ca: &str, issued: &IssuedCertificate, at| {
         let (certificate, key) = (&issued.certificate_pem, &issued.key_pem);
-        Identity::from_pem(ca, certificate, key, at).expect("it was good then")
+        Identity::from_pem(ca, certificate, key, at)
+            .expect("the certificate was valid at that time")
     };
 
     let world = World::new(31);
     let net = Datagrams::new(&world);
     let node = |role, name: &str| {
         let issued = ours.issue(role, name, &[], Validity::days(1));
-        identity(&trusted, &issued.expect("a certificate"), now)
+        identity(
+            &trusted,
+            &issued.expect("failed to issue a certificate"),
+            now,
+        )
     };
     let nodes = [
         (
@@ -90,7 +97,7 @@ fn every_node_rejects_invalid_certificates() {
             identity(&both, &issue(&theirs, now - HOUR / 2), now),
         ),
         (
-            "certificate is expired",
+            "certificate has expired",
             identity(ca, &expired, now - 3 * HOUR / 2),
         ),
         (
@@ -105,7 +112,7 @@ fn every_node_rejects_invalid_certificates() {
         let address = SocketAddr::from(([10, 0, 3, 1], port));
         let options = TransportOptions::default();
         let env = net.env(&world.env_of(machine), address, &caller, &options, false);
-        let env = env.expect("it binds");
+        let env = env.expect("failed to bind the endpoint");
         for (role, name, address) in &nodes {
             let (env, address) = (env.clone(), *address);
             let node = Expect::node(*role, name.clone());
@@ -116,7 +123,7 @@ fn every_node_rejects_invalid_certificates() {
                 outcome
             });
             if wrong.is_empty() {
-                outcome.expect("a good certificate");
+                outcome.expect("a valid certificate should be accepted");
                 continue;
             }
             let error = outcome.expect_err(wrong);

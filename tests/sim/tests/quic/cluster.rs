@@ -30,7 +30,9 @@ pub(crate) fn add<F: Future<Output = ()> + 'static>(
     let (net, holder) = (net.clone(), who.principal().clone());
     world.add_node(&holder.name, holder.role, addr, move |env: SimEnv| {
         let options = TransportOptions::default();
-        let env = net.env(&env, addr, &who, &options, true).expect("it binds");
+        let env = net
+            .env(&env, addr, &who, &options, true)
+            .expect("failed to bind the endpoint");
         Box::pin(run(env))
     })
 }
@@ -62,7 +64,7 @@ fn file_survives_daemon_restarts_over_quic() {
     let options = TransportOptions::default();
     let env = net
         .env(&world.env_of(client), addr, &who, &options, false)
-        .expect("it binds");
+        .expect("failed to bind the endpoint");
     let mut options = ClientOptions::new([(namenode_name(0), namenode_address(0))]);
     options.packet_bytes = 8 << 10;
     let (dfs, background) = DistributedFileSystem::new(env.clone(), options);
@@ -92,11 +94,11 @@ fn file_survives_daemon_restarts_over_quic() {
             }
         }
         file.close().await.expect("closed");
-        let mut file = dfs.open("/f").await.expect("it opens");
-        let read = file.read_to_end().await.expect("it is read");
+        let mut file = dfs.open("/f").await.expect("failed to open the file");
+        let read = file.read_to_end().await.expect("failed to read the file");
         assert!(
             read == *content,
-            "{} bytes of {}",
+            "contents differ: read {} bytes, wrote {}",
             read.len(),
             content.len()
         );

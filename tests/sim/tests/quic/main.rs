@@ -12,8 +12,9 @@ use sim::scenario::find;
 /// sim -- --scenario quic --seeds 0..2000 --minutes 2 --record`.
 #[test]
 fn calls_and_streams_uphold_invariants_on_unreliable_network() {
-    let seeds = std::env::var("HADAL_S12_SEEDS").map_or(50, |n| n.parse().expect("a number"));
-    let quic = find(Some("quic")).expect("QUIC in the loop");
+    let seeds = std::env::var("HADAL_S12_SEEDS")
+        .map_or(50, |n| n.parse().expect("HADAL_S12_SEEDS must be a number"));
+    let quic = find(Some("quic")).expect("the quic scenario exists");
     let summary = sweep(quic, 0..seeds, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
     });

@@ -87,7 +87,7 @@ async fn serve(env: QuicEnv, read: Rc<Cell<u64>>) {
                             acks.finish();
                         });
                     }
-                    Incoming::Read(..) => unreachable!("nobody opens one"),
+                    Incoming::Read(..) => unreachable!("no client opens a read stream"),
                 }
             }
         });
@@ -187,7 +187,7 @@ fn stateless_reset_is_detected_immediately() {
         assert!(error.detail.contains("the peer restarted"), "{error}");
         assert!(
             took_ms <= limit_ms,
-            "noticed after {took_ms} ms, asks: {makes_call}"
+            "noticed the reset after {took_ms} ms (made a call: {makes_call})"
         );
     }
 }
@@ -226,7 +226,7 @@ fn stream_through(
                 .await
                 .unwrap();
         }
-        assert!(done, "something happened meanwhile");
+        assert!(done, "the callback should have run");
         sender
             .send(FrameKind::Finish, 0, total, Bytes::new(), &mut [])
             .await
@@ -251,7 +251,7 @@ fn stream_survives_mtu_reduction() {
     let took_ms = stream_through(&scene, &conn, total, move || {
         assert!(
             seen.stats().path.current_mtu > 8_000,
-            "jumbo frames are used"
+            "jumbo frames should be in use"
         );
         net.set_mtu(1_472);
     });
@@ -291,7 +291,10 @@ fn reordering_is_not_mistaken_for_loss() {
     );
     // The simulated link has no rate limit, so a burst can be large enough for quinn to drop its
     // stragglers.
-    assert!(lost < overtook / 5, "{lost} of {overtook}");
+    assert!(
+        lost < overtook / 5,
+        "{lost} packets lost, {overtook} reordered"
+    );
 }
 
 /// A client keeps its connection, stream and calls when its address changes.
@@ -343,7 +346,7 @@ fn identities_are_verified_on_unreliable_network() {
             assert!(took_ms <= u64::from(options().handshake_timeout_ms) + 1);
             match outcome {
                 Ok(_) if belongs => decided += 1,
-                Ok(_) => panic!("{expect:?} got through"),
+                Ok(_) => panic!("a dial expecting {expect:?} succeeded but should have failed"),
                 Err(error) if error.kind == NetErrorKind::Untrusted => {
                     assert!(!belongs, "{error}");
                     decided += 1;
@@ -353,7 +356,7 @@ fn identities_are_verified_on_unreliable_network() {
         }
         assert!(
             decided >= 15,
-            "{decided} of 20 attempts of {expect:?} were decided"
+            "only {decided} of 20 dials expecting {expect:?} got a definite result"
         );
     }
 }
@@ -387,5 +390,8 @@ fn same_seed_reproduces_outcome() {
         same += u32::from(first == second);
     }
     // The handshake's one random length can occasionally shift a datagram boundary.
-    assert!(same >= 4, "{same} of 6 seeds repeat every datagram");
+    assert!(
+        same >= 4,
+        "only {same} of 6 seeds reproduced every datagram"
+    );
 }

@@ -192,13 +192,13 @@ const USURPER: Epoch = Epoch(1_000);
 /// the roles that are denied even though they may use the protocol.
 const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
     (
-        "speak for the superuser",
+        "impersonate the superuser",
         Role::Namenode,
         USERS,
         |conn, _| delete(conn, Some(SUPERUSER)),
     ),
     (
-        "be nobody",
+        "call without a user",
         Role::Namenode,
         &[Role::Datanode, Role::Namenode],
         |conn, _| delete(conn, None),
@@ -233,7 +233,7 @@ const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
         },
     ),
     (
-        "end the active role",
+        "release the active role",
         Role::Journalnode,
         NO_NAMENODES,
         |conn, known| {
@@ -242,7 +242,7 @@ const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
         },
     ),
     (
-        "give the active role away",
+        "reserve the active role for another NameNode",
         Role::Journalnode,
         NO_NAMENODES,
         |conn, known| {
@@ -281,7 +281,7 @@ const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
         },
     ),
     (
-        "remove edits",
+        "purge edits",
         Role::Journalnode,
         &[Role::Journalnode],
         |conn, known| {
@@ -304,7 +304,7 @@ fn send_admin(cluster: &Cluster, role: Role, request: Request) -> Response {
     cluster.run(move |scene| async move {
         let expect = Expect::node(role, name);
         let answer = scene.dfs.admin(address, &expect, &request).await;
-        answer.expect("an answer")
+        answer.expect("the admin request should succeed")
     })
 }
 
@@ -315,14 +315,14 @@ fn calls_beyond_role_privileges_are_denied() {
     let cluster = Cluster::start(96, 1);
     let Response::Status { status } = send_admin(&cluster, Role::Namenode, Request::GetStatus)
     else {
-        panic!("a status");
+        panic!("expected a status response");
     };
     let report = send_admin(&cluster, Role::Namenode, Request::DatanodeReport);
     let Response::Datanodes {
         nodes: datanodes, ..
     } = report
     else {
-        panic!("a report");
+        panic!("expected a DataNode report");
     };
     let known = ClusterFacts {
         info: status.info,
@@ -338,7 +338,7 @@ fn calls_beyond_role_privileges_are_denied() {
         let calls = FORBIDDEN_CALLS.into_iter();
         for (what, at, _, make) in calls.filter(|(_, _, callers, _)| callers.contains(&caller)) {
             let node = nodes().into_iter().find(|(role, ..)| *role == at);
-            let (role, name, address) = node.expect("there is one");
+            let (role, name, address) = node.expect("the cluster has a node with this role");
             let (env, node) = (world.env_of(stranger), Expect::node(role, name));
             let (outcome, log) = logged(|| {
                 let dialing = async move { env.net().connect(address, &node).await };
@@ -351,7 +351,7 @@ fn calls_beyond_role_privileges_are_denied() {
                 FaultClass::Forbidden,
                 "{caller}, {what}: {fault}"
             );
-            let expected = format!("refused: {fault}");
+            let expected = format!("rejected request: {fault}");
             assert!(log.contains(&expected), "{caller}, {what}: {log}");
         }
     }
@@ -386,8 +386,8 @@ fn stream_without_header_does_not_block_later_streams() {
         let answer =
             hadal_env::until(&env, env.now().after_ms(60_000), answers.read_chunk(1)).await;
         let refusal = answer
-            .expect("an answer")
-            .expect_err("users are no operators");
+            .expect("the DataNode should respond")
+            .expect_err("a regular user is not an operator");
         assert_eq!(
             refusal.kind,
             NetErrorKind::Reset(code::of(FaultClass::Forbidden))

@@ -53,7 +53,7 @@ fn rejection_is_shared_only_by_callers_expecting_same_name() {
         };
         let refused = join(refused_at(), refused_at());
         let ((first, second), right) = join(refused, pool.connect(address, &expect)).await;
-        assert_eq!(first, second, "one dial for both");
+        assert_eq!(first, second, "both callers should share one dial");
         assert!(right.is_ok());
         // These callers cannot use the connection that is now pooled, either.
         refused_at().await;

@@ -21,8 +21,10 @@ fn closed_empty_file_has_no_block() {
         let before = scene.dfs.fs_stats().await.expect("told").blocks;
         let mut file = create(&scene, "/f").await;
         let open = scene.dfs.fs_stats().await.expect("told").blocks;
-        assert_eq!(open, before + 1, "it came with the file");
-        file.hflush().await.expect("nothing to flush");
+        assert_eq!(open, before + 1, "create should allocate the first block");
+        file.hflush()
+            .await
+            .expect("flushing an empty file should succeed");
         file.close().await.expect("closed");
         let after = scene.dfs.fs_stats().await.expect("told").blocks;
         assert_eq!(after, before);
@@ -57,7 +59,9 @@ fn file_flushed_while_empty_is_readable() {
     cluster.run(|scene| async move {
         let all = content(10_000, 86);
         let mut file = create(&scene, "/f").await;
-        file.hsync().await.expect("nothing to flush");
+        file.hsync()
+            .await
+            .expect("flushing an empty file should succeed");
         assert!(scene.read("/f").await.is_empty());
         file.write_all(&all).await.expect("written");
         file.close().await.expect("closed");
@@ -97,7 +101,7 @@ fn bytes_flushed_after_canceled_close_are_readable() {
         }
         assert!(
             flushed > 3,
-            "only {flushed} closes were dropped early enough"
+            "only {flushed} closes were canceled early enough"
         );
     });
 }
@@ -110,7 +114,11 @@ fn first_block_is_written_while_namenode_is_down() {
     cluster.run(|scene| async move {
         let all = content(BLOCK - 5, 81);
         let mut file = create(&scene, "/f").await;
-        let namenode = scene.env.world().node(&namenode_name(0)).expect("it is");
+        let namenode = scene
+            .env
+            .world()
+            .node(&namenode_name(0))
+            .expect("the NameNode exists");
         scene.kill(namenode).await;
         file.write_all(&all[..10_000]).await.expect("written");
         scene.env.world().restart(namenode);

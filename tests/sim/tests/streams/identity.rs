@@ -14,12 +14,15 @@ fn reader_keeps_reading_renamed_file() {
         let (mine, other) = (content(4 * BLOCK, 70), content(4 * BLOCK, 71));
         scene.make("/f", &mine).await;
         scene.make("/other", &other).await;
-        let mut file = scene.dfs.open("/f").await.expect("it opens");
+        let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
         let first = file.read_chunk().await.expect("read").expect("bytes");
         let (dfs, rename) = (&scene.dfs, "renamed");
         dfs.rename("/f", "/kept", false).await.expect(rename);
         dfs.rename("/other", "/f", false).await.expect(rename);
-        let rest = file.read_to_end().await.expect("its bytes are there");
+        let rest = file
+            .read_to_end()
+            .await
+            .expect("the renamed file should still be readable");
         assert!([&first[..], &rest[..]].concat() == mine);
     });
 }
@@ -30,13 +33,13 @@ fn reading_deleted_file_returns_file_gone() {
     cluster.run_with(few_locations, |scene| async move {
         for replace in [false, true] {
             scene.make("/f", &content(4 * BLOCK, 72)).await;
-            let mut file = scene.dfs.open("/f").await.expect("it opens");
+            let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
             file.read_chunk().await.expect("read").expect("bytes");
             assert!(scene.dfs.delete("/f", false).await.expect("deleted"));
             if replace {
                 scene.make("/f", &content(4 * BLOCK, 73)).await;
             }
-            let error = file.read_to_end().await.expect_err("it is gone");
+            let error = file.read_to_end().await.expect_err("the file was deleted");
             assert!(matches!(error, ClientError::FileGone { .. }), "{error}");
             assert!(error.to_string().contains("deleted or replaced"));
         }
@@ -52,7 +55,7 @@ fn a_reader_follows_replicas_that_moved() {
         let mut file = scene.create("/f", Some(1)).await;
         file.write_all(&all).await.expect("written");
         file.close().await.expect("closed");
-        let mut reader = scene.dfs.open("/f").await.expect("it opens");
+        let mut reader = scene.dfs.open("/f").await.expect("failed to open the file");
         let first = reader.read_chunk().await.expect("read").expect("bytes");
         let before = scene.dfs.locations("/f", 0, u64::MAX).await.expect("found");
         scene.dfs.set_replication("/f", 4).await.expect("set");
@@ -65,8 +68,11 @@ fn a_reader_follows_replicas_that_moved() {
         }
         let last = before.blocks.last().expect("blocks");
         let known = scene.env.world().node(&last.locations[0].name);
-        scene.kill(known.expect("a DataNode")).await;
-        let rest = reader.read_to_end().await.expect("others have it");
+        scene.kill(known.expect("the DataNode exists")).await;
+        let rest = reader
+            .read_to_end()
+            .await
+            .expect("other DataNodes have the block");
         assert!([&first[..], &rest[..]].concat() == all);
     });
 }
@@ -81,12 +87,18 @@ fn reader_of_open_file_survives_location_refresh() {
         let mut file = scene.create("/f", None).await;
         file.write_all(&all).await.expect("written");
         file.hflush().await.expect("flushed");
-        assert!(scene.read("/f").await == all, "the open block is known");
-        let mut reader = scene.dfs.open("/f").await.expect("it opens");
+        assert!(
+            scene.read("/f").await == all,
+            "the open block should be readable"
+        );
+        let mut reader = scene.dfs.open("/f").await.expect("failed to open the file");
         reader.seek(2 * BLOCK + 100);
         let node = scene.pipeline_node("/f", 0).await;
         scene.kill(node).await;
-        let rest = reader.read_to_end().await.expect("another node has it");
+        let rest = reader
+            .read_to_end()
+            .await
+            .expect("another DataNode has the block");
         assert!(rest == all[(2 * BLOCK + 100) as usize..]);
     });
 }
@@ -97,7 +109,7 @@ fn short_forward_seeks_return_correct_bytes() {
     cluster.run(|scene| async move {
         let all = content(3 * BLOCK, 76);
         scene.make("/f", &all).await;
-        let mut file = scene.dfs.open("/f").await.expect("it opens");
+        let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
         let mut buffer = [0; 10];
         for step in [0, 1, 9, 4_095, 4_096, 8_000, BLOCK, 5, 2 * BLOCK] {
             let at = file.position() + step;
@@ -120,7 +132,7 @@ fn short_forward_seek_reuses_open_stream() {
     cluster.run(|scene| async move {
         let all = content(BLOCK, 79);
         scene.make("/f", &all).await;
-        let mut file = scene.dfs.open("/f").await.expect("it opens");
+        let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
         let mut buffer = [0; 10];
         file.read(&mut buffer).await.expect("read");
         scene.wait(100).await;
@@ -129,7 +141,10 @@ fn short_forward_seek_reuses_open_stream() {
         }
         for at in [100, 9_000, 9_010, BLOCK - 10] {
             file.seek(at);
-            let read = file.read(&mut buffer).await.expect("it is here");
+            let read = file
+                .read(&mut buffer)
+                .await
+                .expect("the data has already arrived");
             assert_eq!(buffer[..read], all[at as usize..][..read]);
         }
     });
@@ -150,11 +165,11 @@ fn writer_cannot_discard_file_after_losing_lease() {
         let mut file = theirs
             .append("/f", &AppendOptions::default())
             .await
-            .expect("it is closed");
+            .expect("the file is closed");
         file.write_all(b"acknowledged").await.expect("written");
         file.close().await.expect("closed");
         slow.write_all(&content(5_000, 78)).await.ok();
-        slow.close().await.expect_err("the lease is lost");
+        slow.close().await.expect_err("the lease was lost");
         let mine = slow.written_file();
         drop(slow);
         assert!(!scene.dfs.discard(&mine).await.expect("answered"));
@@ -183,7 +198,7 @@ fn client_reclaims_file_from_its_own_dropped_writer() {
                 "append" => scene.append("/f", b"more").await.expect("appended"),
                 "create" => {
                     let again = scene.dfs.create("/f", &CreateOptions::default()).await;
-                    let error = again.err().expect("it is there");
+                    let error = again.err().expect("the file already exists");
                     assert_eq!(error.class(), Some(FaultClass::AlreadyExists), "{error}");
                 }
                 _ => drop(
@@ -213,12 +228,12 @@ fn second_concurrent_writer_is_rejected() {
         let mut file = scene.create("/f", None).await;
         file.write_all(b"one").await.expect("written");
         let second = scene.dfs.append("/f", &AppendOptions::default()).await;
-        let error = second.err().expect("it is being written");
+        let error = second.err().expect("the file is already being written");
         assert_eq!(error.class(), Some(FaultClass::AlreadyBeingCreated));
         assert!(error.to_string().contains("recoverLease"), "{error}");
         file.write_all(b"two")
             .await
-            .expect("it still has its lease");
+            .expect("the first writer still holds the lease");
         file.close().await.expect("closed");
         assert_eq!(scene.read("/f").await, b"onetwo");
     });
@@ -237,12 +252,12 @@ fn live_writer_keeps_its_lease() {
         for _ in 0..10 {
             scene.wait(7_000).await;
             let taken = theirs.append("/f", &AppendOptions::default()).await;
-            let error = taken.err().expect("its writer lives");
+            let error = taken.err().expect("the file's writer is still alive");
             assert_eq!(error.class(), Some(FaultClass::AlreadyBeingCreated));
         }
         file.write_all(b"two")
             .await
-            .expect("it still has its lease");
+            .expect("the writer still holds the lease");
         file.close().await.expect("closed");
     });
 }
@@ -262,7 +277,7 @@ fn dropped_writer_lease_expires_while_client_writes_other_files() {
         let mut file = theirs
             .append("/f", &AppendOptions::default())
             .await
-            .expect("its writer is gone");
+            .expect("the dropped writer's lease has expired");
         file.write_all(b" and more").await.expect("written");
         file.close().await.expect("closed");
         assert_eq!(scene.read("/f").await, b"flushed and more");

@@ -50,7 +50,10 @@ impl Scene {
     }
 
     fn only_namenode(&self) -> NodeId {
-        self.env.world().node(&namenode_name(0)).expect("a node")
+        self.env
+            .world()
+            .node(&namenode_name(0))
+            .expect("the NameNode exists")
     }
 
     /// Restarts the NameNode, so that it loses all state that is not in the journal.
@@ -117,7 +120,10 @@ fn replica_that_missed_appends_is_replaced_and_never_served() {
         scene.bring_back(others).await;
         scene.await_replacement().await;
         scene.kill_until_dead(others).await;
-        assert!(scene.read("/f").await == all, "from the new copy");
+        assert!(
+            scene.read("/f").await == all,
+            "the new replica should have the full contents"
+        );
     });
 }
 
@@ -160,7 +166,10 @@ fn replica_that_missed_open_append_does_not_determine_length() {
             assert!(scene.read("/f").await == all);
             scene.await_replacement().await;
             scene.kill_until_dead(others).await;
-            assert!(scene.read("/f").await == all, "from the new copy");
+            assert!(
+                scene.read("/f").await == all,
+                "the new replica should have the full contents"
+            );
         });
     }
 }

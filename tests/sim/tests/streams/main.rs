@@ -147,7 +147,7 @@ impl Scene {
     /// Returns the generation stamp and pipeline of the file's last block.
     async fn last_block(&self, path: &str) -> (GenerationStamp, Vec<String>) {
         let located = self.dfs.locations(path, 0, u64::MAX).await.expect("found");
-        let last = located.blocks.last().expect("it has a block");
+        let last = located.blocks.last().expect("the file has a block");
         let nodes = last.locations.iter().map(|node| node.name.clone());
         (last.block.generation_stamp, nodes.collect())
     }
@@ -157,8 +157,8 @@ impl Scene {
     }
 
     async fn read(&self, path: &str) -> Vec<u8> {
-        let mut file = self.dfs.open(path).await.expect("it opens");
-        file.read_to_end().await.expect("it is read")
+        let mut file = self.dfs.open(path).await.expect("failed to open the file");
+        file.read_to_end().await.expect("failed to read the file")
     }
 
     async fn make(&self, path: &str, content: &[u8]) {
@@ -177,7 +177,7 @@ impl Scene {
     async fn pipeline_node(&self, path: &str, position: usize) -> NodeId {
         let (_, nodes) = self.last_block(path).await;
         let node = self.env.world().node(&nodes[position]);
-        node.expect("a DataNode of that name")
+        node.expect("the DataNode exists")
     }
 
     async fn kill(&self, node: NodeId) {
@@ -215,7 +215,11 @@ fn flushed_bytes_are_visible_to_new_readers() {
                 }
                 .expect("flushed");
                 let seen = scene.read("/f").await;
-                assert!(seen.len() >= written, "{} of {written} bytes", seen.len());
+                assert!(
+                    seen.len() >= written,
+                    "read only {} of {written} bytes",
+                    seen.len()
+                );
                 assert!(seen == all[..seen.len()]);
             }
             file.close().await.expect("closed");
@@ -234,7 +238,9 @@ fn hsync_records_the_length_or_ends_the_block() {
             ..SyncOptions::default()
         };
         let mut file = scene.create("/f", None).await;
-        file.hsync_with(update).await.expect("nothing to sync");
+        file.hsync_with(update)
+            .await
+            .expect("syncing an empty file should succeed");
         assert_eq!(scene.length("/f").await, 0);
         let all = content(BLOCK + 5_000, 2);
         let mut written = 0;
@@ -302,7 +308,10 @@ fn append_works_at_every_alignment() {
                 let more = content(added, 5 + added);
                 scene.append(&path, &more).await.expect("appended");
                 all.extend(more);
-                assert!(scene.read(&path).await == all, "{length} and {added}");
+                assert!(
+                    scene.read(&path).await == all,
+                    "initial length {length}, appended {added}"
+                );
                 assert_eq!(scene.length(&path).await, all.len() as u64);
             }
         }
@@ -320,14 +329,17 @@ fn append_is_visible_after_flush_and_can_start_new_block() {
         let options = AppendOptions::default();
         let mut file = scene.dfs.append("/f", &options).await.expect("opened");
         assert_eq!(file.position(), 6_000);
-        assert!(scene.read("/f").await == all, "read while open");
+        assert!(
+            scene.read("/f").await == all,
+            "the file should be readable while open"
+        );
         file.write_all(b"more").await.expect("written");
         file.hflush().await.expect("flushed");
         all.extend(b"more");
         assert!(scene.read("/f").await == all);
         // No other writer can append in the meantime.
         let refused = scene.dfs.append("/f", &options).await.err();
-        assert!(refused.is_some(), "it is open already");
+        assert!(refused.is_some(), "the file is already open");
         file.close().await.expect("closed");
         let fresh = AppendOptions { new_block: true };
         let mut file = scene.dfs.append("/f", &fresh).await.expect("opened");
@@ -363,17 +375,19 @@ fn replacement_node_receives_all_bytes() {
             let pipeline = names().await;
             let victim = scene.pipeline_node("/f", position).await;
             scene.kill(victim).await;
-            file.write_all(after).await.expect("goes on");
+            file.write_all(after)
+                .await
+                .expect("the write should continue");
             file.close().await.expect("closed");
             let now = names().await;
-            assert_eq!(now.len(), 3, "full replication");
+            assert_eq!(now.len(), 3, "the block should be fully replicated");
             // Check that the replacement node's replica holds the entire file.
             let (old, joined): (Vec<_>, Vec<_>) =
                 now.iter().partition(|name| pipeline.contains(name));
             assert_eq!(joined.len(), 1);
             for name in old {
                 let node = scene.env.world().node(name);
-                scene.kill(node.expect("a DataNode of that name")).await;
+                scene.kill(node.expect("the DataNode exists")).await;
             }
             assert!(scene.read("/f").await == all);
         });
@@ -394,7 +408,7 @@ fn append_without_replacement_node_fails_unless_best_effort() {
         let error = scene
             .append("/f", b"two")
             .await
-            .expect_err("two are too few");
+            .expect_err("two DataNodes are not enough");
         assert!(
             matches!(&error, ClientError::Pipeline(_)) && error.to_string().contains("replace"),
             "{error}"
@@ -453,7 +467,7 @@ fn random_appends_and_truncates_match_in_memory_copy() {
                     _ => rng.range(0, mirror.len() as u64),
                 };
                 let done = scene.dfs.truncate_and_wait("/f", length, 60_000).await;
-                assert!(done.expect("cut"), "recovery ends");
+                assert!(done.expect("cut"), "recovery should finish");
                 mirror.truncate(length as usize);
             }
             assert_eq!(scene.length("/f").await, mirror.len() as u64);
@@ -474,7 +488,7 @@ fn lease_of_abandoned_file_is_recovered() {
         file.hflush().await.expect("flushed");
         drop(file);
         let closed = scene.dfs.recover_lease_and_wait("/f", 60_000).await;
-        assert!(closed.expect("recovered"), "recovery ends");
+        assert!(closed.expect("recovered"), "recovery should finish");
         assert!(scene.read("/f").await == all);
         scene
             .append("/f", b"!")
@@ -522,7 +536,13 @@ fn invalid_truncates_return_distinct_errors() {
         assert_eq!(class("/f", 6).await, Some(FaultClass::InvalidArgument));
         assert_eq!(class("/none", 0).await, Some(FaultClass::NotFound));
         assert!(class("/d", 0).await.is_some());
-        assert!(scene.dfs.truncate("/f", 5).await.expect("nothing to cut"));
+        assert!(
+            scene
+                .dfs
+                .truncate("/f", 5)
+                .await
+                .expect("truncating to the current length should succeed")
+        );
         let joined = scene.dfs.concat("/f", &["/none".into()]).await;
         assert_eq!(
             joined.expect_err("refused").class(),

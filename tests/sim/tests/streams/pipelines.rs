@@ -21,7 +21,11 @@ fn idle_writer_keeps_its_pipeline() {
             file.write_all(part).await.expect("written");
             file.hflush().await.expect("flushed");
         }
-        assert_eq!(scene.stamp("/f").await, before, "no recovery");
+        assert_eq!(
+            scene.stamp("/f").await,
+            before,
+            "the pipeline should not have been recovered"
+        );
         assert_eq!(file.pipeline_nodes(), nodes);
         file.close().await.expect("closed");
         assert!(scene.read("/f").await == all);
@@ -45,10 +49,14 @@ fn stalled_node_is_removed_instead_of_its_neighbor() {
             assert_eq!(nodes.len(), 3);
             let stalled = nodes.remove(position);
             let world = scene.env.world();
-            world.pause(world.node(&stalled).expect("a DataNode"));
+            world.pause(world.node(&stalled).expect("the DataNode exists"));
             file.write_all(&all[7_000..]).await.expect("written");
             file.hflush().await.expect("flushed");
-            assert_eq!(file.pipeline_nodes(), nodes, "{stalled} stalls");
+            assert_eq!(
+                file.pipeline_nodes(),
+                nodes,
+                "only {stalled} should be removed"
+            );
             file.close().await.expect("closed");
             assert!(scene.read("/f").await == all);
         });
@@ -77,7 +85,11 @@ fn late_acknowledgments_do_not_trigger_recovery() {
                 .expect("written");
             file.hflush().await.expect("flushed");
         }
-        assert_eq!(scene.stamp("/f").await, before, "no recovery");
+        assert_eq!(
+            scene.stamp("/f").await,
+            before,
+            "the pipeline should not have been recovered"
+        );
         file.write_all(&all[8_000..]).await.expect("written");
         file.close().await.expect("closed");
         assert!(scene.read("/f").await == all);
@@ -101,7 +113,9 @@ fn write_survives_node_death_at_end_of_every_block() {
             world.at(Duration::from_micros(150 * round as u64), move |world| {
                 world.crash(victim, Crash::Process);
             });
-            file.write_all(last).await.expect("the block ends");
+            file.write_all(last)
+                .await
+                .expect("the block should be completed");
             scene.wait(1_000).await;
             scene.env.world().restart(victim);
             scene.wait(3_000).await;
@@ -181,7 +195,7 @@ fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
             file.close().await.expect("closed");
             assert!(scene.read(&path).await == all[..written], "step {step}");
         }
-        assert!(left > 100, "only {left} calls were dropped");
+        assert!(left > 100, "only {left} calls were canceled");
     });
 }
 
@@ -203,7 +217,7 @@ fn another_client_appends_after_the_soft_limit() {
             .append("/f", &options)
             .await
             .err()
-            .expect("it is open");
+            .expect("the file is still open");
         assert_eq!(
             refused.class(),
             Some(FaultClass::AlreadyBeingCreated),

@@ -19,7 +19,7 @@ async fn datanode(env: SimEnv, index: usize) {
     let mut config = datanode_config(index, 1);
     config.actor = ActorConfig::default();
     let ended = hadal_datanode::run(env, config).await;
-    panic!("the DataNode ended: {ended:?}");
+    panic!("the DataNode exited: {ended:?}");
 }
 
 fn start(seed: u64, datanodes: usize) -> Cluster {
@@ -34,7 +34,7 @@ fn start(seed: u64, datanodes: usize) -> Cluster {
 /// Restarts the NameNode and the given DataNodes, and waits for the NameNode to leave safe mode.
 async fn restart(scene: &Scene, datanodes: &[NodeId]) {
     let world = scene.env.world();
-    let namenode = world.node(&namenode_name(0)).expect("it exists");
+    let namenode = world.node(&namenode_name(0)).expect("the NameNode exists");
     for node in datanodes.iter().chain([&namenode]) {
         world.crash(*node, Crash::Process);
         world.restart(*node);

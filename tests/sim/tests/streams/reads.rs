@@ -14,7 +14,7 @@ impl Scene {
     async fn only_block(&self, path: &str) -> LocatedBlock {
         let located = self.dfs.locations(path, 0, u64::MAX).await.expect("found");
         let [block] = &located.blocks[..] else {
-            panic!("{} blocks", located.blocks.len());
+            panic!("expected one block, found {}", located.blocks.len());
         };
         block.clone()
     }
@@ -32,10 +32,13 @@ impl Scene {
             .dfs
             .admin(datanode_address(index - 1), &expect, &request);
         let Ok(Response::Replicas { replicas, .. }) = answer.await else {
-            panic!("no list of replicas");
+            panic!("expected a list of replicas");
         };
         let is_it = |replica: &&ReplicaStatus| replica.block.id == block.block.id;
-        let replica = replicas.iter().find(is_it).expect("a replica");
+        let replica = replicas
+            .iter()
+            .find(is_it)
+            .expect("the replica should exist");
         let disk = self
             .env
             .world()
@@ -66,8 +69,11 @@ fn reader_reports_nothing_if_every_replica_looks_corrupt() {
         for node in &block.locations {
             scene.corrupt_replica(&node.name, &block).await;
         }
-        let mut file = scene.dfs.open("/f").await.expect("it opens");
-        let error = file.read_to_end().await.expect_err("no replica is right");
+        let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
+        let error = file
+            .read_to_end()
+            .await
+            .expect_err("every replica is corrupt");
         assert!(matches!(error, ClientError::BlockMissing { .. }), "{error}");
         scene.wait(3_000).await;
         let block = scene.only_block("/f").await;
@@ -101,7 +107,7 @@ fn corrupt_replicas_are_reported_once_good_one_is_found() {
                 return;
             }
         }
-        panic!("of {corrupted:?} only {found:?} were found");
+        panic!("only {found:?} of the corrupt replicas {corrupted:?} were detected");
     });
 }
 
@@ -120,8 +126,10 @@ fn sole_corrupt_replica_is_reported_immediately() {
         file.close().await.expect("closed");
         let block = scene.only_block("/f").await;
         scene.corrupt_replica("dn1", &block).await;
-        let mut file = scene.dfs.open("/f").await.expect("it opens");
-        file.read_to_end().await.expect_err("it is wrong");
+        let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
+        file.read_to_end()
+            .await
+            .expect_err("the only replica is corrupt");
         scene.wait(10_000).await;
         assert!(scene.only_block("/f").await.corrupt);
     });

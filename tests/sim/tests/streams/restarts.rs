@@ -16,19 +16,22 @@ impl Scene {
         let expect = Expect::node(Role::Datanode, name.to_owned());
         let address = datanode_address(index - 1);
         let answer = self.dfs.admin(address, &expect, request).await;
-        assert_eq!(answer.expect("an answer"), Response::Done);
+        assert_eq!(
+            answer.expect("the admin request should succeed"),
+            Response::Done
+        );
     }
 
     /// Runs the equivalent of `dfsadmin -shutdownDatanode NAME upgrade`. If `back_ms` is given, the
     /// process restarts after that delay.
     async fn upgrade(&self, name: &str, back_ms: Option<u64>) {
         let world = self.env.world();
-        let node = world.node(name).expect("a DataNode");
+        let node = world.node(name).expect("the DataNode exists");
         self.send_command(name, &Request::ShutdownDatanode { for_upgrade: true })
             .await;
         if let Some(back_ms) = back_ms {
             world.at(Duration::from_millis(2_000 + back_ms), move |world| {
-                assert!(!world.is_up(node), "it ended before");
+                assert!(!world.is_up(node), "the DataNode should have exited by now");
                 world.restart(node);
             });
         }
@@ -56,7 +59,10 @@ fn write_resumes_after_only_datanode_restarts() {
             assert!(scene.read("/f").await == all[..end]);
         }
         let (after, same) = scene.last_block("/f").await;
-        assert!(after > before, "{after} after {before}");
+        assert!(
+            after > before,
+            "generation stamp {after} should be newer than {before}"
+        );
         assert_eq!(same, nodes);
         file.write_all(&all[20_011..]).await.expect("written");
         file.close().await.expect("closed");
@@ -106,7 +112,7 @@ fn write_fails_when_only_datanode_stays_down() {
         let before = scene.env.now();
         scene.upgrade("dn1", None).await;
         file.write_all(b"more").await.expect("taken");
-        let error = file.hflush().await.expect_err("nobody is there");
+        let error = file.hflush().await.expect_err("no DataNode is left");
         assert!(error.to_string().contains("are bad. Aborting"), "{error}");
         let waited_ms = scene.env.now().ms_since(before);
         assert!(waited_ms >= 30_000, "{waited_ms} ms");
@@ -125,7 +131,9 @@ fn open_replica_is_not_resumed_after_slow_restart() {
         file.hflush().await.expect("flushed");
         scene.upgrade("dn1", Some(60_000)).await;
         file.write_all(b"more").await.expect("taken");
-        file.hflush().await.expect_err("its replica is RWR");
+        file.hflush()
+            .await
+            .expect_err("the replica is in the RWR state");
         let recovered = scene.dfs.recover_lease_and_wait("/f", 60_000);
         recovered.await.expect("recovered");
         assert!(scene.read("/f").await == content(9_001, 44));
@@ -159,7 +167,10 @@ fn writer_survives_rolling_restart() {
             at += step;
             file.hflush().await.expect("flushed");
             let (after, nodes) = scene.last_block("/f").await;
-            assert!(after > before, "round {round}: {after} after {before}");
+            assert!(
+                after > before,
+                "round {round}: generation stamp {after} should be newer than {before}"
+            );
             assert_eq!(nodes.len(), 3, "{nodes:?}");
             if victim == "dn1" {
                 assert!(nodes.contains(&victim), "{nodes:?}");
@@ -168,7 +179,10 @@ fn writer_survives_rolling_restart() {
             assert!(scene.read("/f").await == all[..at], "round {round}");
             scene.wait(6_000).await;
         }
-        assert!(waited > 0, "the writer's own DataNode had its turn");
+        assert!(
+            waited > 0,
+            "the writer's local DataNode should have been restarted"
+        );
         file.write_all(&all[at..]).await.expect("written");
         file.close().await.expect("closed");
         assert!(scene.read("/f").await == all);
@@ -193,9 +207,15 @@ fn evicted_writers_continue_without_the_datanode() {
             file.write_all(&all[9_001..]).await.expect("written");
             file.hflush().await.expect("flushed");
             let (after, nodes) = scene.last_block(&path).await;
-            assert!(after > before, "{after} after {before}");
-            assert!(!nodes.contains(&evicting), "{evicting} in {nodes:?}");
-            assert_eq!(nodes.len(), 3, "another took its place");
+            assert!(
+                after > before,
+                "generation stamp {after} should be newer than {before}"
+            );
+            assert!(
+                !nodes.contains(&evicting),
+                "{evicting} is still in {nodes:?}"
+            );
+            assert_eq!(nodes.len(), 3, "the node should have been replaced");
             file.close().await.expect("closed");
             assert!(scene.read(&path).await == all);
             let world = scene.env.world();
@@ -231,13 +251,13 @@ fn slow_last_datanode_is_replaced() {
                 break;
             }
         }
-        assert!(flushes >= 5, "not at the first slow write: {flushes}");
+        assert!(flushes >= 5, "the node was replaced too early, after {flushes} flushes");
         let (after, now) = scene.last_block("/f").await;
         assert!(
             after > before && !now.contains(&slow),
-            "{slow} was slow in {nodes:?} ({before}), now it is {now:?} ({after}) after {flushes} flushes"
+            "{slow} was slow in {nodes:?} ({before}), and after {flushes} flushes the pipeline is {now:?} ({after})"
         );
-        assert_eq!(now.len(), 3, "another took its place");
+        assert_eq!(now.len(), 3, "the node should have been replaced");
         disk.set_slow(1);
         let at = file.position() as usize;
         file.write_all(&all[at..]).await.expect("written");
@@ -290,7 +310,7 @@ fn after_a_restart_safe_mode_waits_for_the_blocks_of_every_committed_edit() {
         }
     });
     let world = &cluster.world;
-    let namenode = world.node(&namenode_name(0)).expect("it runs");
+    let namenode = world.node(&namenode_name(0)).expect("the NameNode exists");
     for node in cluster.datanodes.iter().chain([&namenode]) {
         world.crash(*node, Crash::Process);
     }
@@ -498,13 +518,13 @@ fn reads_and_checksums_find_resharded_datanode() {
         let file = scene.create_moving(1).await;
         scene.finish_on(1, file, &all).await;
         let before = scene.dfs.file_checksum("/f").await.expect("computed");
-        let mut reader = scene.dfs.open("/f").await.expect("it opens");
+        let mut reader = scene.dfs.open("/f").await.expect("failed to open the file");
         let mut checksum = pin!(scene.dfs.file_checksum("/f"));
         // Poll once, so that the checksum call fetches the block locations and then stalls.
         assert!(checksum.as_mut().now_or_never().is_none());
         scene.wait(100).await;
         scene.kill_and_restart(0).await;
         assert_eq!(checksum.await.expect("computed"), before);
-        assert!(reader.read_to_end().await.expect("it is read") == all);
+        assert!(reader.read_to_end().await.expect("failed to read the file") == all);
     });
 }

@@ -24,7 +24,7 @@ async fn blackout(scene: &Scene) {
 async fn read_after_blackout(scene: &Scene, path: &str) -> Vec<u8> {
     blackout(scene).await;
     let closed = scene.dfs.recover_lease_and_wait(path, 60_000).await;
-    assert!(closed.expect("recovered"), "recovery ends");
+    assert!(closed.expect("recovered"), "recovery should finish");
     scene.read(path).await
 }
 

@@ -13,7 +13,7 @@ fn expired_tokens_are_renewed_transparently() {
     cluster.run(|scene| async move {
         let all = content(3 * BLOCK, 90);
         scene.make("/f", &all).await;
-        let mut reader = scene.dfs.open("/f").await.expect("it opens");
+        let mut reader = scene.dfs.open("/f").await.expect("failed to open the file");
         let first = reader.read_chunk().await.expect("read").expect("bytes");
         let options = CreateOptions {
             first_block: true,
@@ -29,7 +29,7 @@ fn expired_tokens_are_renewed_transparently() {
         scene.wait(ALL_EXPIRED_MS).await;
         let rest = reader.read_to_end().await.expect("read");
         assert!([&first[..], &rest[..]].concat() == all);
-        assert_eq!(renewed(), 1, "one for all blocks");
+        assert_eq!(renewed(), 1, "one renewal should cover all blocks");
 
         writer.write_all(&all[..1_000]).await.expect("written");
         writer.hflush().await.expect("flushed");

@@ -147,11 +147,19 @@ pub(in crate::scenarios) struct Audit {
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+    u32::from_le_bytes(
+        bytes[at..at + 4]
+            .try_into()
+            .expect("slice is four bytes long"),
+    )
 }
 
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+    u64::from_le_bytes(
+        bytes[at..at + 8]
+            .try_into()
+            .expect("slice is eight bytes long"),
+    )
 }
 
 /// Parses the segment record at the start of `bytes`. Returns its txid, the record and its length,
@@ -304,7 +312,7 @@ impl Audit {
         let durable = self.record(index).promised.0;
         if durable < promised && !self.journals[index].lost_data {
             let detail = format!(
-                "{} told of its promise of epoch {promised}, its disk of {durable}",
+                "{} reported a promise for epoch {promised}, but its disk has epoch {durable}",
                 self.name(index)
             );
             self.violate(Invariant::P3, detail);
@@ -329,7 +337,7 @@ impl Audit {
             if bound.count() < enough {
                 self.violate(
                     Invariant::P3,
-                    format!("a segment of epoch {writer} was started, promised are {promised:?}"),
+                    format!("a segment was started in epoch {writer}, but the promised epochs are {promised:?}"),
                 );
             }
         }
@@ -360,7 +368,7 @@ impl Audit {
                 let names: Vec<String> = holders.iter().map(|index| self.name(*index)).collect();
                 self.violate(
                     Invariant::P3,
-                    format!("{names:?} took edit {txid} of epoch {epoch} after a higher promise"),
+                    format!("{names:?} accepted edit {txid} from epoch {epoch} after promising a higher epoch"),
                 );
             }
         }
@@ -437,7 +445,7 @@ impl Audit {
         match self.known.get(&key) {
             Some(hash) if *hash != edit.hash => {
                 let detail = format!(
-                    "two edits {txid} of epoch {}, one of them at {}",
+                    "found two different edits with txid {txid} in epoch {}, one of them on {}",
                     edit.epoch,
                     self.name(index)
                 );
@@ -453,10 +461,10 @@ impl Audit {
 
     fn note_finalized(&mut self, index: usize, txid: u64, edit: Edit) {
         let (other, first) = *self.finalized.entry(txid).or_insert((index, edit));
-        self.handle.count("finalised edits compared", 1);
+        self.handle.count("finalized edits compared", 1);
         if first != edit {
             let detail = format!(
-                "{} and {} finalised different edits {txid}: of epochs {} and {}",
+                "{} and {} finalized different edits for txid {txid}, from epochs {} and {}",
                 self.name(other),
                 self.name(index),
                 first.epoch,
@@ -479,7 +487,7 @@ impl Audit {
         let (other, end) = *self.ends.entry(first).or_insert((index, last));
         if end != last {
             let detail = format!(
-                "{} finalised segment {first} at {end}, {} at {last}",
+                "{} finalized segment {first} at txid {end}, but {} finalized it at txid {last}",
                 self.name(other),
                 self.name(index)
             );
@@ -522,12 +530,12 @@ impl Audit {
                 }
                 return self.violate(
                     Invariant::P2,
-                    format!("acknowledged edit {txid} is nowhere"),
+                    format!("acknowledged edit {txid} is not on any JournalNode"),
                 );
             };
             if holders(&edit) < enough && txid >= self.purgeable {
                 let detail = format!(
-                    "acknowledged edit {txid} is durable at {} JournalNodes: {held:?}",
+                    "acknowledged edit {txid} is durable on only {} JournalNodes: {held:?}",
                     holders(&edit)
                 );
                 return self.violate(Invariant::P2, detail);
@@ -546,7 +554,10 @@ impl Audit {
                 .iter()
                 .any(|journal| journal.holds(*txid, *edit));
             if !held && *txid >= self.purgeable {
-                let detail = format!("acknowledged edit {txid} of epoch {} is gone", edit.epoch);
+                let detail = format!(
+                    "acknowledged edit {txid} from epoch {} was lost",
+                    edit.epoch
+                );
                 return self.violate(Invariant::P2, detail);
             }
         }

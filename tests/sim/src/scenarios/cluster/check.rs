@@ -102,7 +102,7 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
     let verified = world.run_until(READ_LIMIT, || finished.get() && audited.get());
     if !verified && world.violation().is_none() {
         let detail = format!(
-            "the checks do not end: read {}, audit {}",
+            "the final checks timed out (reads finished: {}, audit finished: {})",
             finished.get(),
             audited.get()
         );
@@ -151,7 +151,7 @@ pub(super) fn wait_until_healthy(
     if !done() {
         let (ended, clients) = (ctx.ended.get(), ctx.trees.borrow().len());
         let detail = format!(
-            "not whole {HEAL_LIMIT:?} after the last fault: {}; {ended} of {clients} clients ended; {}",
+            "the cluster is still unhealthy {HEAL_LIMIT:?} after the last fault: {}; {ended} of {clients} clients finished; {}",
             progress.borrow(),
             cluster.statuses(world)
         );
@@ -190,7 +190,7 @@ async fn stats(dfs: &Dfs, up: &[usize]) -> Result<(usize, NamenodeStats), String
     let (index, stats) = active.ok_or("no NameNode is active")?;
     match applied.iter().find(|(_, txid)| *txid < stats.committed) {
         Some((behind, txid)) => Err(format!(
-            "{} has applied {txid} of {}",
+            "{} has applied edits only up to txid {txid} of {}",
             namenode_name(*behind),
             stats.committed
         )),
@@ -220,9 +220,9 @@ async fn poll_until_healthy(
             wait_ms(&env, TAIL_WAIT_MS).await;
         }
         let state = match (made, stats(&dfs, &up).await) {
-            _ if !clients_ended => "clients still work".to_owned(),
-            (Err(error), _) => format!("mkdir fails: {error}"),
-            (_, Err(error)) => format!("no statistics: {error}"),
+            _ if !clients_ended => "clients are still running".to_owned(),
+            (Err(error), _) => format!("mkdir failed: {error}"),
+            (_, Err(error)) => format!("cannot fetch statistics: {error}"),
             (Ok(_), Ok((active, stats))) => {
                 if !stats.safe_mode
                     && stats.under_replicated == 0
@@ -231,7 +231,7 @@ async fn poll_until_healthy(
                 {
                     match probe(&dfs, &format!("/probe{attempt}")).await {
                         Ok(()) => return healthy.set(Some(active)),
-                        Err(error) => format!("a new file: {error}"),
+                        Err(error) => format!("cannot write and read a new file: {error}"),
                     }
                 } else {
                     format!("{stats:?}")
@@ -255,7 +255,10 @@ async fn probe(dfs: &Dfs, path: &str) -> Result<(), ClientError> {
     stream.write_all(&bytes).await?;
     stream.close().await?;
     let read = dfs.open(path).await?.read_to_end().await?;
-    assert!(read == bytes, "{path} reads other bytes than were written");
+    assert!(
+        read == bytes,
+        "the contents of {path} differ from what was written"
+    );
     Ok(())
 }
 
@@ -336,7 +339,7 @@ async fn compare_digests(world: &Handle, dfs: &Dfs, up: &[usize], env: &SimEnv) 
     }
     world.violate(
         Invariant::P7,
-        format!("no two NameNodes of {up:?} are at one txid: {seen:?}"),
+        format!("no two of the NameNodes {up:?} were ever at the same txid: {seen:?}"),
     );
 }
 
@@ -359,7 +362,7 @@ async fn count_replicas(world: &Handle, dfs: &Dfs, path: &str, wanted: usize) {
             Some(block) => format!("{path} should have {wanted} replicas of {block:?}"),
             None => return,
         },
-        Err(error) => format!("locations of {path} after healing: {error}"),
+        Err(error) => format!("cannot get the block locations of {path} after healing: {error}"),
     };
     world.violate(Invariant::P7, detail);
 }
@@ -376,7 +379,7 @@ async fn verify(
     match stats_when_settled(&dfs, &up, &env).await {
         Ok((_, stats)) if stats.committed.0 < ctx.frontier.get() => {
             let detail = format!(
-                "committed {}, acknowledged {}",
+                "the committed txid is {}, but txid {} was acknowledged",
                 stats.committed,
                 ctx.frontier.get()
             );
@@ -385,7 +388,7 @@ async fn verify(
         Ok(_) => {}
         Err(error) => world.violate(
             Invariant::P7,
-            format!("no statistics after healing: {error}"),
+            format!("cannot fetch statistics after healing: {error}"),
         ),
     }
     compare_digests(&world, &dfs, &up, &env).await;
@@ -395,7 +398,10 @@ async fn verify(
         let found = match walk(&dfs, &tree.path(0)).await {
             Ok(found) => found,
             Err(error) => {
-                return world.violate(Invariant::P7, format!("listing after healing: {error}"));
+                return world.violate(
+                    Invariant::P7,
+                    format!("cannot list a directory after healing: {error}"),
+                );
             }
         };
         match tree.check(&found) {
@@ -422,7 +428,10 @@ async fn verify(
     let shared = match dfs.list(SHARED).await {
         Ok(entries) => entries,
         Err(error) => {
-            return world.violate(Invariant::P7, format!("listing after healing: {error}"));
+            return world.violate(
+                Invariant::P7,
+                format!("cannot list a directory after healing: {error}"),
+            );
         }
     };
     let there = |name: &str| {
@@ -438,7 +447,10 @@ async fn verify(
         if !there(&path) {
             world.violate(
                 Invariant::P2,
-                format!("{path}, acknowledged to user{}, is lost", winner + 1),
+                format!(
+                    "{path} was acknowledged to user{} but is missing",
+                    winner + 1
+                ),
             );
         }
     }
@@ -463,7 +475,7 @@ async fn read_back(
             // it must include all guaranteed bytes.
             Ok(read) => {
                 let detail = format!(
-                    "open file {path} reads {read} bytes, {} were flushed, {} synced: {:?}",
+                    "read only {read} bytes from open file {path}, but {} were flushed and {} were synced: {:?}",
                     file.flushed, file.synced, file.witness
                 );
                 return world.violate(Invariant::P4, detail);
@@ -478,7 +490,7 @@ async fn read_back(
             format!("{path} cannot be read (closed: {}): {reason}", file.closed),
         );
     }
-    tracing::info!("the open {path} is not read: {reason}");
+    tracing::info!("cannot read open file {path}: {reason}");
     world.count("open files not readable", 1);
 }
 
@@ -540,7 +552,7 @@ async fn recover_leases(
         if guaranteed > last_block || (guaranteed > 0 && !fault.struck()) {
             let why = reasons.get(path.as_str()).map_or("", String::as_str);
             let detail = format!(
-                "the lease of {path} is not recovered in {LEASE_ATTEMPTS} s: {why}; {guaranteed} bytes are owed ({} written, {} flushed, {} synced): {:?}, {fault:?}",
+                "the lease on {path} was not recovered within {LEASE_ATTEMPTS} s: {why}; {guaranteed} bytes are guaranteed ({} written, {} flushed, {} synced): {:?}, {fault:?}",
                 file.written, file.flushed, file.synced, file.witness
             );
             world.violate(Invariant::P7, detail);
@@ -571,7 +583,7 @@ async fn read_recovered(
             }
             Ok(read) => {
                 let detail = format!(
-                    "{path} has {read} bytes, owed are {guaranteed} ({} flushed, {} synced, {} seen): {:?}, {fault:?}",
+                    "{path} has {read} bytes, but {guaranteed} are guaranteed ({} flushed, {} synced, {} seen): {:?}, {fault:?}",
                     file.flushed, file.synced, file.seen, file.witness
                 );
                 return world.violate(Invariant::P4, detail);
@@ -582,7 +594,7 @@ async fn read_recovered(
     }
     if guaranteed > 0 {
         let detail = format!(
-            "{path} cannot be read after its lease was recovered: {reason}; owed are {guaranteed}: {:?}, {fault:?}",
+            "{path} cannot be read after its lease was recovered: {reason}; {guaranteed} bytes are guaranteed: {:?}, {fault:?}",
             file.witness
         );
         world.violate(Invariant::P4, detail);

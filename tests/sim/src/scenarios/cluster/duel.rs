@@ -160,7 +160,10 @@ impl Duel {
         if let Some(ms) = late {
             let both = self.rng.chance(1, 2);
             for node in [one, other].into_iter().take(1 + usize::from(both)) {
-                let to = *self.rng.pick(&self.journalnodes).expect("there are some");
+                let to = *self
+                    .rng
+                    .pick(&self.journalnodes)
+                    .expect("the cluster has JournalNodes");
                 handle.clog(node, to, Duration::from_millis(ms));
             }
         }

@@ -44,7 +44,7 @@ pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>
                     ctx.handle.count("edits compared", 1);
                     if *theirs != digest {
                         let detail = format!(
-                            "{} and {} hold different committed edits up to {txid}",
+                            "{} and {} have different committed edits up to txid {txid}",
                             journalnode_name(*other),
                             journalnode_name(index)
                         );
@@ -56,7 +56,7 @@ pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>
     }
     if furthest < ctx.frontier.get() {
         let detail = format!(
-            "no JournalNode has committed edits beyond {furthest}, {} was acknowledged",
+            "no JournalNode has committed edits past txid {furthest}, but txid {} was acknowledged",
             ctx.frontier.get()
         );
         ctx.handle.violate(Invariant::P2, detail);
@@ -129,6 +129,6 @@ async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, 
     .await
     {
         Either::Left((known, _)) => known,
-        Either::Right(_) => Err("the connection ended".into()),
+        Either::Right(_) => Err("the connection was closed".into()),
     }
 }

@@ -144,7 +144,7 @@ impl File {
     /// Records that the file will end up with the shorter length. Readers may still see more bytes
     /// until the file is closed.
     pub(super) fn acknowledge_truncate(&mut self) {
-        let resize = self.resize.as_mut().expect("a truncate has begun");
+        let resize = self.resize.as_mut().expect("a truncate is in progress");
         resize.is_acknowledged = true;
     }
 
@@ -433,7 +433,7 @@ impl Tree {
             let most = usize::from(!entry.gone);
             if !(least..=most).contains(&present.len()) {
                 return Err(format!(
-                    "{path} has {} of the names {:?} of one entry, expected {least} to {most}",
+                    "{path} contains {} of an entry's possible names {:?}, expected {least} to {most}",
                     present.len(),
                     entry.names
                 ));
@@ -447,7 +447,7 @@ impl Tree {
         match unexplained.first() {
             None => Ok(found),
             Some(status) => Err(format!(
-                "{path}/{} exists, but nobody created it",
+                "{path}/{} exists but was never created",
                 status.name
             )),
         }
@@ -509,7 +509,7 @@ mod tests {
     fn found(paths: &[(&str, Found)]) -> Listings {
         let mut listings = Listings::new();
         for (path, length) in paths {
-            let (dir, name) = path.rsplit_once('/').expect("an absolute path");
+            let (dir, name) = path.rsplit_once('/').expect("path is absolute");
             listings.entry(dir.into()).or_default().push(FileStatus {
                 name: name.into(),
                 inode: InodeId(0),

@@ -34,7 +34,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The `set-back` scenario, which tests recovery from stale metadata.
+/// The `stale-metadata` scenario, which tests recovery from stale metadata.
 pub(crate) struct StaleMetadata;
 
 /// The planted fault, which makes a NameNode delete blocks that are newer than its metadata.
@@ -83,7 +83,7 @@ fn metadata(cluster: &Cluster) -> Vec<NodeId> {
 
 impl Scenario for StaleMetadata {
     fn name(&self) -> &'static str {
-        "set-back"
+        "stale-metadata"
     }
 
     fn planted(&self) -> &'static [&'static str] {
@@ -94,8 +94,8 @@ impl Scenario for StaleMetadata {
         &[
             "files read back",
             "replicas found again",
-            "metadata of one node set back",
-            "metadata of all nodes set back",
+            "old backups restored on one node",
+            "old backups restored on all nodes",
             "failovers with old metadata",
             "newer metadata given up",
             "newer metadata brought back",
@@ -134,7 +134,10 @@ impl Scenario for StaleMetadata {
         let over = || done.get() || world.violation().is_some();
         if !world.run_until(LIMIT, over) {
             let statuses = cluster.statuses(&world);
-            world.violate(Invariant::P7, format!("{scope:?}: no end: {statuses}"));
+            world.violate(
+                Invariant::P7,
+                format!("{scope:?}: the run timed out: {statuses}"),
+            );
         }
         run.finish(&world)
     }
@@ -177,15 +180,18 @@ impl Script {
         self.put_back(&backup);
         repair_all(&self.handle, &self.cluster.daemons());
         let count = match victims.len() {
-            1 => "metadata of one node set back",
-            _ => "metadata of all nodes set back",
+            1 => "old backups restored on one node",
+            _ => "old backups restored on all nodes",
         };
         self.handle.count(count, 1);
         self.run_with_stale_metadata(stale_duration, &acknowledged, &before)
             .await;
         if !scope.forgets_edits() {
-            self.read_back("what one forgot others know").await;
-            return self.must_write("what one forgot others know").await;
+            self.read_back("after restoring stale metadata on some nodes")
+                .await;
+            return self
+                .must_write("after restoring stale metadata on some nodes")
+                .await;
         }
         self.check_no_replica_deleted(&before).await;
         let gives_up = scope == RestoreScope::All && self.rng.chance(1, 2);
@@ -196,9 +202,9 @@ impl Script {
         self.put_back(&newest);
         repair_all(&self.handle, &self.cluster.daemons());
         self.handle.count("newer metadata brought back", 1);
-        self.read_back("the newer metadata are back").await;
+        self.read_back("after restoring the newer metadata").await;
         if !gives_up {
-            self.must_write("the newer metadata are back").await;
+            self.must_write("after restoring the newer metadata").await;
         }
     }
 
@@ -243,7 +249,7 @@ impl Script {
     /// Kills a random NameNode, and restarts it after its peer has had time to take over.
     async fn fail_over(&mut self) {
         let node = self.rng.pick(&self.cluster.namenodes).copied();
-        let node = node.expect("there is one");
+        let node = node.expect("the cluster has a NameNode");
         self.handle.crash(node, Crash::Process);
         wait_ms(&self.env, self.rng.range(100, 4_000)).await;
         self.handle.restart(node);
@@ -270,7 +276,7 @@ impl Script {
             }
             if self.rng.chance(1, 4) {
                 let node = self.rng.pick(&self.cluster.datanodes).copied();
-                let node = node.expect("there are some");
+                let node = node.expect("the cluster has DataNodes");
                 self.handle.crash(node, Crash::Process);
                 wait_ms(&self.env, self.rng.range(100, 8_000)).await;
                 self.handle.restart(node);
@@ -340,7 +346,8 @@ impl Script {
             let (had, has) = (count(before), count(&now));
             self.handle.count("replicas found again", has as u64);
             if has < had.min(usize::from(REPLICATION)) {
-                let detail = format!("{block} was acknowledged, had {had} replicas, and has {has}");
+                let detail =
+                    format!("acknowledged block {block} had {had} replicas but now has {has}");
                 return self.handle.violate(Invariant::P4, detail);
             }
         }
@@ -355,7 +362,7 @@ impl Script {
         );
         if let Some((datanode, block)) = before.difference(&now).next() {
             let name = datanode_name(*datanode);
-            let detail = format!("{name} deleted {block}, of which old metadata do not know");
+            let detail = format!("{name} deleted {block}, which is unknown to the stale metadata");
             self.handle.violate(Invariant::P4, detail);
         }
     }
@@ -371,7 +378,7 @@ impl Script {
             loop {
                 let error = match self.read(*file, *length).await {
                     Ok(true) => break self.handle.count("files read back", 1),
-                    Ok(false) => "it reads other bytes".to_owned(),
+                    Ok(false) => "the contents differ from what was written".to_owned(),
                     Err(error) if self.handle.now() < end => {
                         tracing::debug!("/{file}: {error}");
                         wait_ms(&self.env, 500).await;
@@ -379,7 +386,8 @@ impl Script {
                     }
                     Err(error) => error.to_string(),
                 };
-                let detail = format!("{when}, /{file} was acknowledged: {error}");
+                let detail =
+                    format!("{when}, acknowledged file /{file} does not read back: {error}");
                 return self.handle.violate(Invariant::P4, detail);
             }
         }
@@ -389,7 +397,7 @@ impl Script {
         let end = self.handle.now() + TIMEOUT;
         while let Err(error) = self.write(u64::from(u32::MAX), 1_000).await {
             if self.handle.now() >= end {
-                let detail = format!("{when}, and no file can be written: {error}");
+                let detail = format!("{when}, writes still fail: {error}");
                 return self.handle.violate(Invariant::P7, detail);
             }
             wait_ms(&self.env, 500).await;
@@ -416,7 +424,8 @@ impl Script {
             match self.write(u64::from(u32::MAX), 1_000).await {
                 Ok(()) => return,
                 Err(error) if self.handle.now() >= end => {
-                    let detail = format!("newer metadata were given up, and still: {error}");
+                    let detail =
+                        format!("writes still fail after abandoning the newer metadata: {error}");
                     return self.handle.violate(Invariant::P7, detail);
                 }
                 Err(_) => {}

@@ -246,7 +246,7 @@ impl Client {
             self.ctx.handle.count("operations acknowledged", 1);
             if seen < frontier {
                 let message = format!(
-                    "saw txid {seen}, but {frontier} had been acknowledged before it began"
+                    "observed txid {seen}, but txid {frontier} was acknowledged before the operation began"
                 );
                 self.violate(Invariant::P1, &message);
             }
@@ -271,7 +271,7 @@ impl Client {
         if let Err(Failed::Rejected(class, message)) = &result {
             self.violate(
                 Invariant::P1,
-                &format!("{what} refused with {class:?}: {message}"),
+                &format!("{what} was rejected with {class:?}: {message}"),
             );
         }
         result.ok()
@@ -288,7 +288,10 @@ impl Client {
             Err(Failed::Rejected(FaultClass::AccessDenied, _)) => {
                 self.ctx.handle.count("trespasses refused", 1);
             }
-            outcome => self.violate(Invariant::P8, &format!("{what}: {outcome:?}, not denied")),
+            outcome => self.violate(
+                Invariant::P8,
+                &format!("{what}: expected access to be denied, got {outcome:?}"),
+            ),
         }
     }
 
@@ -296,14 +299,14 @@ impl Client {
     fn check_error(&self, error: &ClientError) {
         match error.class() {
             Some(FaultClass::Internal) => {
-                self.violate(Invariant::P10, &format!("an internal error: {error}"));
+                self.violate(Invariant::P10, &format!("internal error: {error}"));
             }
             // The client must never lose a lease: no other client opens its files, and it never
             // pauses for as long as the lease hard limit.
             Some(FaultClass::LeaseExpired) => {
                 self.violate(
                     Invariant::P2,
-                    &format!("an acknowledged lease is lost: {error}"),
+                    &format!("an acknowledged lease was lost: {error}"),
                 );
             }
             _ => {}
@@ -500,7 +503,7 @@ impl Client {
     fn gave_up(&self, path: &str, what: &str, result: Result<(), ClientError>) -> bool {
         let Err(error) = result else { return false };
         self.ctx.handle.count("writes given up", 1);
-        tracing::info!("{what} of {path}: {error}");
+        tracing::info!("cannot {what} {path}: {error}");
         self.check_error(&error);
         true
     }
@@ -582,7 +585,8 @@ impl Client {
         match self.expect_success(what.clone(), work).await {
             Some(true) => self.tree_mut().entry_mut(id).gone = true,
             Some(false) => {
-                let message = format!("{what}: nothing was there, or the call ran twice");
+                let message =
+                    format!("{what}: the entry did not exist, or the call was executed twice");
                 self.violate(Invariant::P1, &message);
             }
             None => {}
@@ -605,10 +609,14 @@ impl Client {
         match self.operation(format!("stat {path}"), work).await {
             Err(_) => {}
             Ok(None) if entry.gone => {}
-            Ok(Some(_)) if entry.gone => {
-                self.violate(Invariant::P6, &format!("{path} was deleted and is there"))
-            }
-            Ok(None) => self.violate(Invariant::P2, &format!("{path} was made and is not there")),
+            Ok(Some(_)) if entry.gone => self.violate(
+                Invariant::P6,
+                &format!("{path} was deleted but still exists"),
+            ),
+            Ok(None) => self.violate(
+                Invariant::P2,
+                &format!("{path} was created but does not exist"),
+            ),
             Ok(Some(status)) => {
                 if let Err(message) = entry.check(&path, &status) {
                     self.violate(Invariant::P1, &message);
@@ -656,7 +664,7 @@ impl Client {
             Err(Failed::Rejected(class, message)) => {
                 self.violate(
                     Invariant::P2,
-                    &format!("read of {path} refused with {class:?}: {message}"),
+                    &format!("read of {path} was rejected with {class:?}: {message}"),
                 );
             }
         }
@@ -699,7 +707,7 @@ impl Client {
             .borrow_mut()
             .insert(key.clone(), self.index);
         if let Some(other) = other {
-            let message = format!("{key} succeeded twice, for user{} too", other + 1);
+            let message = format!("{key} also succeeded for user{}", other + 1);
             self.violate(Invariant::P1, &message);
         }
     }
@@ -713,7 +721,7 @@ pub(super) fn check_bytes(path: &str, file: &File, bytes: &[u8]) -> Result<(), S
     let wanted = file.bytes();
     if file.closed && bytes.len() != wanted.len() {
         return Err(format!(
-            "{path} reads {} bytes, {} were closed",
+            "read {} bytes from {path}, but it was closed with {} bytes",
             bytes.len(),
             wanted.len()
         ));
@@ -724,9 +732,11 @@ pub(super) fn check_bytes(path: &str, file: &File, bytes: &[u8]) -> Result<(), S
         .position(|(read, written)| read != written);
     match differs {
         Some(offset) => Err(format!(
-            "{path} reads other bytes than were written from offset {offset} on"
+            "the contents of {path} differ from what was written, starting at offset {offset}"
         )),
-        None if bytes.len() > wanted.len() => Err(format!("{path} reads more than was written")),
+        None if bytes.len() > wanted.len() => {
+            Err(format!("read more bytes from {path} than were written"))
+        }
         None => Ok(()),
     }
 }

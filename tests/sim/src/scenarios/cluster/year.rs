@@ -326,7 +326,7 @@ impl YearRun {
         let healthy = active.is_some()
             && (0..JOURNALNODES).all(|index| {
                 let name = journalnode_name(index);
-                let what = format!("{name} votes and has all edits");
+                let what = format!("{name} is voting and has all edits");
                 self.until(&what, HEAL_LIMIT, || self.is_caught_up(index))
             });
         self.ctx.clients_paused.set(false);
@@ -407,7 +407,7 @@ impl YearRun {
             }
             if self.world.now() >= end {
                 let statuses = self.cluster.statuses(&self.world);
-                let detail = format!("in vain for {limit:?}: {what}; {statuses}");
+                let detail = format!("timed out after {limit:?} waiting until {what}; {statuses}");
                 self.world.violate(Invariant::P7, detail);
                 return false;
             }
@@ -509,7 +509,11 @@ impl YearRun {
                 self.send_command(namenode, &Request::RefreshNodes)
                     .is_some()
             };
-            self.until("the NameNodes read their lists", OPERATOR_TIMEOUT, is_read);
+            self.until(
+                "the NameNodes reload their host lists",
+                OPERATOR_TIMEOUT,
+                is_read,
+            );
         }
         let what = format!("{name} is decommissioned");
         let may_go = self.until(&what, OPERATOR_TIMEOUT, || self.is_decommissioned(&name));
@@ -533,7 +537,7 @@ impl YearRun {
 
     fn some_daemon(&mut self) -> NodeId {
         let daemons = self.cluster.daemons();
-        *self.rng.pick(&daemons).expect("there are some")
+        *self.rng.pick(&daemons).expect("the cluster has daemons")
     }
 
     fn revoke_certificate(&mut self) {
@@ -584,7 +588,7 @@ impl YearRun {
         self.until("an upgrade begins", OPERATOR_TIMEOUT, || {
             self.upgrade(UpgradeAction::Prepare).is_some()
         });
-        self.until("it has an image for a rollback", OPERATOR_TIMEOUT, || {
+        self.until("a rollback image exists", OPERATOR_TIMEOUT, || {
             let status = self.upgrade(UpgradeAction::Query);
             status.is_some_and(|status| status.has_image)
         });
@@ -628,7 +632,7 @@ impl YearRun {
         } else {
             FormatRange::default().newest
         };
-        let what = format!("the upgrade ends with version {wanted}");
+        let what = format!("the upgrade is finalized at version {wanted}");
         self.until(&what, OPERATOR_TIMEOUT, || {
             let status = self.upgrade(UpgradeAction::Finalize);
             status.is_some_and(|status| status.format == wanted)
@@ -638,9 +642,11 @@ impl YearRun {
         if wanted == hadal_types::FormatVersion::NEXT {
             let text = "of the next version".into();
             let request = Request::SetNote { text };
-            self.until("what is new can be used", OPERATOR_TIMEOUT, || {
-                self.send_to_active(&request).is_some()
-            });
+            self.until(
+                "the new version's features are usable",
+                OPERATOR_TIMEOUT,
+                || self.send_to_active(&request).is_some(),
+            );
         }
     }
 }

@@ -138,7 +138,7 @@ impl Caller {
                     handle.trace_note("made at txid", reply.txid.0);
                     if reply.txid.0 <= before {
                         let detail = format!(
-                            "{name} was made at txid {}, but {before} had been acknowledged before",
+                            "{name} was created at txid {}, but txid {before} had already been acknowledged",
                             reply.txid
                         );
                         handle.violate(Invariant::P1, detail);
@@ -170,7 +170,7 @@ impl Caller {
                     handle.count("reads of a pair", 1);
                     if reply.txid.0 < before {
                         let detail = format!(
-                            "{} answers a read as of txid {}, {before} had been acknowledged by {} before it was asked",
+                            "{} served a read at txid {}, but txid {before} was acknowledged by {} before the read began",
                             namenode_name(self.namenode),
                             reply.txid,
                             namenode_name(self.scene.acknowledged_by.get())

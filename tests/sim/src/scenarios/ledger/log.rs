@@ -33,7 +33,7 @@ impl fmt::Display for LogError {
         match self {
             Self::Disk(error) => write!(f, "{error}"),
             Self::Corrupt(path) => {
-                write!(f, "bad record in the finished segment {}", path.display())
+                write!(f, "corrupt record in finished segment {}", path.display())
             }
         }
     }

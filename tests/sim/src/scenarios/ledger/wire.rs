@@ -159,7 +159,7 @@ impl<T> Queue<T> {
         let mut state = self.state.borrow_mut();
         assert!(
             state.0.len() < QUEUE_MAX,
-            "a queue of the ledger outgrew its bound of {QUEUE_MAX}"
+            "a ledger queue exceeded its limit of {QUEUE_MAX} items"
         );
         state.0.push_back(item);
         state.1.drain(..).for_each(Waker::wake);

@@ -42,7 +42,7 @@ async fn timed<T>(
     match select(pin!(future), late).await {
         Either::Left((outcome, _)) => Some(outcome),
         Either::Right(_) => {
-            let detail = format!("{what} is not over after {limit:?}");
+            let detail = format!("{what} did not finish within {limit:?}");
             ctx.handle.violate(Invariant::P7, detail);
             None
         }
@@ -122,7 +122,7 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
                 let executed = ctx.log.borrow().executed.get(&id).copied();
                 if !good || executed != Some(1) {
                     let detail = format!(
-                        "call {id:#x} is answered with {} bytes for {response_len}, and ran {executed:?} times",
+                        "call {id:#x} got a {}-byte response after requesting {response_len} bytes, and was executed {executed:?} times",
                         response.len()
                     );
                     ctx.handle.violate(Invariant::P1, detail);
@@ -138,7 +138,9 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
                     CallError::BadResponse(_) => false,
                 };
                 if !named {
-                    let detail = format!("call {id:#x} fails with {error}, ran {executed:?} times");
+                    let detail = format!(
+                        "call {id:#x} failed with {error} and was executed {executed:?} times"
+                    );
                     ctx.handle.violate(Invariant::P1, detail);
                 }
                 ctx.handle.count("calls failed by name", 1);
@@ -203,12 +205,12 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
     let listening = async {
         let mut last = 0;
         loop {
-            match timed(ctx, env, "an acknowledgement", LIMIT, acks.next()).await {
+            match timed(ctx, env, "an acknowledgment", LIMIT, acks.next()).await {
                 Some(Ok(Some(ack))) => {
                     let (bytes, _) = received();
                     if ack.offset < last || ack.offset > bytes || ack.offset > sent.get() {
                         let detail = format!(
-                            "stream {id:#x}: {} acknowledged after {last}, of {bytes} read and {} sent",
+                            "stream {id:#x}: offset {} was acknowledged after offset {last}, with {bytes} bytes read and {} sent",
                             ack.offset,
                             sent.get()
                         );
@@ -225,7 +227,7 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
     let complete = all_sent && all_acked.is_some();
     if complete && (all_acked, received()) != (Some(sent.get()), (sent.get(), true)) {
         let detail = format!(
-            "stream {id:#x} ended well with {all_acked:?} acknowledged, {:?} read, {} sent",
+            "stream {id:#x} finished successfully with {all_acked:?} acknowledged, {:?} read and {} sent",
             received(),
             sent.get()
         );
@@ -262,7 +264,8 @@ pub(super) async fn dial_untrusted(ctx: Ctx, env: SimEnv, addr: SocketAddr, unti
         ] {
             match dial(&ctx, env, expect).await {
                 Ok(_) => {
-                    let detail = format!("a dial for {expect:?} got through");
+                    let detail =
+                        format!("a dial expecting {expect:?} succeeded but should have failed");
                     ctx.handle.violate(Invariant::P8, detail);
                 }
                 Err(error) if error.kind == NetErrorKind::Untrusted => {

@@ -13,7 +13,7 @@ pub(super) async fn serve(ctx: Ctx, env: SimEnv) {
     let env = endpoint(&ctx, &env, server_addr(), &certificates().server, true);
     while let Some(conn) = env.net().accept().await {
         if conn.peer().name != "alice" {
-            let detail = format!("{} was let in", conn.peer());
+            let detail = format!("accepted a connection from {}", conn.peer());
             ctx.handle.violate(Invariant::P8, detail);
         }
         let (ctx, env) = (ctx.clone(), env.clone());
@@ -26,7 +26,7 @@ pub(super) async fn serve(ctx: Ctx, env: SimEnv) {
                     Incoming::Append(_, stream) => {
                         env.spawn("append", append(ctx.clone(), env.clone(), stream));
                     }
-                    Incoming::Read(..) => unreachable!("nobody opens one"),
+                    Incoming::Read(..) => unreachable!("no client opens a read stream"),
                 }
             }
         });
@@ -46,10 +46,18 @@ async fn calls(ctx: Ctx, env: QuicEnv, stream: CallStream<QuicConn>) {
     while let Some((request, responder)) = requests.next().await {
         let (ctx, now) = (ctx.clone(), env.clone());
         env.spawn("call", async move {
-            let id = u64::from_le_bytes(request[..8].try_into().expect("an id"));
-            let length = u32::from_le_bytes(request[8..12].try_into().expect("a length"));
+            let id = u64::from_le_bytes(
+                request[..8]
+                    .try_into()
+                    .expect("the request starts with an ID"),
+            );
+            let length = u32::from_le_bytes(
+                request[8..12]
+                    .try_into()
+                    .expect("the request contains a length"),
+            );
             if !is_pattern(id, 12, &request[12..]) {
-                let detail = format!("request {id:#x} arrived with other bytes");
+                let detail = format!("request {id:#x} arrived corrupted");
                 ctx.handle.violate(Invariant::P5, detail);
             }
             *ctx.log.borrow_mut().executed.entry(id).or_default() += 1;
@@ -75,7 +83,7 @@ async fn calls(ctx: Ctx, env: QuicEnv, stream: CallStream<QuicConn>) {
 }
 
 async fn append(ctx: Ctx, env: QuicEnv, stream: AppendReceiver<QuicConn>) {
-    let id: u64 = stream.header().expect("an id");
+    let id: u64 = stream.header().expect("the header contains an ID");
     if ctx
         .log
         .borrow_mut()
@@ -94,13 +102,16 @@ async fn append(ctx: Ctx, env: QuicEnv, stream: AppendReceiver<QuicConn>) {
         let length: usize = frame.payload.iter().map(Bytes::len).sum();
         let end = {
             let mut log = ctx.log.borrow_mut();
-            let received = log.streams.get_mut(&id).expect("inserted before");
+            let received = log
+                .streams
+                .get_mut(&id)
+                .expect("the stream was inserted above");
             let good = frame.head.offset == received.bytes
                 && !received.finished
                 && is_pattern(id, received.bytes, &frame.payload.concat());
             if !good {
                 let detail = format!(
-                    "stream {id:#x}: frame {} of {length} bytes at {} where {} is due, or other bytes",
+                    "stream {id:#x}: frame {} ({length} bytes at offset {}) is corrupt or out of order, expected offset {}",
                     frame.head.sequence, frame.head.offset, received.bytes
                 );
                 ctx.handle.violate(Invariant::P5, detail);

@@ -129,7 +129,7 @@ impl Client {
         let left = bytes.len() as u64;
         if left < guaranteed {
             let message = format!(
-                "{path} has {left} bytes after its lease was recovered, owed are {guaranteed} ({} flushed, {} synced, {} seen): {:?}",
+                "{path} has {left} bytes after its lease was recovered, but {guaranteed} are guaranteed ({} flushed, {} synced, {} seen): {:?}",
                 file.flushed, file.synced, file.seen, file.witness
             );
             self.violate(Invariant::P4, &message);
@@ -144,7 +144,7 @@ impl Client {
         let bytes = match read.await {
             Ok(bytes) => bytes,
             Err(error) => {
-                tracing::info!("read of the open {path}: {error}");
+                tracing::info!("cannot read open file {path}: {error}");
                 self.ctx.handle.count("reads of open files failed", 1);
                 return None;
             }
@@ -156,7 +156,8 @@ impl Client {
         let seen = bytes.len() as u64;
         let guaranteed = file.guaranteed(&self.ctx.handle, &FinalFault::default());
         if seen < guaranteed {
-            let message = format!("{path}: a reader sees {seen} bytes, {guaranteed} are owed");
+            let message =
+                format!("{path}: a reader sees {seen} bytes, but {guaranteed} are guaranteed");
             self.violate(Invariant::P4, &message);
         }
         Some(seen)

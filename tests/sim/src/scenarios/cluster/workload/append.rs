@@ -37,7 +37,7 @@ impl Client {
                 Some(keep) => self.dfs.append_keeping_stamp(&path, keep).await,
             }
         };
-        let what = format!("append to {path} at {old}, keeping the stamp: {keep:?}");
+        let what = format!("append to {path} at {old}, keeping the generation stamp: {keep:?}");
         let Some(stream) = self.expect_success(what, work).await else {
             return;
         };

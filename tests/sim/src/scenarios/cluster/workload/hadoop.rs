@@ -109,7 +109,7 @@ impl Client {
         {
             self.violate(
                 Invariant::P5,
-                &format!("{range:?} of {path} reads other bytes over Hadoop's protocols"),
+                &format!("range {range:?} of {path}, read over Hadoop's protocols, differs from what was written"),
             );
         }
         self.ctx.handle.count("hadoop reads", 1);
@@ -119,5 +119,5 @@ impl Client {
 
 fn name_of(node: &DatanodeInfoProto) -> String {
     let index = (0..).find(|index| datanode_address(*index).ip().to_string() == node.id.ip_addr);
-    datanode_name(index.expect("a DataNode of this cluster"))
+    datanode_name(index.expect("the DataNode belongs to this cluster"))
 }
