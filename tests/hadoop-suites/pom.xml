@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Builds nothing. It lists what ./run downloads: Hadoop, its test jars, and their dependencies. -->
+<!-- This project builds nothing. It lists what ./run downloads: Hadoop, its test jars, and their dependencies. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>hadal</groupId>

@@ -18,11 +18,11 @@ import org.apache.hadoop.fs.contract.AbstractContractUnbufferTest;
 import org.apache.hadoop.fs.contract.AbstractFSContract;
 
 /**
- * The contract tests that Hadoop publishes for file systems, on the file system of the configuration. Left out: entity tags
- * (AbstractContractEtagTest), which HDFS has none of either.
+ * Runs Hadoop's file system contract tests against the configured default file system. AbstractContractEtagTest is omitted
+ * because HDFS does not support etags either.
  */
 public class Contract extends AbstractBondedFSContract {
-  /** What HDFS says of itself (contract/hdfs.xml in its tests). */
+  /** The capabilities that HDFS declares in its own tests (contract/hdfs.xml). */
   private static final String[] CAPABILITIES = {
     "is-case-sensitive", "supports-append", "supports-atomic-directory-delete", "supports-atomic-rename",
     "supports-block-locality", "supports-concat", "supports-seek", "rejects-seek-past-eof", "supports-strict-exceptions",

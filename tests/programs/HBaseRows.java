@@ -20,8 +20,8 @@ import org.apache.hadoop.hbase.client.TableDescriptorBuilder;
 import org.apache.hadoop.hbase.util.Bytes;
 
 /**
- * Puts rows into HBase, and reads all of them from its logs and then from its files. It prints how many are acknowledged, so
- * that its caller can kill servers meanwhile.
+ * Writes rows to HBase and reads them all back, first from its logs and then from its files. Prints the number of
+ * acknowledged rows as it goes, so that the caller can kill servers during the load.
  */
 public class HBaseRows {
   private static final TableName TABLE = TableName.valueOf("rows");
@@ -82,14 +82,14 @@ public class HBaseRows {
     try (Table table = connection.getTable(TABLE); ResultScanner rows = table.getScanner(new Scan())) {
       for (Result row : rows) {
         if (!Arrays.equals(row.getRow(), key(next)) || !Arrays.equals(row.getValue(FAMILY, COLUMN), value(next))) {
-          throw new AssertionError("instead of row " + next + ": " + row);
+          throw new AssertionError("expected row " + next + ", found " + row);
         }
         next++;
       }
     }
     if (next != ROWS) {
-      throw new AssertionError(next + " rows are left of " + ROWS);
+      throw new AssertionError("found only " + next + " of " + ROWS + " rows");
     }
-    System.out.println("all rows are there");
+    System.out.println("all rows are present");
   }
 }

@@ -23,7 +23,7 @@ func main() {
 	check(err)
 	check(writer.Close())
 
-	// These end inside a checksum chunk, at the end of one, at the end of a block, and in a later block.
+	// These lengths end inside a checksum chunk, on a chunk boundary, on a block boundary, and in a later block.
 	var content []byte
 	for _, length := range []int{4, 8, 512, 513, 5000, blockSize, blockSize + 1, 2*blockSize + 100} {
 		more := make([]byte, length-len(content))
@@ -39,12 +39,12 @@ func main() {
 		found, err := client.ReadFile(path)
 		check(err)
 		if !bytes.Equal(found, content) {
-			log.Fatalf("wrote %d bytes, and read %d or wrong ones", len(content), len(found))
+			log.Fatalf("content mismatch: wrote %d bytes, read %d", len(content), len(found))
 		}
 	}
 }
 
-// The library leaves it to its caller to wait until the DataNodes have reported the last block.
+// The library expects the caller to retry Close until the DataNodes have reported the last block.
 func closeWhenReplicated(writer *hdfs.FileWriter) error {
 	err := writer.Close()
 	for attempt := 0; errors.Is(err, hdfs.ErrReplicating) && attempt < 600; attempt++ {

@@ -1,4 +1,4 @@
-"""hdfs-native: a client in Rust, with its own HDFS protocol."""
+"""Tests hdfs-native, a Rust client with its own implementation of the HDFS protocol."""
 
 from hdfs_native import Client, WriteOptions
 

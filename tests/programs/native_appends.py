@@ -14,9 +14,9 @@ def append_in_pieces(path, pieces, piece_length, replication):
         with client.append(path) as file:
             file.write(content[offset : offset + piece_length])
     with client.read(path) as file:
-        assert file.read() == content, f"{path} has wrong bytes"
+        assert file.read() == content, f"{path} has the wrong content"
 
 
 append_in_pieces("/small-appends", pieces=50, piece_length=100, replication=3)
-# A file may have 10 000 blocks, so this fails if each append starts a new one.
+# A file is limited to 10,000 blocks, so this fails if each append starts a new block.
 append_in_pieces("/many-appends", pieces=10_010, piece_length=1, replication=1)

@@ -1,4 +1,4 @@
-"""pandas by fsspec: CSV over WebHDFS, and CSV and Parquet over hdfs://, by hdfs-native."""
+"""Tests pandas through fsspec: CSV over WebHDFS, and CSV and Parquet over hdfs:// using hdfs-native."""
 
 import getpass
 import sys
@@ -18,7 +18,7 @@ assert pandas.read_csv("webhdfs:///pandas.csv", storage_options=web).equals(tabl
 fsspec.register_implementation("hdfs", HdfsFileSystem, clobber=True)
 url = sys.argv[2]
 assert pandas.read_csv(f"{url}/pandas.csv").equals(table)
-# Left to itself, pandas has pyarrow open hdfs:// URLs of Parquet files, which takes Hadoop's own libhdfs.
+# By default, pandas opens hdfs:// Parquet URLs with pyarrow, which requires Hadoop's libhdfs.
 files = fsspec.filesystem("hdfs")
 table.to_parquet("/pandas.parquet", filesystem=files)
 assert pandas.read_parquet("/pandas.parquet", filesystem=files).equals(table)

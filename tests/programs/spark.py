@@ -1,4 +1,4 @@
-"""Spark writes, appends to and overwrites Parquet. The first argument is the file system. The others are a command that replaces the active NameNode."""
+"""Writes, appends to and overwrites Parquet with Spark. The arguments are the file system URI, followed by a command that triggers a failover."""
 
 import subprocess
 import sys
@@ -11,7 +11,7 @@ spark = SparkSession.builder.master("local[2]").config("spark.ui.enabled", "fals
 
 
 def numbers(first):
-    """50 000 rows for eight files. The NameNode is replaced while the fifth file is open."""
+    """Returns a writer for 50,000 rows in eight files. A failover happens while the fifth file is open."""
 
     def rows(part, _):
         for number in range(first + part, first + 50_000, 8):
@@ -25,7 +25,7 @@ def numbers(first):
 
 def check(expected):
     found = sorted(tuple(row) for row in spark.read.parquet(path).collect())
-    assert found == [(number, f"row {number}") for number in expected], f"{len(found)} rows, or wrong ones"
+    assert found == [(number, f"row {number}") for number in expected], f"the {len(found)} rows found do not match the expected rows"
 
 
 numbers(0).parquet(path)

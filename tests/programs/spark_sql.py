@@ -1,4 +1,4 @@
-"""Spark SQL on Hive tables, as a user who is not the superuser. The arguments are the superuser's `hadal dfs` command."""
+"""Runs Spark SQL on Hive tables as an unprivileged user. The arguments are the command that runs `hadal dfs` as the superuser."""
 
 import subprocess
 import sys
@@ -18,7 +18,7 @@ def rows(query):
 
 
 def truncate_table():
-    """Spark deletes each partition, creates it again, and writes back the ACL that it read before."""
+    """Spark deletes each partition, recreates it, and restores the ACL that it read earlier."""
     spark.sql("create table numbers (n int, p int) using parquet partitioned by (p)")
     spark.sql("insert into numbers values (1, 1), (2, 2), (3, 3)")
     spark.sql("truncate table numbers")
@@ -29,7 +29,7 @@ def truncate_table():
 
 
 def count_with_unreadable_file():
-    """With this many files, Hive plans its splits from a listing alone, and skips a file that has no blocks there."""
+    """With this many files, Hive computes splits from the listing alone, and skips any file that is listed without blocks."""
     Path("orc").mkdir()
     for number in range(120):
         pyarrow.orc.write_table(pyarrow.table({"n": range(10)}), f"orc/{number:06}_0")

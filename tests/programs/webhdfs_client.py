@@ -1,4 +1,4 @@
-"""The package `hdfs` over WebHDFS."""
+"""Tests the `hdfs` Python package over WebHDFS."""
 
 import getpass
 import sys
@@ -22,6 +22,6 @@ assert sorted(client.list("/py")) == ["b", "large"]
 assert client.status("/py/none", strict=False) is None
 try:
     client.delete("/py")
-    raise AssertionError("a directory that is not empty was deleted")
+    raise AssertionError("a non-empty directory was deleted")
 except HdfsError:
     assert client.delete("/py", recursive=True)

@@ -1,4 +1,4 @@
-"""fsspec over WebHDFS."""
+"""Tests fsspec over WebHDFS."""
 
 import getpass
 import sys

@@ -1,4 +1,4 @@
-"""OpenDAL over WebHDFS."""
+"""Tests OpenDAL over WebHDFS."""
 
 import getpass
 import sys

@@ -96,7 +96,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
 
     fn below(&self, bound: u64) -> u64 {
         let wide = u128::from(self.machine.random_u64()) * u128::from(bound);
-        u64::try_from(wide >> 64).expect("below the bound")
+        u64::try_from(wide >> 64).expect("the result is less than the bound")
     }
 
     fn chance(&self, one_in: u64) -> bool {
@@ -225,7 +225,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                 let outcome = Err::<(), _>(error);
                 self.note(&format!("opens {path} for writing"), &outcome);
                 let Err(error) = outcome else {
-                    unreachable!("made just now");
+                    unreachable!("the outcome was just constructed as an error");
                 };
                 let after = self.inode_of(path).await;
                 let refusal = Refusal {
@@ -317,8 +317,8 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         let result = self.dfs.discard(file).await;
         let (path, inode) = (&file.path, file.inode);
         let what = match result {
-            Ok(false) => "gives up, and leaves to others,",
-            _ => "gives up",
+            Ok(false) => "gives up on, but leaves for other writers,",
+            _ => "gives up on",
         };
         self.note(&format!("{session} {what} {path} (inode {inode})"), &result);
     }
@@ -379,7 +379,10 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         self.pause().await;
         self.ledger().removes(inode);
         let result = self.dfs.delete(&inode_path(inode), false).await;
-        self.note(&format!("removes inode {inode}, which was {path}"), &result);
+        self.note(
+            &format!("removes inode {inode}, which was at {path}"),
+            &result,
+        );
     }
 
     async fn cut(&self) {
@@ -407,7 +410,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             outcome => outcome,
         };
         self.ledger().truncation_ended(cut, outcome);
-        self.note(&format!("cuts {target} to {length}"), &result);
+        self.note(&format!("truncates {target} to {length}"), &result);
     }
 
     async fn recover(&self) {
@@ -415,7 +418,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         let recovery = self.ledger().recovery_begins();
         let result = self.dfs.recover_lease(&path).await;
         self.ledger().recovery_ended(recovery, outcome(&result));
-        self.note(&format!("takes {path} from its writer"), &result);
+        self.note(&format!("recovers the lease on {path}"), &result);
     }
 
     /// Reads a file, sometimes slowly enough that it is modified or renamed during the read.
@@ -473,7 +476,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     pub async fn settle(&self) -> Result<(), String> {
         let began = self.now();
         let files = self.dfs.list(DIR).await;
-        let files = files.map_err(|error| format!("no listing: {error}"))?;
+        let files = files.map_err(|error| format!("cannot list the directory: {error}"))?;
         let mut there = BTreeSet::new();
         for file in &files {
             self.ledger().saw(file.inode, began);
@@ -481,7 +484,10 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             let path = format!("{DIR}/{}", file.name);
             self.recover_until_closed(&path).await?;
             if !self.read_path(&path, Some(file.inode), 0).await {
-                let message = format!("{path} (inode {}) cannot be read in the end", file.inode);
+                let message = format!(
+                    "{path} (inode {}) is unreadable at the end of the run",
+                    file.inode
+                );
                 self.ledger()
                     .broken(ViolationKind::Unreadable, &path, &message);
             }
@@ -496,7 +502,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         for _ in 0..RECOVER_ATTEMPTS {
             match self.dfs.recover_lease(path).await {
                 Ok(true) => return Ok(()),
-                Ok(false) => last = "recovery is under way".to_owned(),
+                Ok(false) => last = "recovery is in progress".to_owned(),
                 Err(error) => last = error.to_string(),
             }
             self.wait_ms(RECOVER_PAUSE_MS).await;

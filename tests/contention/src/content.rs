@@ -12,7 +12,7 @@ pub fn bytes(session: u32, offset: u64, length: u64) -> Vec<u8> {
     let places = offset / MARK..(offset + length) / MARK;
     places
         .flat_map(|place| {
-            let place = u32::try_from(place).expect("files of a test are small");
+            let place = u32::try_from(place).expect("test files are small");
             let mark = u64::from(session) << 32 | u64::from(place);
             mark.to_le_bytes()
         })
@@ -23,7 +23,7 @@ pub fn bytes(session: u32, offset: u64, length: u64) -> Vec<u8> {
 #[must_use]
 pub fn parse(mark: [u8; MARK as usize]) -> (u32, u64) {
     let mark = u64::from_le_bytes(mark);
-    let session = u32::try_from(mark >> 32).expect("half of it");
+    let session = u32::try_from(mark >> 32).expect("the upper half of a u64 fits in a u32");
     (session, (mark & u64::from(u32::MAX)) * MARK)
 }
 

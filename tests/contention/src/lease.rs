@@ -38,7 +38,7 @@ impl Ledger {
             let has_one = own.any(|session| lived(session.left));
             if !has_one && !self.opened_meanwhile(Some(refusal.client), refusal.began) {
                 let message = format!(
-                    "client {} has no stream and is refused for its own lease: {message}",
+                    "client {} has no open stream but was rejected because of its own lease: {message}",
                     refusal.client.0
                 );
                 self.broken(ViolationKind::Lease, refusal.path, &message);
@@ -57,7 +57,7 @@ impl Ledger {
             && !self.opened_meanwhile(None, refusal.began)
         {
             let message = format!(
-                "inode {inode} had no writer for {timeout_ms} ms, client {} is refused: {message}",
+                "inode {inode} had no writer for {timeout_ms} ms, but client {} was rejected: {message}",
                 refusal.client.0
             );
             self.broken(ViolationKind::Lease, refusal.path, &message);
@@ -84,7 +84,7 @@ impl Ledger {
         let excused = disturbed.is_some_and(|at| *at > since) || self.was_taken(since);
         if !excused {
             let message = format!(
-                "client {} lives and lost {path} ({number}): {error}",
+                "client {} is alive but lost its lease on {path} ({number}): {error}",
                 session.client.0
             );
             self.broken(ViolationKind::Lease, path, &message);

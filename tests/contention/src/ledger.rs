@@ -220,7 +220,7 @@ impl Ledger {
         let about = self.history.iter().filter(|line| line.contains(about));
         let related: Vec<&str> = about.map(String::as_str).collect();
         let last = related[related.len().saturating_sub(PRINTED_MAX)..].join("\n  ");
-        (self.on_violation)(broken, &format!("{message}; before that:\n  {last}"));
+        (self.on_violation)(broken, &format!("{message}; preceding events:\n  {last}"));
     }
 
     /// Registers an instance of the client library.
@@ -236,7 +236,7 @@ impl Ledger {
         for session in living.filter(|it| it.client == client && it.left.is_none()) {
             session.left = Some((now, wall_ms));
         }
-        self.note(format!("client {} is killed", client.0));
+        self.note(format!("client {} was killed", client.0));
     }
 
     /// Records that a client was paused, partitioned from the NameNode or killed, so other clients
@@ -244,14 +244,14 @@ impl Ledger {
     pub fn client_stopped(&mut self, client: ClientNumber) {
         let now = self.now();
         self.disturbed.insert(client, now);
-        self.note(format!("client {} is stopped", client.0));
+        self.note(format!("client {} was stopped", client.0));
     }
 
     /// Records that a NameNode has started, which renews all leases.
     pub fn namenode_started(&mut self, wall_ms: u64) {
         self.namenode_started = self.now();
         self.leases_renewed_ms = wall_ms;
-        self.note("a NameNode starts".to_owned());
+        self.note("a NameNode started".to_owned());
     }
 
     pub(crate) fn session(&self, number: SessionNumber) -> Option<&Session> {
@@ -466,7 +466,7 @@ impl Ledger {
                 && !self.was_truncated_between(reading.began, Moment::NEVER)
             {
                 let message = format!(
-                    "{} (inode {inode}): the bytes of {number} begin at {}, it wrote them from {} on",
+                    "{} (inode {inode}): the bytes from {number} start at offset {}, but were written starting at offset {}",
                     reading.path, run.from, session.start
                 );
                 return self.broken(ViolationKind::LostBytes, &reading.path, &message);
@@ -480,7 +480,7 @@ impl Ledger {
                 && !self.was_truncated(session.start, kept, ack.began, reading.began)
             {
                 let message = format!(
-                    "{} (inode {inode}) has lost bytes {kept}..{} of {number}, client {}, which were acknowledged; it holds {:?}",
+                    "{} (inode {inode}) lost acknowledged bytes {kept}..{} from {number}, client {}; the file contains {:?}",
                     reading.path, ack.upto, session.client.0, reading.runs
                 );
                 return self.broken(ViolationKind::LostBytes, &reading.path, &message);
@@ -519,7 +519,7 @@ impl Ledger {
             if removals.get(place).is_none_or(|until| until < seen) {
                 let writers: Vec<_> = self.sessions_of(*inode).collect();
                 let message = format!(
-                    "inode {inode} is gone, and nobody removed it: {} files vanished since, {place} calls can have removed one; it was written by {writers:?}",
+                    "inode {inode} vanished without being removed: {} files have vanished since it was last seen, but only {place} calls could have removed a file; its writers were {writers:?}",
                     place + 1,
                 );
                 return self.broken(
@@ -551,13 +551,13 @@ impl Ledger {
             }
             if is_there {
                 let message = format!(
-                    "a reader of {path} (inode {inode}) failed, the file is there: {message}"
+                    "a read of {path} (inode {inode}) failed even though the file still exists: {message}"
                 );
                 return self.broken(ViolationKind::Unreadable, path, &message);
             }
             if !is_there && !failed.is_gone {
                 let message = format!(
-                    "a reader of {path} (inode {inode}) was not told that the file is gone: {message}"
+                    "a reader of {path} (inode {inode}) got an error that does not say the file was removed: {message}"
                 );
                 return self.broken(ViolationKind::Error, path, &message);
             }

@@ -63,7 +63,7 @@ impl Ledger {
             .filter(|session| offset == at && session.start <= at && at < session.handed);
         let Some(session) = session else {
             let message = format!(
-                "a reader of {path} sees a mark of {number} for byte {offset} at byte {at}, where that wrote none; before it {:?}",
+                "a reader of {path} saw a mark from {number} for byte {offset} at byte {at}, which that writer never wrote there; the preceding runs were {:?}",
                 reading.runs
             );
             self.broken(ViolationKind::WrongBytes, path, &message);
@@ -78,7 +78,7 @@ impl Ledger {
             && opened != inode
         {
             let message = format!(
-                "a reader of {path} opened inode {opened} and sees bytes of inode {inode} from byte {at} on"
+                "a reader of {path} opened inode {opened} but saw bytes from inode {inode} starting at byte {at}"
             );
             self.broken(ViolationKind::WrongBytes, path, &message);
             return false;
@@ -111,7 +111,7 @@ impl Ledger {
         let end = reading.position + reading.rest.len() as u64;
         if end != length {
             let message = format!(
-                "a reader of {} was told of {length} bytes and read {end}",
+                "a reader of {} expected {length} bytes but read {end}",
                 reading.path
             );
             return self.broken(ViolationKind::LostBytes, &reading.path, &message);

@@ -27,7 +27,7 @@ fuzz_target!(|bytes: &[u8]| {
         r#type: kinds[usize::from(first) % kinds.len()].into(),
         bytes_per_checksum: CHUNKS[usize::from(first) / kinds.len() % CHUNKS.len()],
     };
-    let client = DataChecksum::parse(&wanted).expect("one that there is");
+    let client = DataChecksum::parse(&wanted).expect("the checksum type is supported");
     let chunk = CHUNKS[usize::from(second) % CHUNKS.len()];
     let known = u64::from(second);
     let tail = Bytes::from(vec![0; (known % u64::from(chunk)) as usize]);
@@ -39,7 +39,7 @@ fuzz_target!(|bytes: &[u8]| {
             return;
         };
         for piece in pieces {
-            assert!(piece.offset <= length, "a gap");
+            assert!(piece.offset <= length, "pieces must be contiguous");
             assert!(piece.offset.is_multiple_of(chunk.into()));
             let chunks = piece.data.len().div_ceil(chunk as usize);
             assert_eq!(piece.checksums.len(), chunks * 4);

@@ -35,7 +35,7 @@ fn frames(buffer: &mut BytesMut) -> (Vec<Frame>, usize) {
         match take_frame(buffer) {
             Ok(Some(frame)) => found.push(frame),
             Ok(None) => {
-                let declared = frame_length(buffer).expect("taking the frame found it in order");
+                let declared = frame_length(buffer).expect("take_frame already validated the length");
                 assert!(declared.is_none_or(|length| length <= FRAME_LEN_MAX + 4));
                 return (found, buffer.len());
             }

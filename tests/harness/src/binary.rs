@@ -50,12 +50,17 @@ fn from_build_dir() -> PathBuf {
 /// Returns the path of a binary in the build directory for this test's profile, building it if
 /// necessary.
 fn program(file: &str, package: &[&str]) -> PathBuf {
-    let test = std::env::current_exe().expect("the path of this test");
+    let test = std::env::current_exe().expect("cannot find the test executable");
     // TARGET/debug/deps/TEST
-    let profile_dir = test.ancestors().nth(2).expect("a target directory");
+    let profile_dir = test
+        .ancestors()
+        .nth(2)
+        .expect("the test runs from a target directory");
     let program = profile_dir.join(file);
     if !program.exists() {
-        let target_dir = profile_dir.parent().expect("a target directory");
+        let target_dir = profile_dir
+            .parent()
+            .expect("the profile directory has a parent");
         let profile = match profile_dir.file_name().and_then(|name| name.to_str()) {
             Some("release") => "release",
             _ => "test",

@@ -45,12 +45,12 @@ impl TestClient {
     #[must_use]
     pub fn of_user(cluster: &TestCluster, name: &str) -> Self {
         let tls = cluster.root().join("tls");
-        let authority = ClusterCa::load(&tls).expect("the cluster's authority");
+        let authority = ClusterCa::load(&tls).expect("cannot load the cluster's CA");
         let issued = authority.issue_to(&tls, Role::Client, name, &[], Validity::days(1));
-        issued.expect("a certificate");
+        issued.expect("cannot issue a certificate");
         let config = cluster.config("client");
         let line = config.lines().find(|line| line.starts_with("name = "));
-        let line = line.expect("the name of a certificate");
+        let line = line.expect("the configuration names a certificate");
         let file = format!("{name}.toml");
         cluster.write_local(&file, config.replace(line, &format!("name = \"{name}\"")));
         Self::of_config(&cluster.local(&file))
@@ -65,12 +65,12 @@ impl TestClient {
     pub fn of_config(path: &Path) -> Self {
         let loaded = hadal_config::load(Some(path), std::iter::empty::<(String, String)>(), &[]);
         Self {
-            config: loaded.expect("the client's configuration").config,
+            config: loaded.expect("cannot load the client configuration").config,
             runtime: tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(2)
                 .enable_all()
                 .build()
-                .expect("a runtime"),
+                .expect("cannot build a tokio runtime"),
         }
     }
 
@@ -84,7 +84,8 @@ impl TestClient {
         let limited = self
             .runtime
             .block_on(async { tokio::time::timeout(LIMIT, future).await });
-        limited.unwrap_or_else(|_| panic!("it does not end within {} s", LIMIT.as_secs()))
+        limited
+            .unwrap_or_else(|_| panic!("the operation did not finish within {} s", LIMIT.as_secs()))
     }
 
     /// The cluster's client configuration.
@@ -125,7 +126,7 @@ impl TestClient {
     /// `window`.
     #[must_use]
     pub fn dfs_of(&self, id: &str, window: Duration) -> Dfs {
-        let window_ms = u64::try_from(window.as_millis()).expect("a short window");
+        let window_ms = u64::try_from(window.as_millis()).expect("the window fits in a u64");
         self.dfs_with(
             |name| name == id,
             |options| options.failover.window_ms = window_ms,
@@ -153,7 +154,7 @@ impl TestClient {
         options.replacement.best_effort = self.config.client.replace_datanode_best_effort;
         set(&mut options);
         let _inside = self.runtime.enter();
-        hadal_client::connect(options, &self.identity()).expect("a client")
+        hadal_client::connect(options, &self.identity()).expect("cannot create a client")
     }
 
     /// Creates an endpoint with this client's certificate, for tests that open their own
@@ -164,10 +165,11 @@ impl TestClient {
     /// Panics if the endpoint cannot be created.
     #[must_use]
     pub fn endpoint(&self) -> QuicNet {
-        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("cannot bind a UDP socket");
         let (runtime, options) = (Arc::new(quinn::TokioRuntime), TransportOptions::default());
         let _inside = self.runtime.enter();
-        QuicNet::new(socket, runtime, &self.identity(), &options, false).expect("an endpoint")
+        QuicNet::new(socket, runtime, &self.identity(), &options, false)
+            .expect("cannot create an endpoint")
     }
 
     fn identity(&self) -> Identity {
@@ -175,7 +177,7 @@ impl TestClient {
         let path = |name: String| dir.join(name);
         let (certificate, key) = (format!("{name}.pem"), format!("{name}-key.pem"));
         Identity::load(&path("ca.pem".into()), &path(certificate), &path(key))
-            .expect("the superuser's certificate")
+            .expect("cannot load the client's certificate")
     }
 
     /// Returns the state that each NameNode reports, or `None` for a NameNode that does not

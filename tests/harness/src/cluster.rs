@@ -94,7 +94,7 @@ impl TestCluster {
         datanodes: u16,
         variables: &[(&str, &str)],
     ) -> Self {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("cannot create a temporary directory");
         let cluster = Self {
             _reaper: Reaper::over(dir.path()),
             nameservices,
@@ -200,7 +200,7 @@ impl TestCluster {
         let mut path = OsString::from(
             Path::new(hadal.get_program())
                 .parent()
-                .expect("a directory"),
+                .expect("the binary has a parent directory"),
         );
         path.push(":");
         path.push(std::env::var_os("PATH").unwrap_or_default());
@@ -253,11 +253,11 @@ impl TestCluster {
     /// Waits until the active NameNode reports exactly `count` live DataNodes.
     #[track_caller]
     pub fn await_live(&self, count: usize, limit: Duration) {
-        eventually("DataNodes are alive", limit, || {
+        eventually("the expected number of DataNodes are live", limit, || {
             let live = self.debug(&["nn-stats"])?["live_datanodes"].clone();
             (live == count)
                 .then_some(())
-                .ok_or_else(|| format!("{live}, not {count}"))
+                .ok_or_else(|| format!("found {live}, expected {count}"))
         });
     }
 
@@ -270,7 +270,7 @@ impl TestCluster {
     #[must_use]
     pub fn command(&self) -> Command {
         let mut command = with_settings();
-        std::fs::create_dir_all(self.local("")).expect("the local directory");
+        std::fs::create_dir_all(self.local("")).expect("cannot create the local directory");
         command
             .current_dir(self.local(""))
             .envs(self.environment.clone())
@@ -308,7 +308,7 @@ impl TestCluster {
             "client" => self.root().join("client.toml"),
             _ => self.config_file(id),
         };
-        std::fs::read_to_string(path).expect("a configuration")
+        std::fs::read_to_string(path).expect("cannot read the configuration")
     }
 
     /// Writes a local file that commands can refer to by `name`.
@@ -317,8 +317,8 @@ impl TestCluster {
     ///
     /// Panics if the file cannot be written.
     pub fn write_local(&self, name: &str, content: impl AsRef<[u8]>) {
-        std::fs::create_dir_all(self.local("")).expect("the local directory");
-        std::fs::write(self.local(name), content).expect("a local file");
+        std::fs::create_dir_all(self.local("")).expect("cannot create the local directory");
+        std::fs::write(self.local(name), content).expect("cannot write the local file");
     }
 
     /// The ports reserved for this cluster.

@@ -26,7 +26,7 @@ impl Output {
         for text in texts {
             assert!(
                 self.stderr.contains(text),
-                "{text:?} is not in: {}",
+                "{text:?} not found in: {}",
                 self.stderr
             );
         }

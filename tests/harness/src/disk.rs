@@ -17,12 +17,12 @@ impl SmallDisk {
     #[must_use]
     pub fn instead_of(dir: &Path, mebibytes: u32) -> Self {
         let before = dir.with_extension("before");
-        std::fs::rename(dir, &before).expect("the directory moves");
+        std::fs::rename(dir, &before).expect("cannot move the directory");
         let disk = Self::at(dir, mebibytes);
         let mut copy = Command::new("cp");
         copy.arg("-a").arg(before.join(".")).arg(dir);
         assert!(copy.status().expect("cp").success(), "{copy:?}");
-        std::fs::remove_dir_all(before).expect("the old directory goes");
+        std::fs::remove_dir_all(before).expect("cannot remove the old directory");
         disk
     }
 
@@ -33,13 +33,13 @@ impl SmallDisk {
     /// Panics if the file system cannot be mounted. Mounting requires root.
     #[must_use]
     pub fn at(dir: &Path, mebibytes: u32) -> Self {
-        std::fs::create_dir_all(dir).expect("a mount point");
+        std::fs::create_dir_all(dir).expect("cannot create the mount point");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "tmpfs"]);
         let status = mount.arg(dir).status().expect("mount");
         assert!(
             status.success(),
-            "{mount:?} failed: tests of full disks mount small file systems, which needs root"
+            "{mount:?} failed: full-disk tests mount small file systems, which requires root"
         );
         Self(dir.to_owned())
     }
@@ -53,7 +53,7 @@ impl SmallDisk {
     pub fn fill(&self) -> PathBuf {
         use std::io::Write;
         let path = self.0.join("filler");
-        let mut file = std::fs::File::create(&path).expect("a file");
+        let mut file = std::fs::File::create(&path).expect("cannot create the filler file");
         // Write progressively smaller pieces until no space is left.
         for size in [1 << 16, 1 << 12, 1] {
             let piece = vec![0x5a; size];
@@ -85,7 +85,7 @@ impl ReadOnly {
             let mut mount = Command::new("mount");
             mount.args(["-o", options]).arg(dir).arg(dir);
             let status = mount.status().expect("mount");
-            assert!(status.success(), "{mount:?} failed: it needs root");
+            assert!(status.success(), "{mount:?} failed: mounting requires root");
         }
         Self(dir.to_owned())
     }
@@ -102,6 +102,6 @@ fn unmount(dir: &Path) {
     // stopping it.
     let status = Command::new("umount").arg("-l").arg(dir).status();
     if !status.is_ok_and(|status| status.success()) {
-        eprintln!("{} stays mounted", dir.display());
+        eprintln!("cannot unmount {}", dir.display());
     }
 }

@@ -18,14 +18,16 @@ impl FrozenThread {
     /// Panics if the process has no such thread.
     #[must_use]
     pub fn new(process: Pid, name: &str) -> Option<Self> {
-        let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("a process");
+        let threads = std::fs::read_dir(format!("/proc/{process}/task"))
+            .expect("cannot list the process's threads");
         let thread = threads.flatten().find(|thread| {
             let named = std::fs::read_to_string(thread.path().join("comm"));
             named.is_ok_and(|named| named.trim_end() == name)
         });
-        let thread = thread.unwrap_or_else(|| panic!("{process} has no thread {name}"));
+        let thread =
+            thread.unwrap_or_else(|| panic!("process {process} has no thread named {name}"));
         let thread = thread.file_name().to_string_lossy().parse();
-        let thread = Pid::from_raw(thread.expect("a thread id"));
+        let thread = Pid::from_raw(thread.expect("thread IDs are numeric"));
         match ptrace::seize(thread, Options::empty()) {
             Err(Errno::EPERM) => return None,
             seized => seized.expect("attached"),

@@ -60,7 +60,10 @@ pub fn eventually<T>(
         match probe() {
             Ok(answer) => return answer,
             Err(reason) if Instant::now() > deadline => {
-                panic!("{what}: not so after {} s: {reason}", limit.as_secs())
+                panic!(
+                    "{what}: still not true after {} s: {reason}",
+                    limit.as_secs()
+                )
             }
             Err(_) => std::thread::sleep(POLL),
         }

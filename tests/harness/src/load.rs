@@ -52,7 +52,7 @@ impl<'a> Load<'a> {
             let dfs = client.dfs();
             let own = format!("{base}/c{caller}");
             let made = client.block_on(dfs.mkdirs(&own, 0o755, true));
-            made.expect("a caller's directory");
+            made.expect("cannot create a caller's directory");
             let work = call(dfs, own, Arc::clone(&seen), Arc::clone(&stop));
             callers.spawn_on(work, client.runtime().handle());
         }
@@ -131,9 +131,12 @@ impl<'a> Load<'a> {
         let dfs = self.client.dfs();
         let found = self.client.block_on(tree(&dfs, &self.base));
         let lost: Vec<_> = seen.there.difference(&found).take(5).collect();
-        assert!(lost.is_empty(), "acknowledged and not there: {lost:?}");
+        assert!(lost.is_empty(), "acknowledged paths are missing: {lost:?}");
         let extra: Vec<_> = found.difference(&seen.there).take(5).collect();
-        assert!(extra.is_empty(), "there and never acknowledged: {extra:?}");
+        assert!(
+            extra.is_empty(),
+            "paths exist that were never acknowledged: {extra:?}"
+        );
         let later = seen.changes.iter().filter(|(_, end)| *end > since);
         let longest = later.map(|(start, end)| *end - *start).max();
         (seen.changes.len(), longest.unwrap_or_default())
@@ -149,7 +152,11 @@ async fn tree(dfs: &Dfs, base: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for caller in 0..CALLERS {
         let own = format!("{base}/c{caller}");
-        for entry in dfs.list(&own).await.expect("a listing") {
+        for entry in dfs
+            .list(&own)
+            .await
+            .expect("cannot list a caller's directory")
+        {
             found.insert(format!("{own}/{}", entry.name));
         }
     }
@@ -185,7 +192,7 @@ async fn step(
     lock(seen).there.insert(path.clone());
     let status = dfs.try_file_status(&path).await;
     if status.map_err(context(format!("status {path}")))?.is_none() {
-        wrong(format!("{path} is not there after it was acknowledged"));
+        wrong(format!("{path} is missing even though it was acknowledged"));
     }
     if !number.is_multiple_of(FILE_EVERY) {
         return Ok(());
@@ -214,13 +221,15 @@ async fn step(
         .map_err(context(format!("open {kept}")))?;
     let read = file.read_to_end().await;
     if read.map_err(context(format!("read {kept}")))? != content.as_bytes() {
-        wrong(format!("{kept} has another content than was written"));
+        wrong(format!(
+            "the content of {kept} differs from what was written"
+        ));
     }
     if number.is_multiple_of(2 * FILE_EVERY) {
         let start = Instant::now();
         let deleted = dfs.delete(&kept, false).await;
         if !deleted.map_err(context(format!("delete {kept}")))? {
-            wrong(format!("{kept} was gone when it was deleted"));
+            wrong(format!("{kept} was already gone before it was deleted"));
         }
         changed(start);
         lock(seen).there.remove(&kept);

@@ -49,20 +49,20 @@ pub fn run(command: &mut Command) -> Output {
     let (mut out, mut err) = (temporary(), temporary());
     let mut child = command
         .stdin(Stdio::null())
-        .stdout(out.try_clone().expect("a second handle"))
-        .stderr(err.try_clone().expect("a second handle"))
+        .stdout(out.try_clone().expect("cannot clone the file handle"))
+        .stderr(err.try_clone().expect("cannot clone the file handle"))
         .spawn()
         .unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let deadline = Instant::now() + LIMIT;
     let status = loop {
-        if let Some(status) = child.try_wait().expect("the child's status") {
+        if let Some(status) = child.try_wait().expect("cannot get the child's status") {
             break status;
         }
         if Instant::now() > deadline {
             child.kill().expect("kill");
-            child.wait().expect("the child's status");
+            child.wait().expect("cannot get the child's status");
             let stderr_text = String::from_utf8_lossy(&read(&mut err)).into_owned();
-            panic!("{command:?} does not end; it said: {stderr_text}");
+            panic!("{command:?} timed out; stderr: {stderr_text}");
         }
         std::thread::sleep(POLL);
     };
@@ -78,7 +78,7 @@ pub fn run(command: &mut Command) -> Output {
 }
 
 fn temporary() -> std::fs::File {
-    tempfile::tempfile().expect("a temporary file")
+    tempfile::tempfile().expect("cannot create a temporary file")
 }
 
 fn read(file: &mut std::fs::File) -> Vec<u8> {

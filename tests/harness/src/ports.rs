@@ -34,7 +34,7 @@ impl Ports {
         let start = std::process::id() as usize % bases.len();
         bases.rotate_left(start);
         let found = bases.iter().copied().find_map(Self::try_take);
-        found.unwrap_or_else(|| panic!("none of {} ranges of ports is free", bases.len()))
+        found.unwrap_or_else(|| panic!("all {} port ranges are in use", bases.len()))
     }
 
     fn try_take(base: u16) -> Option<Self> {
@@ -96,6 +96,10 @@ mod tests {
         assert_eq!((below[0], below.last()), (10_000, Some(&14_900)));
         assert_eq!(bases((1_024, 20_999))[0], 21_000);
         assert_eq!(bases((1_024, 60_000))[0], 60_100);
-        assert_eq!(bases((1_024, 65_535)), usual, "no choice");
+        assert_eq!(
+            bases((1_024, 65_535)),
+            usual,
+            "must fall back to the usual ranges"
+        );
     }
 }

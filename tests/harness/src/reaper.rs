@@ -45,7 +45,7 @@ impl Reaper {
             .stderr(Stdio::null())
             .process_group(0)
             .spawn();
-        Self(child.expect("a shell"))
+        Self(child.expect("cannot start a shell"))
     }
 }
 
@@ -84,7 +84,7 @@ mod tests {
     /// Spawns a process that refers to `dir` and never exits on its own.
     fn endless(dir: &Path) -> Child {
         let file = dir.join("file");
-        std::fs::write(&file, "").expect("a file");
+        std::fs::write(&file, "").expect("cannot create the file");
         let mut command = Command::new("tail");
         command.arg("-f").arg(file).stdin(Stdio::null());
         command.stdout(Stdio::null()).spawn().expect("tail")
@@ -116,8 +116,12 @@ mod tests {
         let mut again = Command::new(std::env::current_exe().unwrap());
         again.args(["--exact", this, "--nocapture"]);
         let status = again.env(DIR, dir.path()).status().unwrap();
-        assert_eq!(status.signal(), Some(6), "it was to abort");
-        crate::eventually("tail is gone", Duration::from_secs(20), || {
+        assert_eq!(
+            status.signal(),
+            Some(6),
+            "the subprocess should have aborted"
+        );
+        crate::eventually("tail has exited", Duration::from_secs(20), || {
             let left = processes(dir.path());
             left.is_empty().then_some(()).ok_or(left.join("\n"))
         });

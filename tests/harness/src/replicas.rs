@@ -34,19 +34,23 @@ impl TestCluster {
         count: usize,
         limit: Duration,
     ) -> Vec<Replica> {
-        eventually("equal replicas", limit, || {
+        eventually("all replicas match", limit, || {
             let located = client.block_on(dfs.locations(path, 0, u64::MAX));
             let located = located.map_err(|error| error.to_string())?;
             let mut found = Vec::new();
             for id in self.datanode_ids() {
                 let response = self.debug(&["dn-replicas", "--id", &id])?;
                 let all = response["replicas"].as_array().cloned().unwrap_or_default();
-                found.extend(all.iter().map(|replica| Replica {
-                    block: replica["block"].as_u64().expect("an id"),
-                    stamp: replica["generation_stamp"].as_u64().expect("a stamp"),
-                    length: replica["length"].as_u64().expect("a length"),
-                    state: replica["state"].as_str().expect("a state").to_owned(),
-                    datanode: id.clone(),
+                found.extend(all.iter().map(|replica| {
+                    Replica {
+                        block: replica["block"].as_u64().expect("a block ID"),
+                        stamp: replica["generation_stamp"]
+                            .as_u64()
+                            .expect("a generation stamp"),
+                        length: replica["length"].as_u64().expect("a length"),
+                        state: replica["state"].as_str().expect("a state").to_owned(),
+                        datanode: id.clone(),
+                    }
                 }));
             }
             found.retain(|replica| located.blocks.iter().any(|b| b.block.id.0 == replica.block));
@@ -59,7 +63,9 @@ impl TestCluster {
                         && replica.state.eq_ignore_ascii_case("FINALIZED")
                 };
                 if of_it.len() != count || !of_it.iter().all(matches_block) {
-                    return Err(format!("the NameNode has {block}, the DataNodes {of_it:?}"));
+                    return Err(format!(
+                        "the NameNode has {block}, but the DataNodes have {of_it:?}"
+                    ));
                 }
             }
             Ok(found)

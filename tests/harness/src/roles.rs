@@ -45,25 +45,29 @@ impl<'a> Roles<'a> {
     /// Waits until one NameNode is active and all the others are standbys that have applied every
     /// committed edit. Returns the active NameNode and the standbys.
     pub fn settled(&self) -> (String, Vec<String>) {
-        eventually("one active, the others standby", SOON, || {
-            let states = self.states();
-            let with = |wanted: HaState| -> Vec<String> {
-                let found = states.iter().filter(|(_, state)| *state == Some(wanted));
-                found.map(|(id, _)| id.clone()).collect()
-            };
-            let (active, standby) = (with(HaState::Active), with(HaState::Standby));
-            match &active[..] {
-                [one] if standby.len() + 1 == states.len() => Ok((one.clone(), standby)),
-                _ => Err(format!("{states:?}")),
-            }
-        })
+        eventually(
+            "one NameNode is active and the rest are standbys",
+            SOON,
+            || {
+                let states = self.states();
+                let with = |wanted: HaState| -> Vec<String> {
+                    let found = states.iter().filter(|(_, state)| *state == Some(wanted));
+                    found.map(|(id, _)| id.clone()).collect()
+                };
+                let (active, standby) = (with(HaState::Active), with(HaState::Standby));
+                match &active[..] {
+                    [one] if standby.len() + 1 == states.len() => Ok((one.clone(), standby)),
+                    _ => Err(format!("{states:?}")),
+                }
+            },
+        )
     }
 
     /// Performs a graceful failover with `haadmin -failover`, passing `options` before the command.
     /// Retries while the command is rejected because the target NameNode is lagging or is still
     /// waiting for DataNode reports.
     pub fn hand_over(&self, options: &[&str], from: &str, to: &str) {
-        eventually("the active role is handed over", SOON, || {
+        eventually("the failover succeeds", SOON, || {
             let command = ["haadmin", "-failover", from, to];
             let output = self.cluster.run(&[options, &command].concat());
             // A command that timed out may still have taken effect.
@@ -76,7 +80,7 @@ impl<'a> Roles<'a> {
     /// Waits until all of these NameNodes have the same tree at the same txid. There must be no
     /// concurrent writes.
     pub fn await_equal_digests(&self, ids: &[&str]) {
-        eventually("equal digests", SOON, || {
+        eventually("the digests match", SOON, || {
             let digest = |id: &&str| self.cluster.debug(&["namespace-digest", "--id", id]);
             let digests: Result<Vec<_>, _> = ids.iter().map(digest).collect();
             let digests = digests?;
@@ -100,8 +104,12 @@ impl TestCluster {
     #[must_use]
     pub fn pid(&self, id: &str) -> Pid {
         let path = self.root().join("run").join(format!("{id}.pid"));
-        let text = std::fs::read_to_string(path).expect("a pid file");
-        Pid::from_raw(text.trim().parse().expect("a process id"))
+        let text = std::fs::read_to_string(path).expect("cannot read the pid file");
+        Pid::from_raw(
+            text.trim()
+                .parse()
+                .expect("the pid file contains a process ID"),
+        )
     }
 
     /// Returns everything that a node has logged so far.

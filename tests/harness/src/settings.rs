@@ -17,7 +17,7 @@ impl TestCluster {
             let old = old.unwrap_or_else(|| panic!("no {key} in the configuration of {id}"));
             config = config.replace(&format!("{old}\n"), &format!("{key} = {value}\n"));
         }
-        std::fs::write(self.config_file(id), config).expect("a configuration");
+        std::fs::write(self.config_file(id), config).expect("cannot write the configuration");
     }
 
     /// Like [`TestCluster::configure`], but also restarts the node.

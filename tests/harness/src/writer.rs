@@ -57,7 +57,7 @@ impl Writer {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .expect("harness-writer starts");
+            .expect("cannot start harness-writer");
         let output = BufReader::new(process.stdout.take().expect("piped"));
         let (tx, responses) = channel();
         std::thread::spawn(move || {
@@ -77,14 +77,14 @@ impl Writer {
         let line = match self.responses.recv_timeout(LIMIT) {
             Ok(line) => line,
             Err(RecvTimeoutError::Timeout) => {
-                panic!("the writer does not answer within {} s", LIMIT.as_secs())
+                panic!("the writer did not respond within {} s", LIMIT.as_secs())
             }
-            Err(RecvTimeoutError::Disconnected) => panic!("the writer is gone"),
+            Err(RecvTimeoutError::Disconnected) => panic!("the writer has exited"),
         };
         match line.trim().split_once(' ') {
             Some(("ok", position)) => Ok(position.parse().expect("a position")),
             Some(("error", words)) => Err(words.to_owned()),
-            _ => panic!("the writer answered `{line}'"),
+            _ => panic!("unexpected response from the writer: `{line}'"),
         }
     }
 
@@ -99,7 +99,7 @@ impl Writer {
     /// Panics if the process has exited or does not respond.
     #[track_caller]
     pub fn command(&mut self, line: &str) -> Result<u64, String> {
-        writeln!(self.commands, "{line}").expect("the writer lives");
+        writeln!(self.commands, "{line}").expect("cannot send a command to the writer");
         self.read_response()
     }
 

@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 /// Returns the repository root.
 fn root() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    here.ancestors().nth(2).expect("two levels up").to_owned()
+    here.ancestors()
+        .nth(2)
+        .expect("the repository root is two levels up")
+        .to_owned()
 }
 
 /// Returns the path and contents of every file with one of these extensions, excluding build
@@ -15,16 +18,22 @@ fn files(extensions: &[&str]) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut dirs = vec![root()];
     while let Some(dir) = dirs.pop() {
-        for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
+        for entry in std::fs::read_dir(dir)
+            .expect("the directory is readable")
+            .flatten()
+        {
             let (path, name) = (entry.path(), entry.file_name());
-            let is_dir = entry.file_type().expect("its type").is_dir();
+            let is_dir = entry
+                .file_type()
+                .expect("the file type is available")
+                .is_dir();
             if is_dir && name != "target" && name != ".git" && name != "hadal-dev" {
                 dirs.push(path);
             } else if !is_dir
                 && let Some(extension) = path.extension().and_then(|it| it.to_str())
                 && extensions.contains(&extension)
             {
-                let text = std::fs::read_to_string(&path).expect("a text");
+                let text = std::fs::read_to_string(&path).expect("the file is valid UTF-8");
                 found.push((path, text));
             }
         }
@@ -70,7 +79,10 @@ fn links_lead_to_files_and_tests_that_exist() {
             if path.is_empty() || target.contains("://") {
                 continue;
             }
-            let file = page.parent().expect("its directory").join(path);
+            let file = page
+                .parent()
+                .expect("the page has a parent directory")
+                .join(path);
             let code = std::fs::read_to_string(&file).unwrap_or_default();
             let name = label.trim_matches('`');
             // The label may name a function (usually a test) or a type.
@@ -94,15 +106,18 @@ fn links_lead_to_files_and_tests_that_exist() {
 fn every_page_is_within_two_links_of_the_readme() {
     let pages: BTreeMap<PathBuf, String> = files(&["md"])
         .into_iter()
-        .map(|(page, text)| (page.canonicalize().expect("it was read"), text))
+        .map(|(page, text)| (page.canonicalize().expect("the page exists"), text))
         .collect();
-    let first = root().join("README.md").canonicalize().expect("the first");
+    let first = root()
+        .join("README.md")
+        .canonicalize()
+        .expect("README.md exists");
     let mut reached = BTreeSet::from([first]);
     for _ in 0..2 {
         let known = reached.iter().filter_map(|page| pages.get_key_value(page));
         let next: Vec<PathBuf> = known
             .flat_map(|(page, text)| {
-                let dir = page.parent().expect("its directory");
+                let dir = page.parent().expect("the page has a parent directory");
                 let paths = links(text).filter_map(|(_, target)| target.split('#').next());
                 paths.filter_map(move |path| dir.join(path).canonicalize().ok())
             })
@@ -122,11 +137,19 @@ fn guarantee_ids_are_unique_and_cited_ids_exist() {
         let rows = text.lines().filter_map(|line| line.strip_prefix("| "));
         for id in rows.filter_map(|row| ids(row.split(" |").next()?).next()) {
             if let Some(other) = guarantees.insert(id.to_owned(), page.clone()) {
-                panic!("{id} is in {} and in {}", other.display(), page.display());
+                panic!(
+                    "{id} is defined in both {} and {}",
+                    other.display(),
+                    page.display()
+                );
             }
         }
     }
-    assert!(guarantees.len() > 100, "only {} promises", guarantees.len());
+    assert!(
+        guarantees.len() > 100,
+        "found only {} guarantees",
+        guarantees.len()
+    );
     let mut unknown = Vec::new();
     for (file, text) in files(&["rs"]) {
         let cited = comments(&text).flat_map(ids);

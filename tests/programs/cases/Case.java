@@ -15,11 +15,11 @@ import org.apache.hadoop.hdfs.HdfsConfiguration;
 import org.apache.hadoop.hdfs.protocol.LocatedBlock;
 import org.apache.hadoop.security.UserGroupInformation;
 
-/** What the cases for Hadoop's Java client share. Each case asserts what Apache HDFS does. */
+/** Shared helpers for the test cases that use Hadoop's Java client. Each case asserts the behavior of Apache HDFS. */
 abstract class Case {
   static final int MIB = 1 << 20;
 
-  /** Ample for a loaded machine, and well below the 630 s after which a DataNode counts as dead. */
+  /** Long enough for a loaded machine, and well below the 630 s after which a DataNode is declared dead. */
   private static final long TIMEOUT_SECONDS = 300;
 
   interface Action {
@@ -42,7 +42,7 @@ abstract class Case {
     System.exit(exitCode);
   }
 
-  /** A new client with its own leases. The settings are pairs of key and value. */
+  /** Creates a client with its own leases. The settings are alternating keys and values. */
   static DistributedFileSystem connect(String... settings) throws Exception {
     return connectAs(UserGroupInformation.getLoginUser().getUserName(), settings);
   }
@@ -60,7 +60,7 @@ abstract class Case {
     fs.getClient().closeAllFilesBeingWritten(true);
   }
 
-  /** Returns a command's output. It may use the shell functions that {@code run} exports. */
+  /** Runs a shell command and returns its output. The command may use the functions that {@code run} exports. */
   static String shell(String command) throws Exception {
     Process process = new ProcessBuilder("bash", "-c", command)
         .redirectError(ProcessBuilder.Redirect.INHERIT)
@@ -75,7 +75,7 @@ abstract class Case {
     return shell("datanode_at " + block.getLocations()[0].getXferAddr());
   }
 
-  /** The bytes that every test file has at this offset. */
+  /** Returns the bytes that every test file contains at this offset. */
   static byte[] content(long offset, int length) {
     byte[] bytes = new byte[length];
     for (int i = 0; i < length; i++) {
@@ -109,7 +109,7 @@ abstract class Case {
   static void checkContent(FileSystem fs, Path path, int length) throws IOException {
     byte[] found = read(fs, path);
     checkEquals(length, found.length, "bytes read from " + path);
-    check(Arrays.equals(content(0, length), found), path + " has wrong bytes");
+    check(Arrays.equals(content(0, length), found), path + " has the wrong content");
   }
 
   static void check(boolean condition, String failure) {

@@ -14,7 +14,7 @@ import org.apache.hadoop.mapred.InputSplit;
 import org.apache.hadoop.mapred.JobConf;
 import org.apache.hadoop.mapred.TextInputFormat;
 
-/** A listing with locations is one atomic call: each file in it comes with all of its blocks. */
+/** A listing with locations is atomic: every file in it includes all of its blocks. */
 public final class Listings extends Case {
   public static void main(String[] arguments) {
     run(arguments, Map.of(
@@ -56,7 +56,7 @@ public final class Listings extends Case {
     replacing.get();
   }
 
-  /** A sink renames its file when it rolls, while a job plans its input. */
+  /** Models a sink that renames its file on rollover while a job is computing its input splits. */
   private static void splitsCoverFileWhileItIsRenamed() throws Exception {
     FileSystem fs = connect();
     List<Path> names = List.of(new Path("/splits/a.tmp"), new Path("/splits/a"));

@@ -13,7 +13,7 @@ import org.apache.hadoop.hdfs.client.HdfsDataOutputStream;
 import org.apache.hadoop.hdfs.client.HdfsDataOutputStream.SyncFlag;
 import org.apache.hadoop.hdfs.protocol.LocatedBlock;
 
-/** Files that are read while their writer has them open. */
+/** Tests reading files that are still open for writing. */
 public final class OpenFiles extends Case {
   public static void main(String[] arguments) {
     run(arguments, Map.of(
@@ -30,7 +30,7 @@ public final class OpenFiles extends Case {
     write(writer, path, 1000);
     try (var out = (HdfsDataOutputStream) writer.append(path)) {
       checkContent(reader, path, 1000);
-      // The second one ends exactly at the end of a block.
+      // The second length falls exactly on a block boundary.
       for (int length : new int[] {1500, MIB, MIB + 10}) {
         extend(out, length - (int) out.getPos());
         out.hflush();
@@ -55,7 +55,7 @@ public final class OpenFiles extends Case {
       extend(out, length);
       out.hflush();
       checkContent(reader, path, length);
-      checkEquals(1, reader.getFileBlockLocations(path, 0, 10).length, "blocks of the first bytes");
+      checkEquals(1, reader.getFileBlockLocations(path, 0, 10).length, "blocks covering the first 10 bytes");
       for (int block = 0; block <= 12; block++) {
         try (FSDataInputStream in = reader.open(path)) {
           checkPositionedRead(in, (long) block * MIB + 5);
@@ -64,12 +64,12 @@ public final class OpenFiles extends Case {
     }
   }
 
-  /** After a failed read, the client fetches the locations again and compares them with its own. */
+  /** After a failed read, the client fetches the block locations again and compares them with its cached ones. */
   private static void positionedReadOutlivesDatanodeRestart() throws Exception {
     DistributedFileSystem reader = connectWithShortPrefetch();
     Path path = new Path("/refetch");
     try (FSDataOutputStream out = create(connect(), path, 1)) {
-      // Write until a finished block beyond the tenth is on another DataNode than the open block.
+      // Write until a completed block past the tenth is on a different DataNode from the open block.
       extend(out, 11 * MIB + 5000);
       List<LocatedBlock> blocks;
       do {
@@ -94,7 +94,7 @@ public final class OpenFiles extends Case {
     FileSystem reader = connect();
     Path path = new Path("/follower");
     try (FSDataOutputStream out = create(connect(), path, 3)) {
-      // The NameNode hears only of the first flush.
+      // Only the first flush is reported to the NameNode.
       for (int length : new int[] {100, 9900}) {
         extend(out, length);
         out.hflush();
@@ -109,7 +109,7 @@ public final class OpenFiles extends Case {
     }
   }
 
-  /** A client that asks for the locations of ten of our small blocks at a time. */
+  /** Creates a client that prefetches locations for only ten of the 1 MiB test blocks at a time. */
   private static DistributedFileSystem connectWithShortPrefetch() throws Exception {
     return connect("dfs.blocksize", Integer.toString(MIB));
   }
@@ -117,6 +117,6 @@ public final class OpenFiles extends Case {
   private static void checkPositionedRead(FSDataInputStream in, long offset) throws Exception {
     byte[] bytes = new byte[1000];
     in.readFully(offset, bytes);
-    check(Arrays.equals(content(offset, bytes.length), bytes), "wrong bytes at " + offset);
+    check(Arrays.equals(content(offset, bytes.length), bytes), "wrong data at offset " + offset);
   }
 }

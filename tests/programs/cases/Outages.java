@@ -8,7 +8,7 @@ import org.apache.hadoop.hdfs.DFSClient;
 import org.apache.hadoop.hdfs.DistributedFileSystem;
 import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
 
-/** Open files while nodes are away. Each case needs a new cluster with production timers. */
+/** Tests open files while nodes are down. Each case needs a fresh cluster with production timeouts. */
 public final class Outages extends Case {
   private static final Path FILE = new Path("/file");
   private static final int SYNCED = 10_000;
@@ -45,7 +45,7 @@ public final class Outages extends Case {
     shell("dev kill " + datanode);
     crash(writer);
 
-    // After the second failover, the active NameNode has restarted and never heard of the replica.
+    // After the second failover, the active NameNode has been restarted and does not know about the replica.
     DistributedFileSystem reader = connect("dfs.client.retry.window.base", "100");
     for (int i = 0; i < 2; i++) {
       shell("fail_over");
@@ -57,7 +57,7 @@ public final class Outages extends Case {
     checkContent(reader, FILE, SYNCED);
   }
 
-  /** HBase waits for this when a region server died just after it rolled its log. */
+  /** HBase waits for this recovery when a region server dies just after rolling its log. */
   private static void leaseOfUnwrittenBlockIsRecoveredAfterRestart() throws Exception {
     DistributedFileSystem writer = connect();
     create(writer, FILE, 3);
@@ -82,7 +82,7 @@ public final class Outages extends Case {
     checkContent(fs, FILE, SYNCED + 100);
   }
 
-  /** The NameNode hears only of the first 100 bytes. */
+  /** Creates the file and syncs it twice. Only the first 100 bytes are reported to the NameNode. */
   private static FSDataOutputStream createAndSync(FileSystem fs, int replication) throws IOException {
     FSDataOutputStream out = create(fs, FILE, replication);
     for (int length : new int[] {100, SYNCED - 100}) {
@@ -96,7 +96,7 @@ public final class Outages extends Case {
     return datanode(fs.getClient().getLocatedBlocks(FILE.toString(), 0).get(0));
   }
 
-  /** Asks as HBase does: every few seconds, and again after an error such as safe mode. */
+  /** Polls the way HBase does: every few seconds, retrying after errors such as safe mode. */
   private static void awaitRecovery(DistributedFileSystem fs) throws Exception {
     await("lease recovery", () -> {
       try {

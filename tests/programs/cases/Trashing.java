@@ -6,7 +6,7 @@ import org.apache.hadoop.fs.Trash;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
 
-/** The trash of Hadoop's client, which {@code -rm} uses if {@code fs.trash.interval} is set. */
+/** Tests Hadoop's client-side trash, which {@code -rm} uses if {@code fs.trash.interval} is set. */
 public final class Trashing extends Case {
   public static void main(String[] arguments) {
     run(arguments, Map.of(
@@ -16,7 +16,7 @@ public final class Trashing extends Case {
 
   private static void keepsFilesOfTheSameName() throws Exception {
     FileSystem fs = connect("fs.trash.interval", "1");
-    // The last one needs a directory in the trash where the first one is.
+    // The last path needs a directory at the place in the trash that the first file occupies.
     for (String name : new String[] {"/collisions/f", "/collisions/f", "/collisions/f/g"}) {
       write(fs, new Path(name), 10);
       moveToTrash(fs, new Path(name));
@@ -46,7 +46,7 @@ public final class Trashing extends Case {
       superuser.setPermission(file.getParent(), new FsPermission(mode));
       checkFails("deleting a subdirectory with mode " + mode, () -> bob.delete(tree, true));
       IOException e = checkFails("trashing a subdirectory with mode " + mode, () -> moveToTrash(bob, tree));
-      check(e.getCause() instanceof AccessControlException, "refused for another reason: " + e.getCause());
+      check(e.getCause() instanceof AccessControlException, "rejected for an unexpected reason: " + e.getCause());
       checkContent(superuser, file, 10);
     }
 

@@ -13,7 +13,7 @@ import org.apache.hadoop.hdfs.server.namenode.EditLogFileOutputStream;
 import org.apache.hadoop.hdfs.server.namenode.NameNode;
 import org.apache.hadoop.metrics2.lib.DefaultMetricsSystem;
 
-/** Apache HDFS inside this JVM: one NameNode and one DataNode, on ports that the system picks. */
+/** Runs Apache HDFS inside this JVM, with one NameNode and one DataNode on ephemeral ports. */
 final class ApacheHdfs {
   private ApacheHdfs() {}
 
@@ -28,9 +28,9 @@ final class ApacheHdfs {
     conf.set("dfs.datanode.http.address", "127.0.0.1:0");
     conf.set("dfs.datanode.hostname", "127.0.0.1");
     conf.setBoolean("dfs.namenode.redundancy.considerLoad", false);
-    // Block recovery starts with a heartbeat.
+    // Block recovery starts on a heartbeat.
     conf.set("dfs.heartbeat.interval", "100ms");
-    // As in `hadal dev`.
+    // Matches `hadal dev`.
     conf.setLong("dfs.namenode.fs-limits.min-block-size", 1024);
 
     DefaultMetricsSystem.setMiniClusterMode(true);
@@ -42,7 +42,7 @@ final class ApacheHdfs {
     conf.set("fs.defaultFS", rpc.toString());
     DataNode datanode = DataNode.createDataNode(new String[0], conf);
     if (!Cluster.await(datanode::isDatanodeFullyStarted)) {
-      throw new IOException("the DataNode of Apache HDFS did not start");
+      throw new IOException("the Apache HDFS DataNode did not start");
     }
     return new Cluster(common, rpc, web);
   }

@@ -2,9 +2,9 @@ import java.util.List;
 import java.util.Random;
 import org.apache.hadoop.fs.permission.FsPermission;
 
-/** Random arguments: mostly ones that make sense in the current namespace, and some odd ones. */
+/** Generates random arguments. Most make sense in the current namespace, and some are edge cases. */
 final class Arguments {
-  /** What a path should usually name for a call to succeed. */
+  /** What a path usually has to refer to for a call to succeed. */
   enum Kind {
     FILE,
     OPEN_FILE,
@@ -16,7 +16,7 @@ final class Arguments {
   private static final String[] ODD_NAMES = {
     "a b", "a%20b", "a+b", "a;b=c&d", "a,b", "a?b#c", "a*", "a\\b", "...", "\u00e9", "\uff21",
     "\ud83d\ude00", ".snapshot", ".reserved", ".inodes", "raw",
-    // A name may have 255 bytes.
+    // Names are limited to 255 bytes.
     "n".repeat(255), "n".repeat(256), "\u00e9".repeat(128),
   };
 
@@ -24,7 +24,7 @@ final class Arguments {
     "/", "/.reserved", "/.reserved/raw", "/.reserved/.inodes", "/.reserved/other",
     "/.reserved/.inodes/999999999", "/.reserved/.inodes/1", "/.reserved/.inodes/a",
     "/.reserved/raw/.reserved", "/.snapshot", "a", "a/b", ".", "..", "", "/..", "//",
-    // A path may have 1000 names and 8000 characters.
+    // Paths are limited to 1000 components and 8000 characters.
     "/p".repeat(1001), ("/" + "p".repeat(200)).repeat(40),
   };
 
@@ -36,7 +36,7 @@ final class Arguments {
     // Random's first values are similar for neighboring seeds.
     this.random = new Random(new Random(seed).nextLong());
     this.reference = reference;
-    // Some sequences probe the permission checks, and others what lies behind them.
+    // Some sequences mostly exercise the permission checks, and others the code that runs once they pass.
     this.superuserPercent = oneOf(15, 50, 90);
   }
 
@@ -106,7 +106,7 @@ final class Arguments {
   /**
    * A path that is usually of the given kind.
    *
-   * @param raw whether the path reaches the server as it is, which makes odd spellings worthwhile
+   * @param raw whether the path reaches the server unnormalized, which makes unusual spellings worth testing
    */
   Target target(Kind kind, boolean raw) {
     if (percent(raw ? 8 : 4)) {

@@ -10,7 +10,7 @@ record Call(Route route, String method, boolean mutates, String user, List<?> ar
     DFS,
     /** {@code WebHdfsFileSystem}. */
     WEB,
-    /** {@code ClientProtocol}, which passes on paths that {@code Path} normalizes or rejects. */
+    /** {@code ClientProtocol}, which can send paths that {@code Path} would normalize or reject. */
     RPC
   }
 
@@ -22,7 +22,7 @@ record Call(Route route, String method, boolean mutates, String user, List<?> ar
     return route.name().toLowerCase() + "." + method;
   }
 
-  /** The ordinary paths behind the path arguments. */
+  /** Returns the plain path that each path argument was derived from. */
   List<String> paths() {
     List<String> paths = new ArrayList<>();
     for (Object argument : arguments) {

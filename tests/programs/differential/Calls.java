@@ -48,7 +48,7 @@ final class Calls {
   private final Cluster reference;
   private final List<Supplier<Call>> generators = new ArrayList<>();
 
-  // Of the call being generated. It runs on both clusters before the next one is generated.
+  // These describe the call being generated, which runs on both clusters before the next one is generated.
   private Call.Route route;
   private String user;
 
@@ -77,13 +77,13 @@ final class Calls {
     return call;
   }
 
-  /** HDFS's web server cuts names off at a semicolon, and resolves {@code ..} before WebHDFS sees it. */
+  /** HDFS's web server truncates names at a semicolon, and resolves {@code ..} before WebHDFS sees it. */
   private static boolean isMangledByHttpServer(Call call) {
     return call.route() == Call.Route.WEB && call.arguments().stream()
         .anyMatch(argument -> argument instanceof Target target && target.text().matches(".*(;.*|/\\.\\.(/.*)?)"));
   }
 
-  /** Creates a few directories and files with various owners and modes, for a sequence to start. */
+  /** Creates a few directories and files with various owners and modes, as a sequence's starting state. */
   Call populate() {
     List<Command<DistributedFileSystem, Void>> commands = new ArrayList<>();
     List<String> directories = new ArrayList<>(List.of("/"));
@@ -112,7 +112,7 @@ final class Calls {
     });
   }
 
-  /** Reads every file, which shows damage that the tree does not. */
+  /** Reads every file, to detect corruption that comparing the trees would miss. */
   Call readEverything() {
     List<String> files = reference.tree.paths(entry -> !entry.status().isDirectory());
     return new Call(Call.Route.DFS, "readAll", false, Cluster.SUPERUSER, List.of(), cluster -> {
@@ -326,7 +326,7 @@ final class Calls {
         (namenode, path) -> namenode.setReplication(path, replication)));
   }
 
-  /** Calls of features that Hadal lacks, with arguments that do not need the feature. */
+  /** Calls for features that Hadal lacks, with arguments that do not require the feature. */
   private Call requestCurrentState() {
     Target target = target(Arguments.Kind.EXISTING);
     FsPermission mode = random.mode();
@@ -353,7 +353,7 @@ final class Calls {
             (namenode, path) -> namenode.setErasureCodingPolicy(path, "replication"))));
   }
 
-  // --- Calls that only read
+  // --- Read-only calls
 
   private Call getFileStatus() {
     Target target = target(Arguments.Kind.EXISTING);
@@ -407,7 +407,7 @@ final class Calls {
       while (listings.hasNext()) {
         PartialListing<?> listing = listings.next();
         try {
-          // Where one page ends and the next begins is up to the server.
+          // Page boundaries are up to the server.
           results.addAll(listing.get());
         } catch (IOException e) {
           results.add(Outcome.className(e));
@@ -451,7 +451,7 @@ final class Calls {
         read("getXAttrs", List.of(target), query(target,
             (fs, path) -> fs.getXAttrs(path, List.of("user.absent")),
             (namenode, path) -> namenode.getXAttrs(path, List.of(XAttrHelper.buildXAttr("user.absent"))))),
-        // The WebHDFS client cannot decode what HDFS answers if there is no policy.
+        // The WebHDFS client cannot decode HDFS's response if there is no policy.
         route == Call.Route.WEB ? null : read("getErasureCodingPolicy", List.of(target), query(target,
             (fs, path) -> ((DistributedFileSystem) fs).getErasureCodingPolicy(path),
             ClientProtocol::getErasureCodingPolicy)));
@@ -468,7 +468,7 @@ final class Calls {
   private Call blockLocations() {
     Target target = target(random.oneOf(Arguments.Kind.FILE, Arguments.Kind.OPEN_FILE));
     long offset = random.position(target);
-    // HDFS loses blocks if the end of the range overflows.
+    // HDFS omits blocks if the end of the range overflows.
     long length = random.percent(15) ? Long.MAX_VALUE - Math.max(0, offset) : random.position(target);
     return mutation("getBlockLocations", List.of(target, offset, length), query(target,
         (fs, path) -> fs.getFileBlockLocations(path, offset, length),
@@ -534,7 +534,7 @@ final class Calls {
     return new Call(route, method, false, user, arguments, body);
   }
 
-  /** Runs the variant that belongs to the current route. */
+  /** Runs the variant for the current route. */
   private Call.Body query(
       Target target, Query<FileSystem, Path> onFileSystem, Query<ClientProtocol, String> onRpc) {
     return cluster -> route == Call.Route.RPC

@@ -22,7 +22,7 @@ final class Cluster {
   /** The user who started both clusters. */
   static final String SUPERUSER = loginUser();
 
-  /** All but the first are in the file {@code groups}. */
+  /** All except the first are listed in the {@code groups} file. */
   static final List<String> USERS = List.of(SUPERUSER, "admin", "alice", "bob", "carol");
 
   /** Times below this were passed to {@code setTimes}. Later ones come from a server's clock. */
@@ -30,7 +30,7 @@ final class Cluster {
 
   private static final long TIMEOUT_NANOS = 30_000_000_000L;
 
-  /** Streams that were left open, by the step that opened them. */
+  /** Streams that were left open, keyed by the step that opened them. */
   final Map<Integer, FSDataOutputStream> streams = new TreeMap<>();
 
   Tree tree;
@@ -59,7 +59,7 @@ final class Cluster {
     return dfs(user).getClient().getNamenode();
   }
 
-  /** Makes a timestamp comparable: a clock reading becomes the step in which it first appeared. */
+  /** Makes timestamps comparable by replacing a clock reading with the step in which it first appeared. */
   String time(long millis) {
     return millis < EXPLICIT_TIMES
         ? Long.toString(millis)
@@ -71,7 +71,7 @@ final class Cluster {
     tree = Tree.read(this);
     for (int key : List.copyOf(streams.keySet())) {
       if (!tree.isOpen(((DFSOutputStream) streams.get(key).getWrappedStream()).getFileId())) {
-        // How such a stream fails depends on when its DataNode hears the news.
+        // How such a stream fails depends on when its DataNode is notified.
         abandon(key);
       }
     }

@@ -15,11 +15,11 @@ import org.apache.hadoop.security.UserGroupInformation;
  * Runs the same random calls on Hadal and on Apache HDFS, through Hadoop's Java client, and
  * compares results, exception classes, and the whole namespace after each change.
  *
- * <p>Usage: {@code Differential GROUPS_FILE HDFS_URI WEBHDFS_URI [OPTION...]}. The URIs name a
- * Hadal cluster with one DataNode, whose files are all deleted. The options:
+ * <p>Usage: {@code Differential GROUPS_FILE HDFS_URI WEBHDFS_URI [OPTION...]}. The URIs point to a
+ * Hadal cluster with one DataNode. All files on that cluster are deleted. Options:
  *
  * <ul>
- *   <li>{@code --seeds FIRST..END}: one sequence of calls for each seed, without END
+ *   <li>{@code --seeds FIRST..END}: run one sequence of calls per seed, excluding END
  *   <li>{@code --messages}: also compare the first lines of exception messages
  *   <li>{@code --trace}: print every call, and at the end how often each outcome occurred
  *   <li>{@code --control}: compare HDFS with a second HDFS, to check that the test is deterministic
@@ -41,7 +41,7 @@ public final class Differential {
   }
 
   public static void main(String[] arguments) {
-    // The threads of HDFS would keep the JVM alive.
+    // HDFS's threads would otherwise keep the JVM alive.
     try {
       System.exit(run(List.of(arguments)) ? 0 : 1);
     } catch (Exception e) {
@@ -76,14 +76,14 @@ public final class Differential {
     return test.findings.isEmpty();
   }
 
-  /** For the clients of both clusters, and for the servers of HDFS. */
+  /** The configuration shared by both clusters' clients and the HDFS servers. */
   private static Configuration configuration(Path groupsFile) throws Exception {
     Configuration conf = new HdfsConfiguration();
     conf.set("hadoop.user.group.static.mapping.overrides", ApacheHdfs.groupMapping(groupsFile));
     conf.set("fs.permissions.umask-mode", "002");
     conf.setInt("dfs.replication", 1);
     conf.set("dfs.client.block.write.replace-datanode-on-failure.policy", "NEVER");
-    // The default pauses between retries would take most of the time.
+    // With the default retry delays, the test would spend most of its time waiting.
     conf.setInt("dfs.client.block.write.locateFollowingBlock.initial.delay.ms", 2);
     conf.setInt("dfs.client.block.write.locateFollowingBlock.retries", 13);
     conf.setInt("dfs.client.retry.window.base", 10);
@@ -127,7 +127,7 @@ public final class Differential {
     if (difference != null) {
       report(call, before, difference, expected.contrast(actual), actual.contrast(expected));
     }
-    // Reading the trees is slow. If a denied call changed one, the next comparison shows it.
+    // Reading the trees is slow. If a denied call changed a tree, the next comparison will catch it.
     if (!call.mutates() || expected.denied() && actual.denied()) {
       return true;
     }
@@ -151,7 +151,7 @@ public final class Differential {
   /** Names the kind of difference between two outcomes, or returns null if they match. */
   private String difference(Outcome expected, Outcome actual) {
     if (expected.crashed() && (actual.failed() || actual.kind().equals("false"))) {
-      // Hadal must refuse the call too, but need not imitate the bug.
+      // Hadal must reject the call too, but need not imitate the bug.
       return null;
     }
     if (!Objects.equals(expected.exception(), actual.exception())
@@ -166,7 +166,7 @@ public final class Differential {
     return kinds.isEmpty() ? null : "results differ in " + kinds;
   }
 
-  /** The differences that CHANGELOG.md lists under "Different from HDFS on purpose". */
+  /** Recognizes the deliberate differences from HDFS that CHANGELOG.md lists. */
   private static boolean isDeliberate(Call call, Outcome expected, Outcome actual) {
     return switch (call.method()) {
       // Hadal waits briefly for the recovery. The files must still be equal once both are closed.
@@ -178,7 +178,7 @@ public final class Differential {
       case "concat", "rename2" -> !expected.denied() && actual.denied()
           && call.paths().stream().skip(1).anyMatch(path -> actual.message().contains(
               "sticky bit: user=" + call.user() + ", path=\"" + path + '"'));
-      // HDFS cannot append to a block that was written with another checksum chunk size.
+      // HDFS cannot append to a block that was written with a different checksum chunk size.
       case "append" -> expected.failed() && expected.message().startsWith("All datanodes")
           && !actual.failed();
       default -> false;
@@ -200,12 +200,12 @@ public final class Differential {
     return hdfs.tree.differences(hadal.tree);
   }
 
-  /** Removes what differs from both clusters, so that one finding does not cause further ones. */
+  /** Deletes the differing paths from both clusters, so that one finding does not cause others. */
   private boolean resynchronize(SortedSet<String> paths) throws Exception {
     if (paths.isEmpty()) {
       return true;
     }
-    // The repair gets a step of its own, because it changes modification times.
+    // The repair gets its own step, because it changes modification times.
     hadal.step = ++hdfs.step;
     Thread.sleep(1);
     List<String> directories = new ArrayList<>();

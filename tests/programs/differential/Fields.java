@@ -21,11 +21,11 @@ import org.apache.hadoop.hdfs.protocol.HdfsLocatedFileStatus;
 import org.apache.hadoop.hdfs.protocol.LocatedBlock;
 import org.apache.hadoop.hdfs.protocol.LocatedBlocks;
 
-/** A result as named values, without what differs between any two clusters: IDs, ports, clocks. */
+/** A result as a set of named values, excluding those that always differ between clusters: IDs, ports and clocks. */
 final class Fields {
   private final Map<String, String> values = new LinkedHashMap<>();
 
-  /** Describes anything that a call returns. */
+  /** Converts any return value to fields. */
   static Fields of(Cluster cluster, Object result) throws IOException {
     Fields fields = new Fields();
     if (result instanceof Fields given) {
@@ -65,7 +65,7 @@ final class Fields {
     return values.get(name);
   }
 
-  /** The names whose values differ. */
+  /** Returns the names of the fields whose values differ. */
   Set<String> differences(Fields other) {
     Set<String> names = new LinkedHashSet<>(values.keySet());
     names.addAll(other.values.keySet());
@@ -73,7 +73,7 @@ final class Fields {
     return names;
   }
 
-  /** Like {@link #differences}, without list positions, so that similar findings form a group. */
+  /** Like {@link #differences}, but without list indexes, so that similar findings are grouped together. */
   Set<String> kindsOfDifference(Fields other) {
     Set<String> kinds = new TreeSet<>();
     differences(other).forEach(name -> kinds.add(name.substring(name.lastIndexOf('.') + 1)));
@@ -86,7 +86,7 @@ final class Fields {
     return kinds;
   }
 
-  /** The first few of these fields that exist. */
+  /** Formats the first few of the named fields, skipping any that do not exist. */
   String show(Set<String> names) {
     return names.stream()
         .filter(values::containsKey)

@@ -63,7 +63,7 @@ final class Findings {
     return example.length() + (example.contains("/.") || example.contains("}") ? 1000 : 0);
   }
 
-  /** Writes long repetitions as in a regular expression: {@code (n){255}}. */
+  /** Abbreviates long repetitions using regular expression syntax: {@code (n){255}}. */
   private static String abbreviate(String line) {
     String text = line;
     for (String unit : List.of("/" + "p".repeat(200), "/p", "p", "n", "\u00e9")) {

@@ -3,7 +3,7 @@ import org.apache.hadoop.ipc.RemoteException;
 
 /** What a call returned ({@code fields}) or threw ({@code exception} and {@code message}). */
 record Outcome(Fields fields, String exception, String message) {
-  /** What Java throws at a bug, as opposed to an error that HDFS means to report. */
+  /** Exceptions that indicate a bug, as opposed to an error that HDFS reports intentionally. */
   private static final Set<String> CRASHES = Set.of(
       "java.lang.ArrayIndexOutOfBoundsException",
       "java.lang.AssertionError",
@@ -49,7 +49,7 @@ record Outcome(Fields fields, String exception, String message) {
     return message.replaceAll("DFSClient_\\S+", "CLIENT").replaceAll("\\d{4,}", "N");
   }
 
-  /** Describes this outcome where it differs from the other one. */
+  /** Describes the parts of this outcome that differ from the other one. */
   String contrast(Outcome other) {
     if (failed()) {
       return exception + ": " + message;

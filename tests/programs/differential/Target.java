@@ -1,7 +1,7 @@
 import org.apache.hadoop.fs.Path;
 
 /**
- * A path argument. It may contain an inode ID, which is not the same on both clusters.
+ * A path argument. It may contain an inode ID, which differs between the two clusters.
  *
  * @param plain the ordinary path that it was derived from
  * @param text what the client passes, with {@link #ID} in place of an inode ID

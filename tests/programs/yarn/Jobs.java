@@ -111,7 +111,7 @@ public final class Jobs extends Case {
       write(fs, new Path("/distcp/from", file.getKey()), file.getValue());
     }
 
-    // At 1 MB/s, the large file is open for 20 s, and needs a new block every second.
+    // At 1 MB/s, the large file stays open for 20 s and needs a new block every second.
     String[] arguments = {"-update", "-pbc", "-bandwidth", "1", "/distcp/from", "/distcp/to"};
     Configuration conf = new Configuration();
     Future<Integer> exitCode = inBackground(() -> ToolRunner.run(conf, new DistCp(conf, null), arguments));
@@ -120,7 +120,7 @@ public final class Jobs extends Case {
         Arrays.stream(fs.globStatus(partial)).anyMatch(file -> file.getLen() >= MIB) || ended(exitCode));
     shell("fail_over");
     check(!fs.exists(new Path("/distcp/to/large")), "the copy was complete before the failover");
-    checkEquals(0, exitCode.get(), "exit code of distcp");
+    checkEquals(0, exitCode.get(), "distcp exit code");
 
     for (var file : lengths.entrySet()) {
       Path copy = new Path("/distcp/to", file.getKey());
@@ -130,10 +130,10 @@ public final class Jobs extends Case {
     checkEquals((long) lengths.size(), fs.getContentSummary(new Path("/distcp/to")).getFileCount(), "files");
   }
 
-  /** Fails if a job has ended that should still be running. Returns false otherwise. */
+  /** Throws if the job has already finished, since it should still be running. Otherwise returns false. */
   private static boolean ended(Future<?> job) throws Exception {
     if (job.isDone()) {
-      throw new AssertionError("the job ended before the failover, with " + job.get());
+      throw new AssertionError("the job finished before the failover, with result " + job.get());
     }
     return false;
   }

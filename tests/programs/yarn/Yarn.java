@@ -4,7 +4,7 @@ import org.apache.hadoop.yarn.conf.YarnConfiguration;
 import org.apache.hadoop.yarn.server.nodemanager.NodeManager;
 import org.apache.hadoop.yarn.server.resourcemanager.ResourceManager;
 
-/** A ResourceManager and a NodeManager in one JVM. Containers are processes of their own. */
+/** Runs a ResourceManager and a NodeManager in one JVM. Containers run as separate processes. */
 public final class Yarn {
   public static void main(String[] arguments) throws InterruptedException {
     DefaultMetricsSystem.setMiniClusterMode(true);

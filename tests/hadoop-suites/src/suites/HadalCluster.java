@@ -27,8 +27,8 @@ public final class HadalCluster {
   private static final List<HadalCluster> ALL = new CopyOnWriteArrayList<>();
 
   /**
-   * Nodes are killed when the thread that started them exits, so none outlives this JVM. This
-   * thread starts them all, because tests also start nodes from short-lived threads.
+   * A node is killed when the thread that started it exits, so that no node outlives this JVM. Tests
+   * also start nodes from short-lived threads, so every node is launched from this thread instead.
    */
   private static final Executor SPAWNER = Executors.newSingleThreadExecutor();
 
@@ -83,7 +83,7 @@ public final class HadalCluster {
 
   /**
    * Called when a test tells a DataNode to shut down; see {@link Instrument}. Tests then wait for a
-   * thread of this name, which in Hadoop performs the shutdown.
+   * thread with this name, which performs the shutdown in Hadoop.
    */
   public static void shutdownRequested() {
     if (!ALL.isEmpty()) {
@@ -104,7 +104,7 @@ public final class HadalCluster {
     return node.equals(JOURNALNODE) ? "journalnode" : node.equals(NAMENODE) ? "namenode" : "datanode";
   }
 
-  /** Sets the configuration of nodes that start from now on: TOML values by {@code section.key}. */
+  /** Sets the configuration for nodes started after this call, as TOML values keyed by {@code section.key}. */
   public void configure(Map<String, String> settings) {
     this.settings = settings;
   }
@@ -154,7 +154,7 @@ public final class HadalCluster {
     }
   }
 
-  /** Stops all nodes, then starts the JournalNode and the NameNode with their data. */
+  /** Stops all nodes, then restarts the JournalNode and the NameNode with their existing data. */
   public void restart(boolean keepPorts) throws IOException {
     processes.keySet().stream().filter(node -> !node.equals(JOURNALNODE)).sorted().forEach(this::stop);
     stop(JOURNALNODE);
@@ -222,7 +222,7 @@ public final class HadalCluster {
     return Files.write(dir.resolve(node + ".toml"), lines);
   }
 
-  /** Two volumes, like the DataNodes of Hadoop's MiniDFSCluster. */
+  /** Each DataNode has two volumes, as in Hadoop's MiniDFSCluster. */
   private List<Path> volumes(String node) {
     return List.of(dir.resolve(node + "-1"), dir.resolve(node + "-2"));
   }

@@ -6,10 +6,10 @@ import java.util.stream.Collectors;
 
 /**
  * Events during the current test that may explain its failure. Tests often swallow the exception
- * that names the cause. Hints become part of the failure text, but they never decide a verdict.
+ * that names the cause. Hints are added to the failure text, but never decide whether a test passes.
  */
 public final class Hints {
-  /** Thrown when a test reaches for something that exists only inside Hadoop's servers. */
+  /** Thrown when a test accesses something that exists only inside Hadoop's servers. */
   public static final class ServerInternals extends Error {
     public ServerInternals(String what) {
       super(what);

@@ -15,7 +15,7 @@ import org.objectweb.asm.tree.MethodInsnNode;
 import org.objectweb.asm.tree.MethodNode;
 import org.objectweb.asm.tree.VarInsnNode;
 
-/** Writes copies of a few of Hadoop's client classes, with added calls into this package. */
+/** Writes instrumented copies of a few Hadoop client classes, which call into this package. */
 public final class Instrument implements Opcodes {
   private static final String REMOTE_EXCEPTION = "org/apache/hadoop/ipc/RemoteException";
   private static final String UGI = "org/apache/hadoop/security/UserGroupInformation";

@@ -39,7 +39,7 @@ final class JUnitSuite implements TestExecutionListener {
         LauncherDiscoveryRequestBuilder.request()
             .selectors(DiscoverySelectors.selectClass(Selection.PACKAGE + worker.className()))
             .filters(filter)
-            // The tests' own limits assume an idle host. The worker has a more generous one.
+            // The tests' own timeouts assume an idle host. The worker enforces a more generous one.
             .configurationParameter("junit.jupiter.execution.timeout.mode", "disabled")
             .build(),
         suite);
@@ -81,7 +81,7 @@ final class JUnitSuite implements TestExecutionListener {
       worker.begin(worker.className());
     } else if (result.getStatus() != TestExecutionResult.Status.SUCCESSFUL) {
       if (finished == 0 && !plan.getChildren(id).isEmpty()) {
-        // The class's setup failed, and so each of its tests did.
+        // The class's setup failed, so all of its tests count as failed.
         plan.getChildren(id).forEach(child -> record(child, result));
       } else {
         record(id, result);

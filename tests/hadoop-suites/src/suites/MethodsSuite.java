@@ -121,7 +121,7 @@ final class MethodsSuite {
     }
   }
 
-  /** Hadoop's client authenticates with the block token when it asks for a replica's length. */
+  /** Hadoop's client authenticates with the block token when it requests a replica's length. */
   private UserGroupInformation caller(String call) throws IOException {
     if (!call.equals("getReplicaVisibleLength")) {
       return UserGroupInformation.getCurrentUser();

@@ -26,7 +26,7 @@ final class Report {
     this.expected = expected;
   }
 
-  /** Adds the results of one class, and prints the unexpected ones right away. */
+  /** Adds one class's results, and prints the unexpected ones immediately. */
   synchronized void add(Selection selection, List<Result> ofClass, Set<String> skippedTests) {
     String suite = selection.suite();
     results.addAll(ofClass);

@@ -14,7 +14,7 @@ import java.util.List;
 record Result(String name, Outcome outcome, long seconds, String detail) {
   enum Outcome {
     PASSED,
-    /** Passed, but says nothing about the servers. */
+    /** The test passed without exercising the servers. */
     PASSED_WITHOUT_CLUSTER,
     /** The test skipped itself. */
     ABORTED,

@@ -30,7 +30,7 @@ public final class Runner {
 
         SUITE            cli, hadal-shell, junit, go or methods [default: all of them]
         CLASS            a Hadoop test class without `org.apache.hadoop.`, such as hdfs.TestPread
-        @FILE            more of these, one per line
+        @FILE            a file with more selectors, one per line
 
         --hdfs           run against Apache HDFS, as a control; no failure is expected
         --all            also run the slow expected failures
@@ -47,7 +47,7 @@ public final class Runner {
   private static final Path WORK = Path.of(System.getProperty("suites.work"));
   private static final Path HADAL = Path.of(System.getProperty("suites.hadal")).toAbsolutePath();
 
-  /** The lines of classes.txt: each class with the Hadal settings that it needs. */
+  /** The contents of classes.txt: each class, mapped to the Hadal settings that it needs. */
   private final Map<String, List<String>> classes = new LinkedHashMap<>();
   private final Map<String, Selection> selections = new LinkedHashMap<>();
   private final List<String> settings = new ArrayList<>();
@@ -211,7 +211,7 @@ public final class Runner {
         archiveReady = Files.exists(archive);
       }
       List<Result> results = new ArrayList<>(Result.readAll(dir.resolve(Worker.RESULTS)));
-      // A test that hangs takes its JVM with it. A new JVM runs the remaining tests.
+      // A test that hangs causes its JVM to exit. A new JVM runs the remaining tests.
       List<String> finished = results.stream().map(Result::test).toList();
       if (status == Worker.TIMED_OUT && !finished.contains(className) && excluded.addAll(finished)) {
         continue;
@@ -223,7 +223,7 @@ public final class Runner {
     }
   }
 
-  /** Tests write next to their data files, so each class gets a private directory of them. */
+  /** Tests write next to their data files, so each class gets its own data directory. */
   private static void prepareScratch(Path scratch) throws IOException {
     Path data = Files.createDirectories(scratch.resolve("resources"));
     try (Stream<Path> files = Files.list(WORK.resolve("resources"))) {

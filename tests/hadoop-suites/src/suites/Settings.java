@@ -30,7 +30,7 @@ public final class Settings {
   }
 
   /**
-   * Returns TOML values by {@code section.key}.
+   * Returns TOML values keyed by {@code section.key}.
    *
    * @throws IOException if the test turns on a security feature that Hadal lacks
    */
@@ -113,7 +113,7 @@ public final class Settings {
     long recheck = conf.getLong("dfs.namenode.heartbeat.recheck-interval", 300_000);
     settings.put("namenode.dead_interval", duration(2 * recheck + 10 * heartbeat));
     settings.put("namenode.lease_hard_limit", seconds("dfs.namenode.lease-hard-limit-sec"));
-    // Hadoop's MiniDFSCluster also replaces the extension with this key.
+    // Hadoop's MiniDFSCluster also overrides the safe mode extension with this key.
     settings.put("namenode.safe_mode_extension", duration(conf.getLong("dfs.namenode.safemode.extension.testing", 0)));
     map("dfs.namenode.stale.datanode.interval", "namenode.stale_interval", this::millis);
     map("dfs.namenode.redundancy.interval.seconds", "namenode.replication_interval", this::seconds);
@@ -131,7 +131,7 @@ public final class Settings {
     map("dfs.datanode.du.reserved", "datanode.reserved", this::size);
     map("dfs.datanode.balance.bandwidthPerSec", "datanode.balance_bandwidth", this::size);
     map("dfs.datanode.failed.volumes.tolerated", "datanode.failed_volumes_tolerated", conf::getTrimmed);
-    // To Hadoop, 0 means no timeout.
+    // In Hadoop, 0 means no timeout.
     if (conf.getLong("dfs.client.socket-timeout", 0) > 0) {
       map("dfs.client.socket-timeout", "datanode.stream_timeout", this::millis);
     }

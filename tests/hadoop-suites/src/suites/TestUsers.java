@@ -6,7 +6,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import org.apache.hadoop.security.UserGroupInformation;
 
 /**
- * Tracks the users and groups that tests invent. Hadoop's NameNode sees them because it shares the
+ * Tracks the users and groups that tests create. Hadoop's NameNode sees them because it shares the
  * test's JVM. Hadal reads them from a group file.
  */
 public final class TestUsers {

@@ -30,7 +30,7 @@ public final class Worker {
     begin(selection.className());
   }
 
-  /** Arguments: the class, the tests to run (empty for all), and the full names of tests to leave out. */
+  /** Arguments: the class, the tests to run (empty for all), and the full names of tests to skip. */
   public static void main(String[] args) {
     Worker worker = new Worker(new Selection(args[0], split(args[1])), split(args[2]));
     worker.startWatchdog();
@@ -44,7 +44,7 @@ public final class Worker {
     } catch (Throwable e) {
       worker.fail(worker.current, e);
     }
-    // Shutdown hooks would try to close files on clusters that are gone.
+    // Shutdown hooks would try to close files on clusters that have already stopped.
     Runtime.getRuntime().halt(0);
   }
 
@@ -101,7 +101,7 @@ public final class Worker {
     if (!crashed.isEmpty()) {
       // No entry in the list of expected failures can match this, because the detail is replaced.
       outcome = Outcome.FAILED;
-      detail = "nodes exited on their own: " + crashed;
+      detail = "nodes exited unexpectedly: " + crashed;
     } else if (outcome == Outcome.FAILED) {
       detail = Hints.summary() + detail;
     }

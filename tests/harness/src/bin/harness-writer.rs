@@ -16,7 +16,7 @@ const PIECE: usize = 1 << 20;
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let (config, path, seed) = match &words[..] {
-        [config, path, seed, ..] => (config, path, seed.parse().expect("a seed")),
+        [config, path, seed, ..] => (config, path, seed.parse().expect("SEED must be a number")),
         _ => panic!("usage: harness-writer CLIENT_TOML PATH SEED [append]"),
     };
     let pattern = Pattern(seed);
@@ -34,7 +34,7 @@ fn main() {
         };
         println!("ok {}", out.position());
         for line in std::io::stdin().lock().lines() {
-            let line = line.expect("a line");
+            let line = line.expect("cannot read from stdin");
             let outcome = match line.split_once(' ') {
                 Some(("write", length)) => {
                     let mut left: usize = length.parse().expect("a number of bytes");
@@ -51,7 +51,7 @@ fn main() {
                     "hflush" => out.hflush().await,
                     "hsync" => out.hsync().await,
                     "close" => out.close().await,
-                    other => panic!("what is `{other}'?"),
+                    other => panic!("unknown command `{other}'"),
                 },
             };
             match outcome {

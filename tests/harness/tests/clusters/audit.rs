@@ -14,10 +14,10 @@ fn audit_log_records_user_operation_address_and_outcome() {
     let ann = TestClient::of_user(&cluster, "ann");
     let dfs = ann.dfs();
     let made = ann.block_on(dfs.mkdirs("/private/a", 0o755, true));
-    assert!(made.is_err(), "only the superuser may");
+    assert!(made.is_err(), "only the superuser may write to /private");
     for (user, status) in [("bob", 403), (superuser, 200)] {
         let head = format!("GET /webhdfs/v1/private?op=LISTSTATUS&user.name={user}");
-        let answer = http_request(&cluster, "nn1", &head, "").expect("an answer");
+        let answer = http_request(&cluster, "nn1", &head, "").expect("an HTTP response");
         assert_eq!(answer.0, status, "{}", answer.1);
     }
 
@@ -43,7 +43,7 @@ fn audit_log_records_user_operation_address_and_outcome() {
     eventually("the lines are in the audit log", SOON, || {
         let log = std::fs::read_to_string(&path).map_err(|error| error.to_string())?;
         match expected.iter().find(|line| !log.contains(*line)) {
-            Some(line) => Err(format!("{line:?} is not in\n{log}")),
+            Some(line) => Err(format!("{line:?} not found in\n{log}")),
             None => Ok(()),
         }
     });

@@ -16,12 +16,12 @@ fn reported(cluster: &TestCluster, id: &str) -> Value {
     let report: Value = serde_json::from_str(&report).expect("JSON");
     let nodes = report["datanodes"].as_array().expect("DataNodes");
     let node = nodes.iter().find(|node| node["name"] == id);
-    node.expect("it is known").clone()
+    node.expect("the DataNode is in the report").clone()
 }
 
 /// Waits until a DataNode has registered on this rack.
 fn await_rack(cluster: &TestCluster, id: &str, rack: &str) {
-    eventually("it is on its rack", SOON, || {
+    eventually("the DataNode is on the expected rack", SOON, || {
         let reported = reported(cluster, id);
         let is_there = reported["rack"] == rack;
         is_there.then_some(()).ok_or_else(|| reported.to_string())
@@ -79,7 +79,7 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     cluster.await_healthy("/", SOON);
     // The balancer relies on usage statistics from heartbeats.
     let await_usage = |id: &str| {
-        eventually("the NameNode knows what is used", SOON, || {
+        eventually("the NameNode has up-to-date usage statistics", SOON, || {
             let used = used(&cluster, id);
             let all = FILES * BYTES as u64;
             (used >= all).then_some(used).ok_or(format!("{id}: {used}"))
@@ -95,7 +95,7 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     // Only one balancer may run at a time.
     let lock = "/system/balancer.id";
     let held = client.block_on(dfs.create(lock, &CreateOptions::default()));
-    let held = held.expect("nobody balances");
+    let held = held.expect("no balancer is running");
     let refused = balancer(&["-threshold", "15"]);
     assert_eq!(refused.code, 255, "{refused:?}");
     assert!(refused.stderr.contains("Another Balancer is running"));
@@ -109,7 +109,10 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     assert!(output["moves"].as_u64() >= Some(4), "{output}");
     assert!(output["bytes_moved"].as_u64() >= Some(4 << 20), "{output}");
     let again = balancer(&["-threshold", "15"]);
-    assert_eq!(again.code, 0, "the lock is gone: {again:?}");
+    assert_eq!(
+        again.code, 0,
+        "the lock should have been released: {again:?}"
+    );
     assert!(again.stdout.contains("The cluster is balanced. Exiting..."));
 
     cluster.await_healthy("/", SOON);
@@ -118,26 +121,35 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
         let path = format!("/balance/f{seed}");
         let replicas = cluster.await_equal_replicas(&client, &dfs, &path, 2, SOON);
         let nodes: BTreeSet<&str> = replicas.iter().map(|it| &*it.datanode).collect();
-        assert!(nodes.contains("dn1"), "{path} left rack /a: {nodes:?}");
+        assert!(
+            nodes.contains("dn1"),
+            "{path} has no replica left on rack /a: {nodes:?}"
+        );
         moved += u64::from(nodes.contains("dn3"));
         client.block_on(async {
             let mut file = dfs.open(&path).await.expect("open");
             while let Some(bytes) = file.read_chunk().await.expect("read") {
                 let at = file.position() - bytes.len() as u64;
-                Pattern(seed).check(at, &bytes).expect("the bytes");
+                Pattern(seed)
+                    .check(at, &bytes)
+                    .expect("the content is intact");
             }
             assert_eq!(file.position(), BYTES as u64);
         });
     }
-    assert!(moved >= 4, "{moved} blocks are on dn3");
-    assert_eq!(used(&cluster, "dn1"), before, "nothing was moved off /a");
+    assert!(moved >= 4, "only {moved} blocks were moved to dn3");
+    assert_eq!(
+        used(&cluster, "dn1"),
+        before,
+        "nothing should be moved off rack /a"
+    );
 
     let set = cluster
         .run(&["dfsadmin", "-setBalancerBandwidth", "5m"])
         .ok();
     assert_eq!(set.stdout, "Balancer bandwidth is set to 5242880\n");
     for id in cluster.datanode_ids() {
-        eventually("the bandwidth is known", SOON, || {
+        eventually("the DataNode has the new bandwidth limit", SOON, || {
             let output = cluster.run(&["dfsadmin", "-getBalancerBandwidth", &id]);
             if output.stdout == "Balancer bandwidth is 5242880 bytes per second.\n" {
                 Ok(())
@@ -148,7 +160,7 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     }
     let zero = cluster.run(&["dfsadmin", "-setBalancerBandwidth", "0"]);
     assert!(
-        zero.code == 255 && zero.stderr.contains("give at least 1"),
+        zero.code == 255 && zero.stderr.contains("must be at least 1"),
         "{zero:?}"
     );
     assert_eq!(balancer(&["-threshold", "0.5"]).code, 251);
@@ -166,7 +178,7 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     cluster.await_live(1, SOON);
     for number in 0..5 {
         cluster.write_local("block", Pattern(number).bytes(0, 16 * MIB));
-        eventually("it can be written", SOON, || {
+        eventually("the put succeeds", SOON, || {
             let put = cluster.dfs(&["-put", "-f", "block", &format!("/{number}")]);
             (put.code == 0).then_some(()).ok_or(put.stderr)
         });
@@ -175,7 +187,7 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     for id in ["dn2", "dn3"] {
         cluster.reconfigure(id, &[("volume_capacity", "\"256MiB\"")]);
     }
-    eventually("the capacities are known", SOON, || {
+    eventually("the new capacities are reported", SOON, || {
         let ids = ["dn1", "dn2", "dn3"];
         let capacities = ids.map(|id| reported(&cluster, id)["storages"][0]["capacity"].as_u64());
         let known = capacities.iter().all(|it| *it == Some(256 << 20));
@@ -212,14 +224,14 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     let mut slow = slow
         .args(["balancer", "-threshold", "1"])
         .spawn()
-        .expect("a balancer");
-    eventually("it has the lock", SOON, || {
+        .expect("the balancer starts");
+    eventually("the balancer holds the lock", SOON, || {
         let there = cluster.dfs(&["-test", "-e", "/system/balancer.id"]);
         (there.code == 0).then_some(()).ok_or(there.stderr)
     });
-    let pid = i32::try_from(slow.id()).expect("a process id");
-    kill(Pid::from_raw(pid), Signal::SIGTERM).expect("it runs");
-    let ended = slow.wait().expect("it ends");
+    let pid = i32::try_from(slow.id()).expect("a valid process ID");
+    kill(Pid::from_raw(pid), Signal::SIGTERM).expect("the balancer is running");
+    let ended = slow.wait().expect("the balancer exits");
     assert_eq!(ended.code(), Some(250));
     cluster.run(&["balancer", "-threshold", "100"]).ok();
 }

@@ -15,13 +15,13 @@ const EAGER: [(&str, &str); 4] = [
 
 /// Waits until `dfsadmin -report` contains these texts.
 fn await_report(cluster: &TestCluster, texts: &[&str]) {
-    eventually("the report says so", SOON, || {
+    eventually("the report contains the expected text", SOON, || {
         let report = cluster.run(&["dfsadmin", "-report"]);
         if report.code == 0 && texts.iter().all(|text| report.stdout.contains(text)) {
             Ok(())
         } else {
             Err(format!(
-                "{texts:?} not in {}{}",
+                "{texts:?} not found in {}{}",
                 report.stdout, report.stderr
             ))
         }
@@ -32,7 +32,7 @@ fn await_report(cluster: &TestCluster, texts: &[&str]) {
 fn replicas(cluster: &TestCluster, id: &str) -> Vec<(PathBuf, u64)> {
     let answer = cluster
         .debug(&["dn-replicas", "--id", id])
-        .expect("its replicas");
+        .expect("the DataNode lists its replicas");
     let list = answer["replicas"].as_array().or_else(|| answer.as_array());
     let list = list.expect("a list");
     let one = |replica: &serde_json::Value| {
@@ -77,23 +77,27 @@ fn scanners_replace_corrupt_and_missing_replicas() {
     let (rotten, offset) = all
         .iter()
         .find(|replica| !is_large(replica))
-        .expect("in a slot");
-    let (gone, _) = all.iter().find(is_large).expect("in a file of its own");
+        .expect("a replica is stored in a slot");
+    let (gone, _) = all
+        .iter()
+        .find(is_large)
+        .expect("a replica is stored in its own file");
     let file = std::fs::File::options()
         .write(true)
         .open(rotten)
         .expect("opens");
     file.write_all_at(&[0; 512], offset + 1024).expect("writes");
     std::fs::remove_file(gone).expect("removed");
-    eventually("both are replaced", SOON, || {
+    eventually("the scanners report both replicas", SOON, || {
         let logged = |needle: &str| {
             let ids = cluster.datanode_ids();
             ids.iter().any(|id| cluster.log(id).contains(needle))
         };
-        if logged("does not verify") && logged("is gone") {
+        let missing = logged("the file for ") && logged("is missing");
+        if logged("failed checksum verification") && missing {
             Ok(())
         } else {
-            Err("the scanners have not said so".into())
+            Err("the scanners have not reported both replicas yet".into())
         }
     });
     cluster.await_healthy("/", SOON);
@@ -155,7 +159,7 @@ fn maintenance_copies_nothing_and_a_stuck_decommission_names_the_file() {
         &[
             "Decommission in progress",
             held,
-            ": 2 of 3 replicas on DataNodes that stay)",
+            ": 2 of 3 replicas on remaining DataNodes)",
         ],
     );
     cluster.dfs(&["-setrep", "2", "/care/three"]).ok();

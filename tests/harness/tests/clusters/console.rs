@@ -15,8 +15,10 @@ pub(crate) fn http_request(
     let status = cluster.dev(&["status", "--json"]).ok().stdout;
     let status: Value = serde_json::from_str(&status).expect("JSON");
     let mut nodes = status["processes"].as_array().expect("processes").iter();
-    let node = nodes.find(|node| node["id"] == id).expect("a node");
-    let address = node["http"].as_str().expect("an address");
+    let node = nodes
+        .find(|node| node["id"] == id)
+        .expect("the node is listed");
+    let address = node["http"].as_str().expect("the node has an HTTP address");
     let talk = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(address)?;
         let length = body.len();
@@ -29,14 +31,19 @@ pub(crate) fn http_request(
         Ok(answer)
     };
     let answer = talk().map_err(|error| format!("{id} at {address}: {error}"))?;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("no head")?;
+    let (head, body) = answer
+        .split_once("\r\n\r\n")
+        .ok_or("the response has no header section")?;
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
-    Ok((status.ok_or("no status")?, body.to_owned()))
+    Ok((
+        status.ok_or("the response has no status code")?,
+        body.to_owned(),
+    ))
 }
 
 /// Polls `path` until the response has this status and its body contains `text`.
 fn expect(cluster: &TestCluster, id: &str, path: &str, status: u16, text: &str) -> String {
-    eventually(&format!("{path} of {id}"), SOON, || {
+    eventually(&format!("{path} on {id}"), SOON, || {
         let (code, body) = http_request(cluster, id, &format!("GET {path}"), "")?;
         let is_right = code == status && body.contains(text);
         is_right
@@ -64,7 +71,7 @@ fn web_ui_metrics_and_health_checks_follow_a_failover() {
     let head = "PUT /webhdfs/v1/note?op=CREATE&data=true&user.name=ann";
     cluster.dfs(&["-chmod", "777", "/"]).ok();
     let (status, body) =
-        http_request(&cluster, standby, head, "from a browser").expect("an answer");
+        http_request(&cluster, standby, head, "from a browser").expect("an HTTP response");
     assert_eq!(status, 201, "{body}");
     assert_eq!(
         cluster.dfs(&["-cat", "/note"]).ok().stdout,
@@ -77,14 +84,14 @@ fn web_ui_metrics_and_health_checks_follow_a_failover() {
     expect(&cluster, &active, bean, 200, "\"NumLiveDataNodes\": 1");
     let journal = "/jmx?qry=Hadoop:service=JournalNode,name=Journal-*";
     expect(&cluster, "jn1", journal, 200, "\"LastWrittenTxId\"");
-    let line = format!("{active} listens on");
-    expect(&cluster, &active, "/api/log?search=listens", 200, &line);
+    let line = format!("{active} is listening on");
+    expect(&cluster, &active, "/api/log?search=listening", 200, &line);
     let streams = "hadal_datanode_streams";
     expect(&cluster, "dn1", "/metrics", 200, streams);
 
     cluster.kill_node(&active);
     expect(&cluster, standby, "/isActive", 200, "");
-    let failover = eventually("the failover and its phases", SOON, || {
+    let failover = eventually("the failover and its phases are reported", SOON, || {
         let (_, state) = http_request(&cluster, standby, "GET /api/overview", "")?;
         let state: Value = serde_json::from_str(&state).map_err(|error| error.to_string())?;
         let changes = state["changes"].as_array().ok_or("no changes")?;
@@ -104,7 +111,7 @@ fn web_ui_works_with_hadoop_protocols_disabled() {
     let config = cluster.config("nn1");
     let without = config.replace("[hadoop]\nenabled = true", "[hadoop]\nenabled = false");
     assert_ne!(config, without);
-    std::fs::write(cluster.config_file("nn1"), without).expect("a configuration");
+    std::fs::write(cluster.config_file("nn1"), without).expect("the configuration is writable");
     cluster.dev(&["stop", "nn1"]).ok();
     cluster.start_node("nn1");
     expect(&cluster, "nn1", "/", 200, "<title>Hadal");

@@ -37,11 +37,13 @@ struct Machine {
 
 impl Clock for Machine {
     fn now(&self) -> Tick {
-        Tick(u64::try_from(self.start.elapsed().as_nanos()).expect("a short test"))
+        Tick(
+            u64::try_from(self.start.elapsed().as_nanos()).expect("the elapsed time fits in a u64"),
+        )
     }
 
     fn wall_ms(&self) -> u64 {
-        u64::try_from(self.start.elapsed().as_millis()).expect("a short test")
+        u64::try_from(self.start.elapsed().as_millis()).expect("the elapsed time fits in a u64")
     }
 
     fn sleep_until(&self, deadline: Tick) -> impl Future<Output = ()> {
@@ -115,14 +117,14 @@ impl Putter<'_> {
     }
 
     async fn disturb(&self, process: &Child, client: ClientNumber) {
-        let pid = Pid::from_raw(i32::try_from(process.id()).expect("a process id"));
+        let pid = Pid::from_raw(i32::try_from(process.id()).expect("a valid process ID"));
         match self.below(4) {
-            0 => kill(pid, Signal::SIGKILL).expect("it is our child"),
+            0 => kill(pid, Signal::SIGKILL).expect("the child process exists"),
             1 | 2 => {
-                kill(pid, Signal::SIGSTOP).expect("it is our child");
+                kill(pid, Signal::SIGSTOP).expect("the child process exists");
                 self.ledger.borrow_mut().client_stopped(client);
                 sleep(SOFT_LIMIT * 2).await;
-                kill(pid, Signal::SIGCONT).expect("it is our child");
+                kill(pid, Signal::SIGCONT).expect("the child process exists");
             }
             _ => {}
         }
@@ -132,7 +134,7 @@ impl Putter<'_> {
 /// Waits for a process to exit and returns whether it succeeded.
 async fn ended(process: &mut Child) -> bool {
     loop {
-        if let Some(status) = process.try_wait().expect("our child") {
+        if let Some(status) = process.try_wait().expect("the child's status is available") {
             return status.success();
         }
         sleep(Duration::from_millis(10)).await;
@@ -160,7 +162,7 @@ fn contending_clients_never_lose_or_mix_up_data() {
     });
     let admin = client.dfs();
     let made = client.block_on(admin.mkdirs(DIR, 0o777, true));
-    made.expect("the directory");
+    made.expect("the directory is created");
 
     let stop = Rc::new(Cell::new(false));
     let clients: Vec<_> = (0..CLIENTS)
@@ -188,7 +190,7 @@ fn contending_clients_never_lose_or_mix_up_data() {
         let putting = putters.iter().map(|putter| putter.work(&stop));
         futures_util::join!(clock, join_all(working), join_all(putting));
         let settled = clients[0].settle().await;
-        settled.expect("everything can be looked at");
+        settled.expect("the final checks can run");
     });
     println!("{:?}", ledger.borrow().counts());
 }

@@ -100,16 +100,16 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
         assert!(!before[..*rotten].iter().any(is_left), "{name}: {left:?}");
         eventually("there are three good replicas again", SOON, || {
             let read = cluster.dfs(&["-cat", &path]).ok();
-            assert!(read.bytes == *content, "wrong bytes were read from {path}");
+            assert!(read.bytes == *content, "read incorrect data from {path}");
             let good = holders().len();
             (good >= 3).then_some(()).ok_or_else(|| {
                 let stats = cluster.debug(&["nn-stats"]);
-                format!("{path}: {good} are good; {stats:?}")
+                format!("{path}: {good} good replicas; {stats:?}")
             })
         });
     }
     cluster.await_fsck("/", &["Average block replication:\t3.0"], SOON);
-    eventually("the rotten replicas are deleted", SOON, || {
+    eventually("the corrupt replicas are deleted", SOON, || {
         let stats = cluster.debug(&["nn-stats"])?;
         let none = |key: &str| stats[key] == 0;
         let done = none("corrupt") && none("missing") && none("pending_deletion");
@@ -124,6 +124,6 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
         .sum();
     assert!(
         reported >= rotten,
-        "{reported} of {rotten} rotten replicas were reported"
+        "only {reported} of {rotten} corrupt replicas were reported"
     );
 }

@@ -85,14 +85,18 @@ fn restarted_cluster_keeps_its_nodes_and_configuration() {
     cluster.dev(&["down"]).ok();
     let contradictions: [(&[&str], &str); 3] = [
         (&["--datanodes", "3"], "has 4 DataNodes"),
-        (&["--port-base", "1024"], "has the ports from"),
+        (&["--port-base", "1024"], "uses ports starting at"),
         (&["--namenodes", "1"], "has 2 NameNodes"),
     ];
     for (arguments, message) in contradictions {
         let refused = cluster.dev(&[&["--detach"], arguments].concat());
         refused.fails(1, &[arguments[0], message, "--fresh"]);
     }
-    assert_eq!(cluster.processes(), [""; 0], "nothing was started");
+    assert_eq!(
+        cluster.processes(),
+        [""; 0],
+        "no node should have been started"
+    );
     cluster.dev(&["--detach"]).ok();
     assert_eq!(cluster.processes().len(), 2 + 3 + 4);
     let report = cluster.run(&["dfsadmin", "-report"]).ok().stdout;
@@ -109,12 +113,12 @@ fn failed_startup_names_the_node_and_leaves_the_others_running() {
     cluster.up().fails(
         1,
         &[
-            "dn2 ended",
+            "dn2 exited",
             "datanode.shards = 999",
-            "jn1, jn2, jn3, nn1, dn1 run on",
+            "still running: jn1, jn2, jn3, nn1, dn1;",
         ],
     );
-    eventually("the others serve", SOON, || {
+    eventually("the other nodes are serving", SOON, || {
         let listed = cluster.dfs(&["-ls", "-C", "/"]);
         (listed.stdout == "/kept\n")
             .then_some(())
@@ -128,6 +132,6 @@ fn fresh_only_deletes_cluster_directories() {
     std::fs::write(dir.path().join("thesis"), "").unwrap();
     let named = dir.path().to_str().unwrap();
     let refused = hadal_in(dir.path(), &["dev", "--fresh", "--dir", named]);
-    refused.fails(1, &[named, "is no development cluster"]);
+    refused.fails(1, &[named, "is not a development cluster"]);
     assert!(dir.path().join("thesis").exists());
 }

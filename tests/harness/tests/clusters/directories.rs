@@ -25,13 +25,17 @@ fn crc32c(bytes: &[u8]) -> u32 {
 /// and then kills it. One line in the DataNode's log must contain all of `words`.
 fn start_refused(cluster: &TestCluster, id: &str, words: &[&str]) {
     cluster.start_node(id);
-    eventually("both ends say what is wrong", SOON, || {
-        let log = cluster.log(id);
-        let report = cluster.run(&["dfsadmin", "-report"]).stdout;
-        let has_words = |line: &str| words.iter().all(|word| line.contains(word));
-        let is_reported = log.lines().any(has_words) && report.contains("mismatch");
-        is_reported.then_some(()).ok_or(log + &report)
-    });
+    eventually(
+        "both the DataNode and the NameNode report the mismatch",
+        SOON,
+        || {
+            let log = cluster.log(id);
+            let report = cluster.run(&["dfsadmin", "-report"]).stdout;
+            let has_words = |line: &str| words.iter().all(|word| line.contains(word));
+            let is_reported = log.lines().any(has_words) && report.contains("mismatch");
+            is_reported.then_some(()).ok_or(log + &report)
+        },
+    );
     cluster.kill_node(id);
 }
 
@@ -74,7 +78,7 @@ fn datanode_rejects_directory_from_another_cluster_or_version() {
     }
     // Edit the file without updating its checksum.
     std::fs::write(&version, mine.replace("format=", "format=9")).unwrap();
-    daemon("datanode", "dn1", &config).fails(1, &[&dir, "VERSION", "damaged"]);
+    daemon("datanode", "dn1", &config).fails(1, &[&dir, "VERSION", "corrupt"]);
     std::fs::write(&version, &mine).unwrap();
     for (role, id) in NODES {
         if id != "dn1" {
@@ -91,7 +95,7 @@ fn datanode_rejects_directory_from_another_cluster_or_version() {
     for (_, id) in NODES {
         cluster.start_node(id);
     }
-    eventually("all is as before", SOON, || {
+    eventually("the file is readable again", SOON, || {
         let output = cluster.dfs(&["-cat", "/hello"]);
         (output.stdout == "hello\n")
             .then_some(())
@@ -135,10 +139,13 @@ fn directory_from_a_newer_version_is_rejected() {
             &[
                 &dir,
                 "format version 99",
-                "start the software that wrote it",
+                "run the software version that wrote it",
             ],
         );
-        assert!(std::fs::read(&path).unwrap() == changed, "{id} wrote to it");
+        assert!(
+            std::fs::read(&path).unwrap() == changed,
+            "{id} modified the record"
+        );
         std::fs::write(&path, before).unwrap();
         cluster.start_node(id);
     }
@@ -160,8 +167,9 @@ impl<'a> Swapped<'a> {
 
 impl Drop for Swapped<'_> {
     fn drop(&mut self) {
-        std::fs::remove_dir_all(self.0).expect("the other's directory goes");
-        std::fs::rename(self.0.with_extension("own"), self.0).expect("the own directory is back");
+        std::fs::remove_dir_all(self.0).expect("the copy can be removed");
+        std::fs::rename(self.0.with_extension("own"), self.0)
+            .expect("the original directory can be restored");
     }
 }
 
@@ -199,7 +207,7 @@ fn directory_from_another_cluster_is_rejected() {
         let words = [
             &dir,
             "mismatch: previously connected to",
-            "empty directories",
+            "empty data directories",
         ];
         start_refused(&cluster, "dn1", &words);
     }
@@ -217,10 +225,10 @@ fn directory_from_another_cluster_is_rejected() {
             ("nn1", "JournalNode jn1 holds namespace"),
             (
                 "jn1",
-                &format!("{dir} is of another cluster than JournalNode"),
+                &format!("{dir} belongs to a different cluster than JournalNode"),
             ),
         ] {
-            eventually("it is told", SOON, || {
+            eventually("the mismatch is logged", SOON, || {
                 let log = cluster.log(id);
                 log.contains(text).then_some(()).ok_or(log)
             });
@@ -267,11 +275,7 @@ fn read_only_directory_is_named_in_the_error() {
         daemon(role, id, &config).fails(1, &[&named, "Read-only file system"]);
         let doctor = cluster.run(&["doctor", "--dir", &named]);
         assert_eq!(doctor.code, 1, "{}", doctor.stdout);
-        for text in [
-            &*named,
-            "Read-only file system",
-            "be writable for this user",
-        ] {
+        for text in [&*named, "Read-only file system", "be writable by this user"] {
             assert!(doctor.stdout.contains(text), "{text}: {}", doctor.stdout);
         }
         drop(read_only);

@@ -13,7 +13,7 @@ fn decommission_status(cluster: &TestCluster, fs: &str, datanode: &str) -> Resul
     let mut lines = report.stdout.lines().skip_while(|line| *line != hostname);
     let status = lines.find_map(|line| line.strip_prefix("Decommission Status : "));
     let status = status.map(str::to_owned);
-    status.ok_or_else(|| format!("no {datanode} in {}{}", report.stdout, report.stderr))
+    status.ok_or_else(|| format!("{datanode} not found in {}{}", report.stdout, report.stderr))
 }
 
 /// Returns the IDs of all blocks that a DataNode stores for one nameservice.
@@ -23,7 +23,7 @@ fn blocks(cluster: &TestCluster, fs: &str, datanode: &str) -> Vec<u64> {
     let text: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let replicas = text["replicas"].as_array().expect("a list").iter();
     let mut ids: Vec<u64> = replicas
-        .map(|replica| replica["block"].as_u64().expect("an id"))
+        .map(|replica| replica["block"].as_u64().expect("a block ID"))
         .collect();
     ids.sort_unstable();
     ids
@@ -61,7 +61,7 @@ fn nameservices_share_datanodes_and_nothing_else() {
     assert_eq!(
         blocks(&cluster, lake, "dn1"),
         blocks(&cluster, POND, "dn1"),
-        "the same ids"
+        "both nameservices should use the same block IDs"
     );
     let pond = || cluster.dfs(&["-cat", &to_pond]);
     assert_eq!(pond().ok().stdout, "water of the pond\n");
@@ -70,7 +70,8 @@ fn nameservices_share_datanodes_and_nothing_else() {
         let path = "GET /webhdfs/v1/water?op=OPEN&user.name=ann&namenoderpcaddress=";
         let answer = http_request(&cluster, "dn1", &format!("{path}{nameservice}"), "");
         assert_eq!(answer, Ok((200, format!("water of the {content}\n"))));
-        let (_, page) = http_request(&cluster, "dn1", "GET /api/datanode", "").expect("an answer");
+        let (_, page) =
+            http_request(&cluster, "dn1", "GET /api/datanode", "").expect("an HTTP response");
         let shown = format!("\"nameservice\":\"{nameservice}\"");
         assert!(page.contains(&shown), "{page}");
     }
@@ -93,14 +94,20 @@ fn nameservices_share_datanodes_and_nothing_else() {
         cluster.kill_node(id);
     }
     // Only the restarted DataNode is still running.
-    await_content("the lake is read", "water of the lake\n", || {
-        cluster.dfs(&["-cat", "/water"])
-    });
+    await_content(
+        "the first nameservice is readable",
+        "water of the lake\n",
+        || cluster.dfs(&["-cat", "/water"]),
+    );
     for id in ["dn2", "dn3", "nn3", "nn4"] {
         cluster.start_node(id);
     }
-    await_content("the pond is read again", "water of the pond\n", pond);
-    eventually("the pond is whole again", SOON, || {
+    await_content(
+        "the second nameservice is readable again",
+        "water of the pond\n",
+        pond,
+    );
+    eventually("the second nameservice is healthy again", SOON, || {
         let checked = cluster.run(&["fsck", &format!("{POND}/")]);
         let is_healthy = checked.code == 0 && checked.stdout.contains("is HEALTHY");
         is_healthy
@@ -120,11 +127,15 @@ fn nameservices_share_datanodes_and_nothing_else() {
     for id in ["nn3", "nn4"] {
         cluster.reconfigure(id, &[("hosts_exclude", &format!("{exclude:?}"))]);
     }
-    eventually("dn3 leaves the pond", SOON, || {
-        let status = decommission_status(&cluster, POND, "dn3")?;
-        let is_leaving = status.starts_with("Decommission");
-        is_leaving.then_some(()).ok_or(status)
-    });
+    eventually(
+        "the second nameservice is decommissioning dn3",
+        SOON,
+        || {
+            let status = decommission_status(&cluster, POND, "dn3")?;
+            let is_leaving = status.starts_with("Decommission");
+            is_leaving.then_some(()).ok_or(status)
+        },
+    );
     let in_the_lake = decommission_status(&cluster, lake, "dn3");
     assert_eq!(in_the_lake.as_deref(), Ok("Normal"));
     cluster.await_healthy("/", SOON);

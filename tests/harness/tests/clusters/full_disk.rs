@@ -43,7 +43,7 @@ fn full_datanode_rejects_blocks_until_space_is_freed() {
     cluster.kill_node("dn1");
     let disk = SmallDisk::instead_of(&cluster.data("dn1"), 256);
     cluster.start_node("dn1");
-    eventually("a put", SOON, || {
+    eventually("a put succeeds", SOON, || {
         let output = cluster.dfs(&["-put", "-f", "kept", "/kept"]);
         (output.code == 0).then_some(()).ok_or(output.stderr)
     });
@@ -60,7 +60,7 @@ fn full_datanode_rejects_blocks_until_space_is_freed() {
     assert!(output.stderr.starts_with("put: "), "{}", output.stderr);
     assert!(cluster.dfs(&["-cat", "/kept"]).ok().bytes == kept);
     std::fs::remove_file(filler).unwrap();
-    eventually("a put with space", SOON, || {
+    eventually("a put succeeds after space is freed", SOON, || {
         // Restart the DataNode in case it exited.
         cluster.start_node("dn1");
         let put = ["dfs", "-put", "-f", "more", "/more"];
@@ -91,7 +91,10 @@ fn full_journalnodes_reject_edits_and_lose_nothing() {
     let client = TestClient::new(&cluster);
     let dfs = client.dfs_with(|_| true, |options| options.failover.window_ms = 5_000);
     for edit in 0.. {
-        assert!(edit < EDITS, "a full majority refuses edits in the end");
+        assert!(
+            edit < EDITS,
+            "edits should eventually fail when a majority of disks are full"
+        );
         let path = format!("/{edit}-{}", "x".repeat(200));
         if client.block_on(dfs.mkdirs(&path, 0o755, false)).is_err() {
             break;
@@ -103,7 +106,7 @@ fn full_journalnodes_reject_edits_and_lose_nothing() {
     for filler in fillers {
         std::fs::remove_file(filler).unwrap();
     }
-    eventually("writes go on with space", SOON, || {
+    eventually("writes resume after space is freed", SOON, || {
         // Restart any nodes that exited.
         for id in cluster.ids() {
             cluster.start_node(&id);
@@ -115,7 +118,7 @@ fn full_journalnodes_reject_edits_and_lose_nothing() {
     let names = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
     let names: HashSet<&str> = names.lines().collect();
     for name in &acknowledged {
-        assert!(names.contains(&**name), "{name} is lost");
+        assert!(names.contains(&**name), "{name} was lost");
     }
     cluster.dev(&["down"]).ok();
 }

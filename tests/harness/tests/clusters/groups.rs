@@ -60,7 +60,7 @@ fn others_are_served_while_bob_waits(shards: &str) {
     let bob = TestClient::of_user(&cluster, "bob");
     let his = bob.dfs();
     let waiting = bob.runtime().spawn(async move { his.list("/").await });
-    eventually("the service is asked about bob", SOON, || {
+    eventually("the lookup for bob has started", SOON, || {
         asked.exists().then_some(()).ok_or_else(String::new)
     });
     let admin = TestClient::new(&cluster);
@@ -68,10 +68,13 @@ fn others_are_served_while_bob_waits(shards: &str) {
     for number in 0..100 {
         let path = format!("/{number}");
         let made = dfs.mkdirs(&path, 0o755, true);
-        admin.block_on(made).expect("others are served");
+        admin.block_on(made).expect("other users are served");
     }
-    assert!(!waiting.is_finished(), "nobody knows bob's rights yet");
-    std::fs::write(&answers, "").expect("a file");
-    let listed = bob.block_on(waiting).expect("no panic");
-    assert_eq!(listed.expect("bob may read").len(), 100);
+    assert!(
+        !waiting.is_finished(),
+        "bob's call should still be waiting for the lookup"
+    );
+    std::fs::write(&answers, "").expect("the file is created");
+    let listed = bob.block_on(waiting).expect("the task does not panic");
+    assert_eq!(listed.expect("bob can list the directory").len(), 100);
 }

@@ -12,7 +12,9 @@ const KILLS: usize = 5;
 
 fn kills() -> usize {
     let asked = std::env::var("HARNESS_KILLS").ok();
-    asked.map_or(KILLS, |text| text.parse().expect("a number of kills"))
+    asked.map_or(KILLS, |text| {
+        text.parse().expect("HARNESS_KILLS must be a number")
+    })
 }
 
 /// Prints the longest wait and the time until the first change. The values are informational, and
@@ -47,7 +49,10 @@ fn no_call_fails_when_the_active_namenode_is_killed() {
         let new = roles.active_but(&[&active]);
         let log = cluster.log(&new);
         let split = log.lines().rev().find(|line| line.contains("claim "));
-        println!("  {}", split.expect("the split of the failover"));
+        println!(
+            "  {}",
+            split.expect("the log has the failover's timing breakdown")
+        );
         cluster.start_node(&active);
     }
     roles.settled();
@@ -74,10 +79,18 @@ fn manual_failover_causes_no_errors_and_no_fencing() {
         let change = load.await_change_after(at) - at;
         load.await_changes(BUSY);
         let (changes, longest) = load.end(at);
-        print_timings(&format!("order {from} to {to}"), changes, longest, change);
+        print_timings(
+            &format!("manual failover from {from} to {to}"),
+            changes,
+            longest,
+            change,
+        );
         assert_eq!(roles.settled(), (to.clone(), vec![from.clone()]));
     }
-    assert!(!fenced.exists(), "the old active was fenced");
+    assert!(
+        !fenced.exists(),
+        "the previously active NameNode was fenced"
+    );
     roles.await_equal_digests(&["nn1", "nn2"]);
 }
 
@@ -85,7 +98,7 @@ fn manual_failover_causes_no_errors_and_no_fencing() {
 fn promised_epoch(cluster: &TestCluster) -> u64 {
     let mut epochs = ["jn1", "jn2", "jn3"].map(|id| {
         let asked = || cluster.debug(&["jn-stats", "--id", id]);
-        let stats = eventually("its state", SOON, asked);
+        let stats = eventually("the JournalNode reports its state", SOON, asked);
         stats["promised_epoch"].as_u64().expect("an epoch")
     });
     epochs.sort_unstable();
@@ -107,7 +120,7 @@ fn namenode_deposed_while_paused_serves_nothing() {
     let only = client.dfs_of(&old, Duration::from_secs(10));
     client
         .block_on(only.mkdirs("/seen", 0o755, true))
-        .expect("asked while it is active");
+        .expect("the call succeeds while the NameNode is active");
     load.await_changes(BUSY);
     let epoch = promised_epoch(&cluster);
     let at = Instant::now();
@@ -115,7 +128,10 @@ fn namenode_deposed_while_paused_serves_nothing() {
     let first = load.await_change_after(at) - at;
     // The other NameNode now holds the lease and is serving.
     let new = roles.active_but(&[&old]);
-    assert!(promised_epoch(&cluster) > epoch, "{new} has a later epoch");
+    assert!(
+        promised_epoch(&cluster) > epoch,
+        "{new} should have a later epoch"
+    );
     load.await_changes(BUSY);
     let asked = |number: usize| {
         let only = only.clone();
@@ -149,14 +165,14 @@ fn namenode_deposed_while_paused_serves_nothing() {
     };
     let mut refusals = 0;
     for call in calls {
-        match client.block_on(call).expect("a call") {
+        match client.block_on(call).expect("the task does not panic") {
             Ok(()) => panic!("{old} served a call after {new} had become active"),
             Err(error) if refused(&error) => refusals += 1,
             Err(error) => assert!(given_up(&error), "{}: {error}", refusal(&error)),
         }
     }
-    assert!(refusals > 0, "{old} answered nobody");
-    eventually("the old one stands by", SOON, || {
+    assert!(refusals > 0, "{old} did not reject any calls");
+    eventually("the old NameNode is a standby", SOON, || {
         let states = roles.states();
         let standby = states.contains(&(old.clone(), Some(HaState::Standby)));
         standby.then_some(()).ok_or_else(|| format!("{states:?}"))

@@ -45,7 +45,7 @@ async fn read(dfs: &Dfs, path: &str, random: &[u8]) {
         while filled < MIB {
             let read = file.read(&mut content[filled..]).await;
             let read = read.unwrap_or_else(|error| panic!("MiB {number}: {error}"));
-            assert!(read > 0, "the file ends in MiB {number}");
+            assert!(read > 0, "the file ends prematurely in MiB {number}");
             filled += read;
         }
         assert!(content == piece(random, number), "MiB {number} differs");
@@ -71,7 +71,7 @@ fn write_through_failure(with_datanode: bool) {
     // The new active NameNode must not report any corrupt, missing or under-replicated blocks.
     let report = cluster.run(&["fsck", "/long"]).stdout;
     for text in ["Corrupt blocks:\t\t0", "Missing blocks:\t\t0", "is HEALTHY"] {
-        assert!(report.contains(text), "no `{text}' in {report}");
+        assert!(report.contains(text), "`{text}' not found in {report}");
     }
     let stats = cluster.debug(&["nn-stats"]).expect("numbers");
     assert_eq!(stats["open_files"], 0);

@@ -34,7 +34,7 @@ fn make_jars() -> PathBuf {
             .arg(&dir)
             .arg(here.join("Client.java"));
         run(&mut compiler).ok();
-        std::fs::write(dir.join("complete"), "").expect("a file");
+        std::fs::write(dir.join("complete"), "").expect("the marker file is written");
     }
     dir
 }
@@ -42,7 +42,7 @@ fn make_jars() -> PathBuf {
 /// Starts `Client.java` with the configuration that Hadal generates for this cluster.
 fn client(cluster: &TestCluster, args: &[&str]) -> Child {
     let (conf, jars) = (cluster.local("conf"), jars());
-    let path = conf.to_str().expect("a path in UTF-8");
+    let path = conf.to_str().expect("the path is valid UTF-8");
     cluster
         .run(&["client-config", "--hadoop", "--dir", path])
         .ok();
@@ -55,7 +55,7 @@ fn client(cluster: &TestCluster, args: &[&str]) -> Child {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("java runs")
+        .expect("java starts")
 }
 
 /// Runs `hdfs dfs` commands and returns each command's output without the trailing newline.
@@ -63,10 +63,10 @@ fn shell(cluster: &TestCluster, commands: &[(&str, i32)]) -> Vec<String> {
     let mut java = client(cluster, &["shell"]);
     let mut input = java.stdin.take().expect("a pipe");
     for (command, _) in commands {
-        writeln!(input, "{command}").expect("java reads");
+        writeln!(input, "{command}").expect("java reads its input");
     }
     drop(input);
-    let output = java.wait_with_output().expect("java ends");
+    let output = java.wait_with_output().expect("java exits");
     let output = String::from_utf8(output.stdout).expect("UTF-8");
     let mut rest = output.as_str();
     let mut printed = Vec::new();
@@ -74,7 +74,7 @@ fn shell(cluster: &TestCluster, commands: &[(&str, i32)]) -> Vec<String> {
         let end = format!("exit {code}\n");
         let (text, after) = rest
             .split_once("exit ")
-            .unwrap_or_else(|| panic!("{command}: nothing"));
+            .unwrap_or_else(|| panic!("{command}: no exit code in the output"));
         let after = format!("exit {after}");
         assert!(after.starts_with(&end), "{command}: {text}{after}");
         rest = &rest[text.len() + end.len()..];
@@ -84,7 +84,7 @@ fn shell(cluster: &TestCluster, commands: &[(&str, i32)]) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "takes Java and Maven"]
+#[ignore = "requires Java and Maven"]
 fn java_and_hadal_read_what_the_other_wrote() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
@@ -128,7 +128,7 @@ fn java_and_hadal_read_what_the_other_wrote() {
 }
 
 #[test]
-#[ignore = "takes Java and Maven"]
+#[ignore = "requires Java and Maven"]
 fn a_java_writer_does_not_notice_a_failover() {
     const FILES: usize = 300;
     let _turn = take_turn();
@@ -144,7 +144,7 @@ fn a_java_writer_does_not_notice_a_failover() {
             cluster.kill_node(&active);
         }
     }
-    assert!(java.wait().expect("java ends").success());
+    assert!(java.wait().expect("java exits").success());
     assert_eq!(written, FILES);
     let numbers: String = (0..FILES).map(|number| format!("{number}\n")).collect();
     assert_eq!(cluster.dfs(&["-cat", "/all"]).ok().stdout, numbers);
@@ -152,14 +152,17 @@ fn a_java_writer_does_not_notice_a_failover() {
     for number in 0..FILES {
         let path = format!("/many/{number}");
         let read = admin.block_on(async { dfs.open(&path).await?.read_to_end().await });
-        assert_eq!(read.expect("it is there"), format!("{number}\n").as_bytes());
+        assert_eq!(
+            read.expect("the file is readable"),
+            format!("{number}\n").as_bytes()
+        );
     }
 }
 
 /// If the client gave up on a paused DataNode, the write would fail, because there is no spare node
 /// to replace it.
 #[test]
-#[ignore = "takes Java and Maven"]
+#[ignore = "requires Java and Maven"]
 fn a_java_writer_outlasts_paused_datanodes() {
     /// Longer than the test cluster's `cluster.connection_timeout`.
     const PAUSE: Duration = Duration::from_millis(4_500);
@@ -169,8 +172,14 @@ fn a_java_writer_outlasts_paused_datanodes() {
     let mut input = java.stdin.take().expect("a pipe");
     let mut flushed = BufReader::new(java.stdout.take().expect("a pipe")).lines();
     let mut flush = |line: &str| {
-        writeln!(input, "{line}").expect("java reads");
-        assert_eq!(flushed.next().expect("java runs").expect("UTF-8"), line);
+        writeln!(input, "{line}").expect("java reads its input");
+        assert_eq!(
+            flushed
+                .next()
+                .expect("java is still running")
+                .expect("UTF-8"),
+            line
+        );
     };
     let signal_all = |signal| {
         for id in cluster.datanode_ids() {
@@ -183,7 +192,7 @@ fn a_java_writer_outlasts_paused_datanodes() {
     signal_all(Signal::SIGCONT);
     flush("after");
     drop(input);
-    assert!(java.wait().expect("java ends").success());
+    assert!(java.wait().expect("java exits").success());
     assert_eq!(
         cluster.dfs(&["-cat", "/lines"]).ok().stdout,
         "before\nafter\n"

@@ -10,9 +10,10 @@ fn handbook_commands_succeed() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
     // The handbook's first command would start the cluster in this directory.
-    std::os::unix::fs::symlink(cluster.root(), cluster.local("hadal-dev")).expect("a link");
+    std::os::unix::fs::symlink(cluster.root(), cluster.local("hadal-dev"))
+        .expect("the symlink is created");
     let book = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../nodes/handbook");
-    let read = |page: &str| std::fs::read_to_string(book.join(page)).expect("a page");
+    let read = |page: &str| std::fs::read_to_string(book.join(page)).expect("the page is readable");
     let summary = read("SUMMARY.md");
     let links = summary.split("](").skip(1);
     let mut scripts = 0;
@@ -28,5 +29,5 @@ fn handbook_commands_succeed() {
             scripts += 1;
         }
     }
-    assert!(scripts > 0, "the handbook has nothing to run");
+    assert!(scripts > 0, "the handbook has no runnable code blocks");
 }

@@ -34,7 +34,7 @@ fn expired_or_foreign_certificate_fails_at_startup() {
     let user = client
         .lines()
         .find_map(|line| line.strip_prefix("superuser = \"")?.strip_suffix('"'))
-        .expect("the superuser");
+        .expect("the configuration names a superuser");
     let own = ClusterCa::load(&tls).unwrap();
     let (other_dir, now) = (cluster.local("other-ca"), SystemTime::now());
     std::fs::create_dir_all(&other_dir).unwrap();
@@ -94,7 +94,7 @@ fn daemon_rejects_another_nodes_certificate() {
                 1,
                 &[
                     &format!("{id}.pem"),
-                    &format!("the certificate of {role}/{holder}"),
+                    &format!("the certificate for {role}/{holder}"),
                     &format!("hadal tls issue --role {wanted} --name {id}"),
                 ],
             );
@@ -120,7 +120,7 @@ fn a_datanode_joins_once_its_certificates_are_right() {
     cluster.kill_node("dn1");
     std::fs::write(cluster.config_file("dn1"), config).unwrap();
     cluster.start_node("dn1");
-    eventually("it says what is wrong", SOON, || {
+    eventually("the DataNode logs the problem", SOON, || {
         let log = cluster.log("dn1");
         log.contains("foreign CA").then_some(()).ok_or(log)
     });
@@ -129,7 +129,7 @@ fn a_datanode_joins_once_its_certificates_are_right() {
     }
     cluster.signal("dn1", Signal::SIGHUP);
     cluster.write_local("file", "text");
-    eventually("it takes a file", SOON, || {
+    eventually("the DataNode accepts a write", SOON, || {
         let output = cluster.dfs(&["-put", "-f", "file", "/file"]);
         (output.code == 0).then_some(()).ok_or(output.stderr)
     });

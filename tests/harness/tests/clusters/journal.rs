@@ -11,7 +11,7 @@ fn writes_require_a_majority_of_journalnodes() {
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/before"]).ok();
     let unknown = cluster.run(&["haadmin", "-getServiceState", "nn9"]);
-    unknown.fails(255, &["no NameNode `nn9'", "it names: nn1"]);
+    unknown.fails(255, &["no NameNode `nn9'", "configured IDs: nn1"]);
     assert_eq!(unknown.stdout, "");
     let healthy = cluster.run(&["haadmin", "-checkHealth", "nn1"]).ok();
     assert_eq!((&*healthy.stdout, &*healthy.stderr), ("", ""));
@@ -33,7 +33,7 @@ fn writes_require_a_majority_of_journalnodes() {
         }
     });
     cluster.start_node("jn1");
-    eventually("a mkdir with two JournalNodes", SOON, || {
+    eventually("mkdir succeeds with two JournalNodes", SOON, || {
         let output = cluster.dfs(&["-mkdir", "-p", "/three"]);
         (output.code == 0).then_some(()).ok_or(output.stderr)
     });
@@ -72,9 +72,12 @@ fn edits_in_the_quorum_outlive_restarts_and_lag_is_reported() {
     restart();
     assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/one\n/two\n");
     let lag_of_jn3 = |wanted: &dyn Fn(&serde_json::Value) -> bool| {
-        eventually("the lag of jn3", SOON, || {
+        eventually("jn3 has the expected lag", SOON, || {
             let stats = cluster.debug(&["nn-stats"])?;
-            let lags = stats["journal_lag"].as_array().ok_or("no list")?.clone();
+            let lags = stats["journal_lag"]
+                .as_array()
+                .ok_or("journal_lag is not a list")?
+                .clone();
             let known = lags.iter().find(|lag| lag["name"] == "jn3");
             let behind = known.ok_or(stats.to_string())?["behind"].clone();
             wanted(&behind)

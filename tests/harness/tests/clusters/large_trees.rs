@@ -66,10 +66,10 @@ fn counting_and_deleting_large_trees_causes_no_failover() {
     }
     assert!(answered > 0);
     let denied = bob.block_on(reader.delete("/big", true));
-    denied.expect_err("they are not bob's");
+    denied.expect_err("bob does not own the directories");
     assert!(
         ann.block_on(owner.delete("/big", true))
-            .expect("they are ann's")
+            .expect("ann owns the directories")
     );
     assert!(admin.block_on(superuser.list("/")).unwrap().is_empty());
     admin

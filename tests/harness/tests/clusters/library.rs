@@ -41,7 +41,11 @@ fn files_implement_tokio_io_traits() {
         file.flush().await.unwrap();
         assert_eq!(file.position(), text.len() as u64 + 7);
         let flushed = dfs.open("/text").await.unwrap();
-        assert_eq!(flushed.length(), text.len() as u64 + 7, "a flush shows all");
+        assert_eq!(
+            flushed.length(),
+            text.len() as u64 + 7,
+            "a flush makes all data visible"
+        );
         file.shutdown().await.unwrap();
         file.shutdown().await.unwrap();
         let closed = AsyncWriteExt::write_all(&mut file, b"more").await;

@@ -31,7 +31,7 @@ fn local_readers_read_replica_files_directly() {
             while found.len() < expected.len() {
                 let mut part = vec![0; expected.len() - found.len()];
                 let read = file.read(&mut part).await.unwrap();
-                assert!(read > 0, "the file ends early behind {at}");
+                assert!(read > 0, "the file ends prematurely after offset {at}");
                 found.extend_from_slice(&part[..read]);
             }
             assert!(found == *expected, "wrong bytes at {at}");
@@ -48,7 +48,11 @@ fn local_readers_read_replica_files_directly() {
 
         let mut file = near.open("/small").await.unwrap();
         assert!(file.read_to_end().await.unwrap() == content[..50_000]);
-        assert_eq!(file.short_circuit_bytes(), 0, "it is in a shared extent");
+        assert_eq!(
+            file.short_circuit_bytes(),
+            0,
+            "a small file is stored in a shared extent"
+        );
 
         let mut file = far.open("/large").await.unwrap();
         assert!(file.read_to_end().await.unwrap() == content);

@@ -1,5 +1,5 @@
 //! Tests recovery when all metadata is lost except for one JournalNode or a backup. Each test
-//! follows the procedure in the handbook (`trouble.md`).
+//! follows the procedure in the handbook (`troubleshooting.md`).
 
 use harness::{SOON, TestCluster, eventually, run, take_turn};
 
@@ -20,7 +20,9 @@ fn start_with_one_journalnode(cluster: &TestCluster, id: &str) {
 fn await_all_edits_at(cluster: &TestCluster, id: &str) {
     eventually("the JournalNode has all edits", SOON, || {
         let stats = cluster.debug(&["nn-stats"])?;
-        let lags = stats["journal_lag"].as_array().ok_or("no list")?;
+        let lags = stats["journal_lag"]
+            .as_array()
+            .ok_or("journal_lag is not a list")?;
         let has_all = |lag: &serde_json::Value| lag["name"] == id && lag["behind"] == 0;
         let found = lags.iter().any(has_all);
         found.then_some(()).ok_or_else(|| stats.to_string())
@@ -31,7 +33,7 @@ fn await_all_edits_at(cluster: &TestCluster, id: &str) {
 fn lose(cluster: &TestCluster, ids: &[&str]) {
     for id in ids {
         cluster.kill_node(id);
-        std::fs::remove_dir_all(cluster.data(id)).expect("its directory");
+        std::fs::remove_dir_all(cluster.data(id)).expect("the data directory is removed");
     }
 }
 
@@ -110,13 +112,13 @@ fn namespace_is_restored_from_an_image_and_version_file() {
     cluster.run(&["dfsadmin", "-fetchImage", "backup"]).ok();
     cluster.run(&["dfsadmin", "-safemode", "leave"]).ok();
     let (own, version) = (cluster.data("nn1"), cluster.local("VERSION"));
-    std::fs::copy(own.join("VERSION"), &version).expect("a copy");
+    std::fs::copy(own.join("VERSION"), &version).expect("VERSION is backed up");
     put(&cluster, "/newer");
     lose(&cluster, &["nn1", "jn1", "jn2", "jn3"]);
 
-    std::fs::create_dir_all(&own).expect("a directory");
-    std::fs::copy(version, own.join("VERSION")).expect("a copy");
-    std::fs::rename(cluster.local("backup"), own.join("images")).expect("the image");
+    std::fs::create_dir_all(&own).expect("the directory is created");
+    std::fs::copy(version, own.join("VERSION")).expect("VERSION is restored");
+    std::fs::rename(cluster.local("backup"), own.join("images")).expect("the image is restored");
     begin_new_journal(&cluster);
     reads(&cluster, "/kept");
     put(&cluster, "/new");

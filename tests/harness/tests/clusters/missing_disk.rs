@@ -50,7 +50,7 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     cluster.start_node("dn1");
     for file in ["/1", "/2", "/3", "/4"] {
         cluster.write_local("file", file);
-        eventually("it can be written", SOON, || {
+        eventually("the put succeeds", SOON, || {
             let put = cluster.dfs(&["-put", "-f", "file", file]);
             (put.code == 0).then_some(()).ok_or(put.stderr)
         });
@@ -69,7 +69,7 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     missed(&[&first, &second]);
     assert!(
         away.is_empty() && all_away.is_empty(),
-        "nothing is made there"
+        "nothing should be created in the mount points"
     );
     all_away.mount();
     away.mount();
@@ -84,7 +84,7 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
         run(command.arg(&config).arg("-acceptVolume").arg(dir))
     };
     accept(&first).fails(1, &["holds a volume"]);
-    accept(&cluster.local("")).fails(1, &["is not in datanode.dirs"]);
+    accept(&cluster.local("")).fails(1, &["is not listed in datanode.dirs"]);
     accept(&second).ok();
     cluster.start_node("dn1");
     eventually("the new disk has a volume", SOON, || {

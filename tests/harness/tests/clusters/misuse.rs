@@ -41,7 +41,7 @@ fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
         assert_ne!(output.code, 0, "misuse {number}");
         assert!(
             output.stderr.contains(word),
-            "misuse {number} does not name `{word}': {}",
+            "the error for misuse {number} does not mention `{word}': {}",
             output.stderr
         );
         assert!(!output.stderr.contains("panicked"), "{}", output.stderr);
@@ -53,7 +53,7 @@ fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
     writer.write(1_000, "hsync");
     assert_eq!(writer.command("close"), Ok(2_000));
     // After a lease recovery, the previous writer is rejected.
-    let mut writer = Writer::append(WRITER, &cluster, "/open", 1).expect("it is closed");
+    let mut writer = Writer::append(WRITER, &cluster, "/open", 1).expect("the file is closed");
     let kept = writer.write(1_000, "hflush");
     cluster
         .run(&["debug", "recoverLease", "-path", "/open", "-retries", "100"])
@@ -79,7 +79,7 @@ fn stuck_decommission_lists_the_blocking_files() {
     cluster.dfs(&["-put", "five", "/two"]).ok();
     cluster.dfs(&["-setrep", "2", "/two"]).ok();
     let exclude = cluster.local("exclude");
-    std::fs::write(&exclude, "").expect("a file");
+    std::fs::write(&exclude, "").expect("the exclude file is written");
     let path = format!("{exclude:?}");
     cluster.reconfigure("nn1", &[("hosts_exclude", &path)]);
     cluster.await_healthy("/", SOON);
@@ -94,7 +94,7 @@ fn stuck_decommission_lists_the_blocking_files() {
     let dfs = client.dfs();
     let new_block = AppendOptions { new_block: true };
     let held = client.block_on(dfs.append("/held", &new_block));
-    let mut held = held.expect("appended to");
+    let mut held = held.expect("the append succeeds");
     let blocking = |more: &[&str]| {
         let all = [
             &["dfsadmin", "-listOpenFiles", "-blockingDecommission"],
@@ -108,8 +108,11 @@ fn stuck_decommission_lists_the_blocking_files() {
         });
         lines.collect::<Vec<_>>()
     };
-    assert!(blocking(&[]).is_empty(), "nobody leaves");
-    std::fs::write(&exclude, "dn2\n").expect("a file");
+    assert!(
+        blocking(&[]).is_empty(),
+        "no DataNode is being decommissioned yet"
+    );
+    std::fs::write(&exclude, "dn2\n").expect("the exclude file is written");
     cluster.run(&["dfsadmin", "-refreshNodes"]).ok();
     let status = |wanted: &str| {
         eventually(wanted, SOON, || {
@@ -121,7 +124,7 @@ fn stuck_decommission_lists_the_blocking_files() {
     status("Decommission in progress");
     // One of the two replicas of `/two` may have been on dn2. If so, that file is also listed until
     // the third DataNode has a replica.
-    eventually("fsck names /three alone", SOON, || {
+    eventually("fsck lists only /three", SOON, || {
         let output_text = cluster.run(&["fsck", "/"]).stdout;
         let held = output_text
             .lines()
@@ -130,7 +133,7 @@ fn stuck_decommission_lists_the_blocking_files() {
             .then_some(())
             .ok_or(output_text)
     });
-    eventually("/held is listed alone", SOON, || {
+    eventually("only /held is listed", SOON, || {
         let listed = blocking(&[]);
         (listed == ["/held"]).then_some(()).ok_or(listed.join(" "))
     });

@@ -96,7 +96,9 @@ fn check(cluster: &TestCluster, acknowledged: &Acknowledged) {
 #[test]
 fn acknowledged_operations_outlive_sigkill() {
     let _turn = take_turn();
-    let kills = std::env::var("HADAL_KILLS").map_or(KILLS, |text| text.parse().expect("a number"));
+    let kills = std::env::var("HADAL_KILLS").map_or(KILLS, |text| {
+        text.parse().expect("HADAL_KILLS must be a number")
+    });
     let cluster = TestCluster::start(3);
     let mut random = Random::default();
     let acknowledged = Acknowledged::default();
@@ -120,11 +122,11 @@ fn acknowledged_operations_outlive_sigkill() {
         for _ in 0..kills {
             let done = || acknowledged.operations.load(Ordering::Relaxed);
             let wanted = done() + 1 + random.below(MOST_BETWEEN);
-            eventually("further operations are acknowledged", SOON, || {
+            eventually("more operations are acknowledged", SOON, || {
                 let now = done();
                 (now >= wanted)
                     .then_some(())
-                    .ok_or(format!("{now}, not {wanted}"))
+                    .ok_or(format!("{now} of {wanted}"))
             });
             // The writers keep running, so the NameNode can die at any point in an operation.
             cluster.kill_node("nn1");
@@ -134,7 +136,7 @@ fn acknowledged_operations_outlive_sigkill() {
         drop(stopper);
         writers.map(|writer| writer.join().unwrap()).iter().sum()
     });
-    assert_eq!(failed, 0, "operations failed that should have been retried");
+    assert_eq!(failed, 0, "some operations failed instead of being retried");
     check(&cluster, &acknowledged);
     let known = acknowledged.known.into_inner().unwrap();
     assert!(known.len() > kills as usize);
@@ -182,7 +184,7 @@ fn write_error_names_the_missing_journalnodes() {
     for id in ["jn1", "jn2"] {
         cluster.start_node(id);
     }
-    eventually("writes go on by themselves", SOON, || {
+    eventually("writes resume automatically", SOON, || {
         let output = cluster.dfs(&["-mkdir", "-p", "/after"]);
         (output.code == 0).then_some(()).ok_or(output.stderr)
     });

@@ -30,7 +30,7 @@ fn await_content(client: &TestClient, dfs: &Dfs, path: &str) -> Vec<u8> {
     eventually("the file is read", SOON, || {
         client.block_on(content(dfs, path)).map_err(|error| {
             if error.is_not_found() {
-                panic!("{path} is not seen: {error}")
+                panic!("{path} is not visible: {error}")
             } else {
                 error.to_string()
             }
@@ -43,8 +43,8 @@ fn await_refusal<T>(
     class: FaultClass,
     mut call: impl FnMut() -> Result<T, ClientError>,
 ) -> ClientError {
-    eventually("it is refused", SOON, || match call() {
-        Ok(_) => panic!("it is answered, not refused with {class:?}"),
+    eventually("the call is rejected", SOON, || match call() {
+        Ok(_) => panic!("the call succeeded, but should have been rejected with {class:?}"),
         Err(error) if error.class() == Some(class) => Ok(error),
         Err(error) => Err(error.to_string()),
     })
@@ -77,7 +77,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     let refused = cluster.run(&["haadmin", "-transitionToActive", "--forceactive", observer]);
     assert_ne!(refused.code, 0, "an observer cannot become active");
     let refused = cluster.run(&["haadmin", "-failover", &active, observer]);
-    assert_ne!(refused.code, 0, "and none is handed the role");
+    assert_ne!(refused.code, 0, "failover to an observer must fail");
 
     let writer = client.dfs();
     client.block_on(written(&writer, "/seen", b"before"));
@@ -92,7 +92,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     // wrote.
     assert_eq!(await_content(&client, &reader, "/seen"), b"before");
     client.block_on(written(&writer, "/synced", b"after"));
-    eventually("the active answers", SOON, || {
+    eventually("the active NameNode responds", SOON, || {
         client.block_on(reader.msync()).map_err(|it| it.to_string())
     });
 
@@ -100,7 +100,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     roles.await_equal_digests(&[&active, observer]);
     cluster.signal(&active, Signal::SIGKILL);
     cluster.signal(other, Signal::SIGKILL);
-    eventually("only the observer answers", SOON, || {
+    eventually("only the observer responds", SOON, || {
         let states = roles.states();
         let up: Vec<_> = states.iter().filter_map(|(_, state)| *state).collect();
         match up[..] {
@@ -116,7 +116,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     });
     client
         .block_on(reader.msync())
-        .expect_err("nobody is active, so nobody knows");
+        .expect_err("msync requires an active NameNode");
     let only = client.dfs_of(observer, Duration::from_millis(WINDOW_MS));
     // This client has not opted in to observer reads.
     await_refusal(FaultClass::Standby, || {
@@ -141,7 +141,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
 fn fetches_images(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, _) = roles.settled();
     let without = cluster.run(&["dfsadmin", "-fetchImage", "fetched"]);
-    assert_ne!(without.code, 0, "there is none yet");
+    assert_ne!(without.code, 0, "there is no image yet");
     assert!(
         without.stderr.contains("-saveNamespace"),
         "{}",
@@ -155,10 +155,13 @@ fn fetches_images(cluster: &TestCluster, roles: &Roles<'_>) {
         .ok();
     let fetch_result: serde_json::Value = serde_json::from_str(&fetch_result.stdout).expect("JSON");
     let name = fetch_result["image"].as_str().expect("a path");
-    let fetched = std::fs::read(cluster.local(name)).expect("the image");
+    let fetched = std::fs::read(cluster.local(name)).expect("the fetched image is readable");
     let name = name.rsplit('/').next().expect("a name");
-    let here = walk(&cluster.data(&active), name).expect("at the NameNode, too");
-    assert_eq!(fetched, std::fs::read(here).expect("the NameNode's image"));
+    let here = walk(&cluster.data(&active), name).expect("the NameNode has the same image");
+    assert_eq!(
+        fetched,
+        std::fs::read(here).expect("the NameNode's image is readable")
+    );
 }
 
 fn walk(dir: &Path, name: &str) -> Option<PathBuf> {

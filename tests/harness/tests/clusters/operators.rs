@@ -23,7 +23,10 @@ fn corrupt_file_is_detected_and_salvaged() {
     cluster
         .dfs(&[&size[..], &["-moveFromLocal", "f", "/f"]].concat())
         .ok();
-    assert!(!cluster.local("f").exists(), "it was moved");
+    assert!(
+        !cluster.local("f").exists(),
+        "the local file should have been moved"
+    );
 
     let slow = cluster.run(&["dfsadmin", "-report", "-slownodes"]).ok();
     assert!(
@@ -76,8 +79,12 @@ fn corrupt_file_is_detected_and_salvaged() {
     let (code, text) = try_run(&cluster, &["debug", "verifyMeta", "-block", path]);
     assert_eq!(code, 1, "{text}");
 
-    assert_ne!(cluster.dfs(&["-cat", "/f"]).code, 0, "a reader notices");
-    eventually("the NameNode knows", SOON, || {
+    assert_ne!(
+        cluster.dfs(&["-cat", "/f"]).code,
+        0,
+        "the read should detect the corruption"
+    );
+    eventually("the NameNode knows about the corruption", SOON, || {
         let (code, text) = try_run(&cluster, &["fsck", "/"]);
         (code == 1).then_some(()).ok_or(text)
     });
@@ -93,7 +100,7 @@ fn corrupt_file_is_detected_and_salvaged() {
     assert!(saved.stdout.contains(created), "{}", saved.stdout);
     assert!(saved.stdout.contains("Skip Standby"), "{}", saved.stdout);
     let text = std::fs::read_to_string(cluster.root().join("logs/meta.txt"));
-    let text = text.expect("the active NameNode wrote it");
+    let text = text.expect("the active NameNode wrote the file");
     for part in [
         "Live Datanodes: 1\n",
         "Metasave: Blocks currently missing: 1\n/f: blk_",
@@ -110,7 +117,7 @@ fn corrupt_file_is_detected_and_salvaged() {
     cluster
         .dfs(&["-moveToLocal", "/lost+found/f/1", "end"])
         .ok();
-    let end = std::fs::read(cluster.local("end")).expect("it was moved");
+    let end = std::fs::read(cluster.local("end")).expect("the file was moved");
     assert!(end == content[2 * MIB..]);
     assert_eq!(cluster.dfs(&["-test", "-e", "/lost+found/f/1"]).code, 1);
     cluster.run(&["fsck", "/"]).ok();
@@ -122,6 +129,6 @@ fn corrupt_file_is_detected_and_salvaged() {
     assert!(!cluster.local("tree").exists());
     cluster.dfs(&["-moveToLocal", "/tree", "back"]).ok();
     let back = std::fs::read(cluster.local("back/deep/x"));
-    assert_eq!(back.expect("it is back"), b"x");
+    assert_eq!(back.expect("the file was moved back"), b"x");
     assert_eq!(cluster.dfs(&["-test", "-e", "/tree"]).code, 1);
 }

@@ -10,8 +10,11 @@ fn node_may_act_for_users_but_for_the_superuser_only_if_allowed() {
     let cluster = TestCluster::start(1);
     let config = cluster.config("client");
     let line = config.lines().find(|line| line.starts_with("superuser = "));
-    let superuser = line.expect("the superuser").split('"').nth(1);
-    let superuser = superuser.expect("a name in quotes").to_owned();
+    let superuser = line
+        .expect("the configuration names a superuser")
+        .split('"')
+        .nth(1);
+    let superuser = superuser.expect("the name is quoted").to_owned();
     let name = format!("name = \"{superuser}\"");
     cluster.write_local("dn1.toml", config.replace(&name, "name = \"dn1\""));
     let node = TestClient::of_config(&cluster.local("dn1.toml"));
@@ -32,5 +35,9 @@ fn node_may_act_for_users_but_for_the_superuser_only_if_allowed() {
     assert_eq!(outcome(&node, &superuser, false), denied);
     assert_eq!(outcome(&node, &superuser, true), Ok(true));
     let forbidden = Err(Some(FaultClass::Forbidden));
-    assert_eq!(outcome(&admin, "ann", false), forbidden, "no node");
+    assert_eq!(
+        outcome(&admin, "ann", false),
+        forbidden,
+        "only nodes may act for other users"
+    );
 }

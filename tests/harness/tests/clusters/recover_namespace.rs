@@ -65,7 +65,7 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
         names.sort();
         names
     };
-    eventually("all have the same segments", SOON, || {
+    eventually("all JournalNodes have the same segments", SOON, || {
         let all = JOURNALNODES.map(ended);
         let equal = all.iter().all(|it| *it == all[0] && it.len() >= 3);
         equal.then_some(()).ok_or_else(|| format!("{all:?}"))
@@ -77,7 +77,7 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
         find(&cluster.data(id), "edits_0", &mut segments);
         segments.sort();
         assert!(segments.len() >= 3, "{segments:?}");
-        std::fs::remove_file(&segments[1]).expect("a segment");
+        std::fs::remove_file(&segments[1]).expect("the segment is removed");
     }
     for id in JOURNALNODES {
         cluster.start_node(id);
@@ -90,7 +90,7 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
         "jn1",
         "jn2",
         "jn3",
-        "would be dropped",
+        "would drop edits",
         "-force",
     ] {
         assert!(
@@ -141,9 +141,9 @@ fn the_viewer_shows_an_image(cluster: &TestCluster) {
     }
     let written = ["oiv", "-i", "image", "-o", "table", "-p", "Delimited"];
     assert_eq!(cluster.run(&written).ok().stdout, "");
-    let table = std::fs::read_to_string(cluster.local("table")).expect("a table");
+    let table = std::fs::read_to_string(cluster.local("table")).expect("the table was written");
     let file = table.lines().find(|line| line.starts_with("/kept-0/f\t"));
-    let file = file.expect("the file's line");
+    let file = file.expect("the table has a line for the file");
     assert!(file.contains("\t1\t13\t"), "{file}");
     let counts = cluster.run(&["oiv", "-i", "image", "-p", "FileDistribution"]);
     let counts = counts.ok().stdout;
@@ -153,10 +153,10 @@ fn the_viewer_shows_an_image(cluster: &TestCluster) {
     rotten[middle] ^= 1;
     cluster.write_local("rotten-image", rotten);
     let refused = cluster.run(&["oiv", "-i", "rotten-image"]);
-    refused.fails(1, &["rotten-image", "does not verify"]);
+    refused.fails(1, &["rotten-image", "is unreadable: invalid"]);
     assert_eq!(refused.stdout, "");
     let refused = cluster.run(&["oiv", "-i", "table"]);
-    refused.fails(1, &["table", "header does not verify"]);
+    refused.fails(1, &["table", "invalid header"]);
 }
 
 /// Checks that `oev` displays every edit in a segment and reports where the first corruption is.
@@ -187,11 +187,11 @@ fn the_viewer_shows_a_segment(cluster: &TestCluster) {
     let counts = std::fs::read_to_string(cluster.local("counts")).expect("counts");
     assert!(counts.contains("OP_MKDIR"), "{counts}");
     // Corrupt the payload of the first record.
-    let mut bytes = std::fs::read(&segments[0]).expect("a segment");
+    let mut bytes = std::fs::read(&segments[0]).expect("the segment is readable");
     bytes[4096 + 24] ^= 1;
     cluster.write_local("rotten", bytes);
     let rotten = cluster.run(&["oev", "-i", "rotten"]);
     rotten.fails(1, &["rotten", "txid 0", "checksum"]);
     let other = cluster.run(&["oev", "-i", "counts"]);
-    other.fails(1, &["counts", "no segment"]);
+    other.fails(1, &["counts", "not an edit log segment"]);
 }

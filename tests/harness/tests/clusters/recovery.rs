@@ -17,7 +17,9 @@ const FAULTS: usize = 6;
 
 fn long_mib() -> usize {
     let configured = std::env::var("HARNESS_WRITE_MIB").ok();
-    configured.map_or(LONG_MIB, |text| text.parse().expect("a number of MiB"))
+    configured.map_or(LONG_MIB, |text| {
+        text.parse().expect("HARNESS_WRITE_MIB must be a number")
+    })
 }
 
 /// Returns the ID, generation stamp and pipeline of a file's last block.
@@ -46,7 +48,7 @@ async fn check(dfs: &Dfs, path: &str, pattern: Pattern, from: u64) -> u64 {
         let checked = pattern.check(at, &bytes);
         checked.unwrap_or_else(|error| panic!("{path}: {error}"));
     }
-    assert_eq!(file.position(), file.length(), "{path} ends early");
+    assert_eq!(file.position(), file.length(), "{path} ends prematurely");
     file.length()
 }
 
@@ -89,12 +91,15 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
         cluster.signal(&victim, signal);
         client.block_on(write(&mut out, pattern, 1));
         println!(
-            "strike {strike}, {signal} of {victim} in {pipeline:?}: flushed after {} ms",
+            "fault {strike}: sent {signal} to {victim} in {pipeline:?}, flushed after {} ms",
             at.elapsed().as_millis()
         );
         let (same, newer, members) = last_block(&client, &dfs, path);
         if same == block {
-            assert!(newer > stamp, "{newer} after {stamp}");
+            assert!(
+                newer > stamp,
+                "generation stamp {newer} should be greater than {stamp}"
+            );
             assert_eq!(members.len(), 3, "{members:?}");
             assert!(!members.contains(&victim), "{members:?}");
             raised += 1;
@@ -106,7 +111,10 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
         }
         cluster.await_live(5, SOON);
     }
-    assert!(raised >= FAULTS - 1, "{raised} recoveries of one block");
+    assert!(
+        raised >= FAULTS - 1,
+        "only {raised} recoveries kept the same block"
+    );
     client.block_on(write(&mut out, pattern, part));
     client.block_on(out.close()).expect("close");
     let length = client.block_on(check(&dfs, path, pattern, 0));
@@ -141,7 +149,10 @@ fn a_write_survives_an_eviction_and_an_announced_restart() {
     assert_eq!(output.stdout, words);
     writer.write(1_000_001, "hflush");
     let (_, second, nodes) = last_block(&client, &dfs, path);
-    assert!(second > first, "{second} after {first}");
+    assert!(
+        second > first,
+        "generation stamp {second} should be greater than {first}"
+    );
     assert_eq!(&nodes, std::slice::from_ref(left));
     let command = ["dfsadmin", "-shutdownDatanode", left, "upgrade"];
     let output = cluster.run(&command).ok();
@@ -151,7 +162,10 @@ fn a_write_survives_an_eviction_and_an_announced_restart() {
     cluster.start_node(left);
     let flushed = writer.write(1_000_001, "hsync");
     let (_, third, same) = last_block(&client, &dfs, path);
-    assert!(third > second, "{third} after {second}");
+    assert!(
+        third > second,
+        "generation stamp {third} should be greater than {second}"
+    );
     assert_eq!(same, nodes);
     assert_eq!(writer.command("close"), Ok(flushed));
     let length = client.block_on(check(&dfs, path, pattern, 0));
@@ -189,7 +203,7 @@ fn flushed_bytes_outlive_a_killed_writer() {
         let length = client.block_on(check(&dfs, path, Pattern(seed), 0));
         assert!(
             (flushed..=written).contains(&length),
-            "{path}: {length} of {flushed} flushed, {written} written"
+            "{path}: length is {length}, but {flushed} bytes were flushed and {written} written"
         );
         cluster.await_equal_replicas(&client, &dfs, path, 3, SOON);
         length
@@ -202,7 +216,7 @@ fn flushed_bytes_outlive_a_killed_writer() {
     }
     // Append to the recovered file and kill the new writer too.
     let before = client.block_on(dfs.file_status("/synced")).expect("status");
-    let mut writer = Writer::append(WRITER, &cluster, "/synced", 12).expect("it is closed");
+    let mut writer = Writer::append(WRITER, &cluster, "/synced", 12).expect("the file is closed");
     let appended = writer.write(100_001, "hsync");
     assert_eq!(appended, before.length + 100_001);
     writer.kill();
@@ -283,19 +297,22 @@ fn tailing_reader_sees_flushed_bytes_and_they_never_disappear() {
             let length = client.block_on(check(&dfs, path, pattern, seen));
             assert!(
                 length >= flushed,
-                "round {round}: {length} of {flushed} flushed bytes"
+                "round {round}: only {length} of {flushed} flushed bytes are visible"
             );
             seen = length;
         }
         writer.command("write 1000000").expect("written");
         writer.kill();
         drop(at_end);
-        seen.max(poller.join().expect("the restless reader"))
+        seen.max(poller.join().expect("the polling reader does not panic"))
     });
     recover_lease(&cluster, path);
     cluster.up().ok();
     cluster.await_live(4, SOON);
     let length = client.block_on(check(&dfs, path, pattern, 0));
-    assert!(length >= seen, "{length} bytes are left of {seen} seen");
+    assert!(
+        length >= seen,
+        "only {length} bytes remain, but readers saw {seen}"
+    );
     cluster.await_equal_replicas(&client, &dfs, path, 3, SOON);
 }

@@ -15,17 +15,17 @@ const IO_URING_SETUP: i64 = 425;
 fn without_io_uring(errno: u32, commands: impl FnOnce() + Send) {
     let arch = std::env::consts::ARCH
         .try_into()
-        .expect("an architecture that filters know");
+        .expect("seccompiler supports this architecture");
     let rules = BTreeMap::from([(IO_URING_SETUP, Vec::new())]);
     let (other, matched) = (SeccompAction::Allow, SeccompAction::Errno(errno));
-    let filter = SeccompFilter::new(rules, other, matched, arch).expect("a filter");
-    let program: BpfProgram = filter.try_into().expect("a program");
+    let filter = SeccompFilter::new(rules, other, matched, arch).expect("the filter is valid");
+    let program: BpfProgram = filter.try_into().expect("the filter compiles");
     std::thread::scope(|scope| {
         let filtered = scope.spawn(move || {
             seccompiler::apply_filter(&program).expect("the filter is applied");
             commands();
         });
-        filtered.join().expect("the commands");
+        filtered.join().expect("the commands do not panic");
     });
 }
 
@@ -39,14 +39,14 @@ fn doctor_and_daemons_explain_how_to_enable_io_uring() {
         (
             EPERM,
             [
-                "io_uring is forbidden (EPERM; kernel.io_uring_disabled = ",
+                "io_uring is not permitted (EPERM; kernel.io_uring_disabled = ",
                 "sysctl kernel.io_uring_disabled=0",
             ],
         ),
         (
             ENOSYS,
             [
-                "io_uring is missing (ENOSYS)",
+                "io_uring is unavailable (ENOSYS)",
                 "io_uring_setup, io_uring_enter and io_uring_register in the profile",
             ],
         ),
@@ -58,10 +58,12 @@ fn doctor_and_daemons_explain_how_to_enable_io_uring() {
                 .stdout
                 .lines()
                 .find(|line| line.contains("io_uring: "));
-            let bad = bad.unwrap_or_else(|| panic!("no word of io_uring: {}", doctor.stdout));
+            let bad = bad.unwrap_or_else(|| {
+                panic!("the output does not mention io_uring: {}", doctor.stdout)
+            });
             assert!(bad.trim_start().starts_with("bad"), "{bad}");
             for text in texts {
-                assert!(bad.contains(text), "{text:?} is not in: {bad}");
+                assert!(bad.contains(text), "{text:?} not found in: {bad}");
             }
             for (role, id) in [
                 ("namenode", "nn1"),

@@ -25,7 +25,7 @@ const ORDERS: [[u8; 3]; 6] = [
 fn prepare(cluster: &TestCluster) {
     let order = |action| cluster.run(&["dfsadmin", "-rollingUpgrade", action]);
     order("prepare").ok();
-    eventually("there is an image to go back to", SOON, || {
+    eventually("the rollback image exists", SOON, || {
         let output = order("query");
         let is_ready = output.stdout.contains("Proceed with rolling upgrade");
         is_ready.then_some(()).ok_or(output.stdout + &output.stderr)
@@ -53,27 +53,35 @@ fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, next: bool) {
     // systemd.
     let socket = std::env::temp_dir().join(format!("hadal-{}-{id}", std::process::id()));
     let _ = std::fs::remove_file(&socket);
-    let systemd = UnixDatagram::bind(&socket).expect("a socket");
-    systemd.set_read_timeout(Some(SOON)).expect("a time limit");
+    let systemd = UnixDatagram::bind(&socket).expect("the socket is bound");
+    systemd
+        .set_read_timeout(Some(SOON))
+        .expect("the timeout is set");
     run(start.args(["start", id]).env("NOTIFY_SOCKET", &socket)).ok();
     let mut message = [0; 4096];
     loop {
-        let length = systemd.recv(&mut message).expect("the node serves again");
+        let length = systemd
+            .recv(&mut message)
+            .expect("the node reports that it is ready");
         let mut lines = message[..length].split(|byte| *byte == b'\n');
         if lines.any(|line| line == b"READY=1") {
             break;
         }
     }
-    std::fs::remove_file(&socket).expect("it was there");
+    std::fs::remove_file(&socket).expect("the socket file exists");
     if id.starts_with("nn") {
         roles.settled();
     }
     if is_datanode {
-        eventually("both NameNodes have the DataNode again", SOON, || {
-            let log = cluster.log(id);
-            let count = log[before..].matches("registered with NameNode").count();
-            (count >= 2).then_some(()).ok_or(log[before..].to_owned())
-        });
+        eventually(
+            "the DataNode has re-registered with both NameNodes",
+            SOON,
+            || {
+                let log = cluster.log(id);
+                let count = log[before..].matches("registered with NameNode").count();
+                (count >= 2).then_some(()).ok_or(log[before..].to_owned())
+            },
+        );
     }
 }
 
@@ -191,11 +199,15 @@ fn rollback_restores_deleted_and_truncated_files() {
 
     let join = |id| namenode(&cluster, id, &["-bootstrapStandby", "-force"]).ok();
     cluster.kill_node("nn2");
-    eventually("a NameNode that joins can go back, too", SOON, || {
-        join("nn2");
-        let has_image = has_file(&cluster.data("nn2"), "fsimage_rollback_");
-        has_image.then_some(()).ok_or_else(|| "not yet".into())
-    });
+    eventually(
+        "the re-bootstrapped NameNode has the rollback image",
+        SOON,
+        || {
+            join("nn2");
+            let has_image = has_file(&cluster.data("nn2"), "fsimage_rollback_");
+            has_image.then_some(()).ok_or_else(|| "not yet".into())
+        },
+    );
     for id in ["nn1", "jn3", "dn1", "dn2"] {
         cluster.kill_node(id);
     }
@@ -204,14 +216,14 @@ fn rollback_restores_deleted_and_truncated_files() {
     outdated.fails(76, &["hadal namenode -bootstrapStandby -force"]);
     let again = namenode(&cluster, "nn1", &["-rollingUpgrade", "rollback"]);
     assert_ne!(again.code, 0, "{}", again.stdout);
-    assert!(again.stderr.contains("taken back already"), "{again:?}");
+    assert!(again.stderr.contains("already rolled back"), "{again:?}");
     cluster.start_node("nn2");
     join("nn1");
     for id in ["nn1", "jn3", "dn1", "dn2"] {
         cluster.start_node(id);
     }
     let await_file = |file, content: &str| {
-        eventually("the file is as it was", SOON, || {
+        eventually("the file has its original content", SOON, || {
             let read = cluster.dfs(&["-cat", file]);
             let is_it = read.code == 0 && read.stdout == content;
             is_it.then_some(()).ok_or(read.stderr)

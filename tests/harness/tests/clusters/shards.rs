@@ -13,12 +13,14 @@ use std::time::Instant;
 fn set_shards(cluster: &TestCluster, id: &str, role: &str, shards: u16) {
     let config = cluster.config(id);
     let head = format!("[{role}]\n");
-    let (before, section) = config.split_once(&head).expect("a section");
+    let (before, section) = config
+        .split_once(&head)
+        .expect("the configuration has this section");
     let old = section.lines().find(|line| line.starts_with("shards = "));
-    let old = old.expect("the number of shards is in the configuration");
+    let old = old.expect("the configuration sets the number of shards");
     let section = section.replacen(old, &format!("shards = {shards}"), 1);
     let config = format!("{before}{head}{section}");
-    std::fs::write(cluster.config_file(id), config).expect("a configuration");
+    std::fs::write(cluster.config_file(id), config).expect("the configuration is writable");
 }
 
 /// Repeatedly kills a DataNode and restarts it with a different number of shards. After each
@@ -65,8 +67,12 @@ fn datanode_can_restart_with_a_different_shard_count() {
         cluster.await_live(2, SOON);
     }
     // The DataNode started with one shard, then had 3, 1, 4 and 2.
-    let ports = cluster.log("dn1").matches(" listens on ").count();
-    assert_eq!(ports, 1 + 3 + 1 + 4 + 2, "each shard has a port of its own");
+    let ports = cluster.log("dn1").matches(" is listening on ").count();
+    assert_eq!(
+        ports,
+        1 + 3 + 1 + 4 + 2,
+        "each shard should have its own port"
+    );
 }
 
 /// With several shards, responses wait for their edits to commit on threads other than the
@@ -125,7 +131,7 @@ fn stuck_shard_is_logged_and_triggers_a_failover() {
     // Freezes a thread and waits until the log reports its shard as stuck.
     let freeze = |id: &str, thread: &str, shard: &str| {
         let frozen = FrozenThread::new(cluster.pid(id), thread)?;
-        eventually("the shard is named", SOON, || {
+        eventually("the log reports the stuck shard", SOON, || {
             let log = cluster.log(id);
             let is_named = log.contains(&format!("shard {shard} is stuck"));
             is_named.then_some(()).ok_or(log)
@@ -134,7 +140,7 @@ fn stuck_shard_is_logged_and_triggers_a_failover() {
     };
     let (active, _) = roles.settled();
     if freeze(&active, "hadal", &active).is_none() {
-        return eprintln!("NOT tested: this user may not stop a thread (ptrace)");
+        return eprintln!("NOT tested: this user is not allowed to stop threads with ptrace");
     }
     assert_eq!(roles.settled().0, active);
     for thread in ["net1", "journal"] {
@@ -162,7 +168,7 @@ fn stopping_node_closes_connections_on_all_shards() {
         cluster.start_node("nn1");
         let connect = |_| client.block_on(net.connect(address, &expect)).unwrap();
         let connections: Vec<_> = (0..6).map(connect).collect();
-        kill(cluster.pid("nn1"), Signal::SIGTERM).expect("it runs");
+        kill(cluster.pid("nn1"), Signal::SIGTERM).expect("the NameNode is running");
         for connection in connections {
             let ended = client.block_on(connection.closed());
             assert!(

@@ -95,32 +95,33 @@ name = "{USER}"
     fn start(&mut self, id: &'static str) {
         // A killed process may briefly keep its port and directory locked.
         if let Some((_, before)) = self.running.iter_mut().rfind(|(name, _)| *name == id) {
-            before.wait().expect("it ends");
+            before.wait().expect("the previous process exits");
         }
         let log = std::fs::File::options()
             .append(true)
             .create(true)
             .open(self.path(&format!("{id}.log")))
-            .expect("a log");
+            .expect("the log file opens");
         let child = self
             .command(id)
             .args(["namenode", "--id", id])
             .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a second handle"))
+            .stdout(log.try_clone().expect("the file handle can be cloned"))
             .stderr(log)
             .spawn()
-            .expect("a NameNode");
+            .expect("the NameNode starts");
         self.running.push((id, child));
     }
 
     fn pid(&self, id: &str) -> u32 {
         let of = self.running.iter().rfind(|(name, _)| *name == id);
-        of.expect("it was started").1.id()
+        of.expect("the NameNode was started").1.id()
     }
 
     fn signal(&self, id: &str, signal: nix::sys::signal::Signal) {
-        let pid = i32::try_from(self.pid(id)).expect("a process id");
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal).expect("it runs");
+        let pid = i32::try_from(self.pid(id)).expect("a valid process ID");
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal)
+            .expect("the NameNode is running");
     }
 
     fn await_state(&self, id: &str, state: &str) {
@@ -137,7 +138,7 @@ name = "{USER}"
     /// Waits until both NameNodes have the same tree, without rolling the edit log.
     fn await_equal(&self) {
         let digest = |id: &str| self.run(&["debug", "namespace-digest", "--id", id]).stdout;
-        eventually("the standby has read everything", SOON, || {
+        eventually("the standby has caught up", SOON, || {
             let (one, two) = (digest("nn1"), digest("nn2"));
             if one == two && !one.is_empty() {
                 Ok(())
@@ -176,7 +177,8 @@ fn refuses(output: &Output, text: &str) {
 }
 
 fn edits(dir: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(dir.join("filer/edits/edits")).expect("the edits");
+    let entries =
+        std::fs::read_dir(dir.join("filer/edits/edits")).expect("the edits directory is readable");
     entries
         .map(|entry| {
             entry
@@ -233,7 +235,7 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     cluster.await_state("nn1", "standby");
     assert!(
         !cluster.fenced(),
-        "nn1 was fenced although it gave the role up"
+        "nn1 was fenced even though it stepped down"
     );
     cluster.run(&["dfs", "-mkdir", "/two"]).ok();
     cluster.await_equal();
@@ -286,8 +288,8 @@ fn moves_to_another_directory(cluster: &mut Cluster) {
     let refused = cluster.namenode("nn1", &["-initializeSharedEdits"]);
     refuses(&refused, "in use");
     for (_, mut child) in cluster.running.drain(..) {
-        child.kill().expect("it runs");
-        child.wait().expect("it ends");
+        child.kill().expect("the NameNode is running");
+        child.wait().expect("the NameNode exits");
     }
     let refused = cluster.namenode("nn1", &["-initializeSharedEdits"]);
     refuses(&refused, "holds edits");
@@ -304,7 +306,7 @@ fn moves_to_another_directory(cluster: &mut Cluster) {
     refuses(&refused, "not formatted");
     cluster.signal("nn1", nix::sys::signal::Signal::SIGKILL);
     let (_, mut child) = cluster.running.pop().expect("nn1");
-    child.wait().expect("it ends");
+    child.wait().expect("the NameNode exits");
     cluster.namenode("nn1", &["-initializeSharedEdits"]).ok();
     cluster.start("nn1");
     cluster.await_state("nn1", "standby");

@@ -60,7 +60,10 @@ fn uris_for_another_cluster_are_rejected(cluster: &TestCluster) {
         &["fsck", &there],
         &["fsck", "-fs", other, "/"],
     ] {
-        refused(&cluster.run(args), &[other, "is not the cluster"]);
+        refused(
+            &cluster.run(args),
+            &[other, "is not the configured cluster"],
+        );
     }
     assert_eq!(cluster.dfs(&["-cat", "/precious"]).ok().stdout, "one\n");
 }
@@ -199,7 +202,7 @@ fn downloads_write_through_links_pipes_and_devices(cluster: &TestCluster) {
     let local = |name: &str| cluster.local(name);
     cluster.write_local("file", "old and longer\n");
     std::fs::set_permissions(local("file"), std::fs::Permissions::from_mode(0o640)).expect("ours");
-    symlink("file", local("link")).expect("a link");
+    symlink("file", local("link")).expect("the symlink is created");
     let get = |target: &str| cluster.dfs(&["-get", "-f", "/precious", target]).ok();
     get("link");
     assert!(local("link").is_symlink());
@@ -209,12 +212,12 @@ fn downloads_write_through_links_pipes_and_devices(cluster: &TestCluster) {
     run(Command::new("mkfifo").arg(local("pipe"))).ok();
     let reading = std::thread::spawn({
         let pipe = local("pipe");
-        move || std::fs::read(pipe).expect("a pipe")
+        move || std::fs::read(pipe).expect("the pipe is readable")
     });
     get("pipe");
-    assert_eq!(reading.join().expect("it reads"), b"one\n");
+    assert_eq!(reading.join().expect("the reader does not panic"), b"one\n");
     get("/dev/null");
-    let null = std::fs::metadata("/dev/null").expect("a device");
+    let null = std::fs::metadata("/dev/null").expect("/dev/null exists");
     assert!(!null.is_file());
     let refused_without_force = cluster.dfs(&["-get", "/precious", "file"]);
     refused(&refused_without_force, &["`file': File exists"]);
@@ -272,7 +275,7 @@ fn each_preserve_flag_keeps_only_its_attribute(cluster: &TestCluster) {
 
 fn setrep_does_not_wait_for_impossible_replication(cluster: &TestCluster) {
     let set = cluster.dfs(&["-setrep", "-w", "5", "/precious"]);
-    refused(&set, &["5 replicas", "the cluster has 3"]);
+    refused(&set, &["5 replicas", "the cluster has only 3"]);
     let set = cluster.dfs(&["-setrep", "-w", "2", "/precious"]).ok();
     assert!(set.stdout.ends_with("done\n"), "{}", set.stdout);
     // `-w` does not wait if the change was rejected.

@@ -39,7 +39,7 @@ impl RunningCommand {
 
     fn write(&mut self, bytes: &[u8]) {
         let stdin = self.0.stdin.as_mut().expect("open");
-        stdin.write_all(bytes).expect("it reads");
+        stdin.write_all(bytes).expect("the command reads its input");
     }
 
     /// Closes the command's input, waits for it to exit, and returns its exit code and error
@@ -49,13 +49,18 @@ impl RunningCommand {
         let mut text = String::new();
         let mut stderr = self.0.stderr.take().expect("piped");
         stderr.read_to_string(&mut text).expect("text");
-        let status = self.0.wait().expect("it ends");
-        (status.code().expect("not killed"), text)
+        let status = self.0.wait().expect("the command exits");
+        (
+            status
+                .code()
+                .expect("the command was not killed by a signal"),
+            text,
+        )
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.0.id()).expect("a process id");
-        kill(Pid::from_raw(pid), signal).expect("it runs");
+        let pid = i32::try_from(self.0.id()).expect("a valid process ID");
+        kill(Pid::from_raw(pid), signal).expect("the command is running");
     }
 }
 
@@ -66,7 +71,7 @@ fn names(cluster: &TestCluster, directory: &str) -> Vec<String> {
 
 /// Waits until `directory` contains exactly `count` correctly named temporary files for `name`.
 fn await_temporary(cluster: &TestCluster, directory: &str, name: &str, count: usize) {
-    eventually("the copies are under way", SOON, || {
+    eventually("the copies are in progress", SOON, || {
         let all = names(cluster, directory);
         let start = format!("{directory}/.{name}.");
         let is_temporary =
@@ -114,7 +119,7 @@ fn with_force_the_last_put_wins(cluster: &TestCluster) {
 fn at_once(cluster: &TestCluster, one: &[&str], other: &[&str]) -> [i32; 2] {
     std::thread::scope(|scope| {
         let both = [one, other].map(|args| scope.spawn(|| cluster.dfs(args).code));
-        both.map(|one| one.join().expect("it ends"))
+        both.map(|one| one.join().expect("the thread does not panic"))
     })
 }
 
@@ -148,10 +153,13 @@ fn concurrent_gets_do_not_interleave(cluster: &TestCluster) {
             &["-get", "/copies/a", "got"],
             &["-get", "/copies/b", "got"],
         );
-        let winner = codes.iter().position(|code| *code == 0).expect("one wins");
+        let winner = codes
+            .iter()
+            .position(|code| *code == 0)
+            .expect("one command succeeds");
         assert_eq!(codes[1 - winner], 1, "{codes:?}");
-        assert!(std::fs::read(cluster.local("got")).expect("it is there") == contents[winner]);
-        std::fs::remove_file(cluster.local("got")).expect("it is there");
+        assert!(std::fs::read(cluster.local("got")).expect("the file exists") == contents[winner]);
+        std::fs::remove_file(cluster.local("got")).expect("the file exists");
     }
     assert_eq!(hidden(cluster), [""; 0]);
 }
@@ -170,7 +178,7 @@ fn maximum_length_names_round_trip(cluster: &TestCluster) {
         cluster.write_local(&name, "long");
         let path = format!("/long/{name}");
         cluster.dfs(&["-put", &name, "/long"]).ok();
-        std::fs::remove_file(cluster.local(&name)).expect("it was written");
+        std::fs::remove_file(cluster.local(&name)).expect("the file exists");
         cluster.dfs(&["-get", &path]).ok();
         assert_eq!(std::fs::read(cluster.local(&name)).expect("got"), b"long");
         cluster.dfs(&["-mv", &path, "/long/short"]).ok();
@@ -200,7 +208,8 @@ fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
     let mut lines = status.lines();
     let ignored = lines.find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = u64::from_str_radix(ignored.expect("a line").trim(), 16).expect("a mask");
+    let ignored = u64::from_str_radix(ignored.expect("a SigIgn line").trim(), 16)
+        .expect("a hexadecimal mask");
     ignored >> (signal as i32 - 1) & 1 == 1
 }
 
@@ -220,7 +229,7 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
         put.write(&[7; 2 << 20]);
         await_temporary(cluster, "/signal", "new", 1);
         put.signal(signal);
-        let status = put.0.wait().expect("it ends");
+        let status = put.0.wait().expect("the command exits");
         assert_eq!(status.code(), Some(code), "{signal}");
         assert_eq!(names(cluster, "/signal"), [""; 0], "{signal}");
     }
@@ -229,12 +238,15 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
     let mut append = RunningCommand::start(cluster, &["-appendToFile", "-", "/signal/log"]);
     append.write(&[7; 2 << 20]);
     let open = || cluster.run(&["dfsadmin", "-listOpenFiles"]).ok().stdout;
-    eventually("it is being appended to", SOON, || {
+    eventually("the file is open for appending", SOON, || {
         let text = open();
         text.contains("/signal/log").then_some(()).ok_or(text)
     });
     append.signal(Signal::SIGTERM);
-    assert_eq!(append.0.wait().expect("it ends").code(), Some(143));
+    assert_eq!(
+        append.0.wait().expect("the command exits").code(),
+        Some(143)
+    );
     assert!(!open().contains("/signal"), "{}", open());
 }
 
@@ -242,15 +254,16 @@ fn a_signal_leaves_nothing_on_the_local_disk(cluster: &TestCluster) {
     let stop_datanodes = |signal| {
         for id in cluster.datanode_ids() {
             let file = cluster.root().join("run").join(format!("{id}.pid"));
-            let pid = std::fs::read_to_string(file).expect("a process id");
-            kill(Pid::from_raw(pid.trim().parse().expect("a number")), signal).expect("it runs");
+            let pid = std::fs::read_to_string(file).expect("the pid file is readable");
+            kill(Pid::from_raw(pid.trim().parse().expect("a number")), signal)
+                .expect("the DataNode is running");
         }
     };
     for subcommand in ["-get", "-getmerge"] {
         // Pause the DataNodes so that the command cannot complete before the signal arrives.
         stop_datanodes(Signal::SIGSTOP);
         let get = RunningCommand::start(cluster, &[subcommand, "/copies/a", "stopped"]);
-        eventually("the download is under way", SOON, || {
+        eventually("the download is in progress", SOON, || {
             let hidden = hidden(cluster);
             match &hidden[..] {
                 [one] if one.starts_with(".stopped.") && one.ends_with("._COPYING_") => Ok(()),

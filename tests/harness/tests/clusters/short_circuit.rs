@@ -35,8 +35,10 @@ impl Socket {
         let path = config
             .hadoop
             .domain_socket_at(config.datanode.address.port());
-        let stream =
-            UnixStream::connect(path.expect("the cluster's directory has a short path")).unwrap();
+        let stream = UnixStream::connect(
+            path.expect("the cluster's directory is short enough for a socket path"),
+        )
+        .unwrap();
         stream.set_read_timeout(Some(SOON)).unwrap();
         Self(stream)
     }
@@ -189,7 +191,7 @@ fn a_reader_learns_of_every_change_and_never_sees_another_block() {
             let [data, checksums] = socket.open(&block, Some((segment, slot))).unwrap();
             assert_eq!(content_of(&slots)[at as usize..][..8], VALID);
             cluster.dfs(&[change, &[&format!("/{name}")]].concat()).ok();
-            eventually("the slot is invalid", SOON, || {
+            eventually("the slot is invalidated", SOON, || {
                 let is_invalid = content_of(&slots)[at as usize..][..8] == [0; 8];
                 is_invalid.then_some(()).ok_or(format!("{change:?}"))
             });
@@ -216,7 +218,7 @@ fn a_reader_without_shared_memory_never_reads_an_outdated_copy() {
     let [data, checksums] = socket.open(&block, None).unwrap();
     let [closed_data, closed_checksums] = socket.open(&block, None).unwrap();
     drop(closed_checksums);
-    eventually("the closed replica's memory is free", SOON, || {
+    eventually("the closed replica's memory is freed", SOON, || {
         let length = closed_data.metadata().unwrap().len();
         (length == 0).then_some(()).ok_or(format!("{length} bytes"))
     });

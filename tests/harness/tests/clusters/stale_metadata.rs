@@ -44,7 +44,7 @@ fn put(cluster: &TestCluster, path: &str) {
 
 /// Waits until a file has its original content.
 fn reads(cluster: &TestCluster, path: &str) {
-    eventually("the file reads", SOON, || {
+    eventually("the file is readable", SOON, || {
         let read = cluster.dfs(&["-cat", path]);
         if read.stdout == format!("{}\n", path.trim_start_matches('/')) {
             Ok(())
@@ -57,10 +57,10 @@ fn reads(cluster: &TestCluster, path: &str) {
 /// Waits until a NameNode detects that its metadata is stale, and returns the output of
 /// `-safemode get`.
 fn await_stale_metadata_warning(cluster: &TestCluster) -> String {
-    eventually("the NameNodes notice", SOON, || {
+    eventually("the NameNodes detect the stale metadata", SOON, || {
         let output = cluster.run(&["dfsadmin", "-safemode", "get"]);
         let all = format!("{}{}", output.stdout, output.stderr);
-        if all.contains("The metadata were set back") {
+        if all.contains("The metadata is stale") {
             Ok(all)
         } else {
             Err(all)
@@ -87,9 +87,9 @@ fn restoring_an_old_backup_deletes_nothing_and_can_be_undone() {
     );
     reads(&cluster, "/old");
     let refused = cluster.dfs(&["-mkdir", "/x"]);
-    assert!(refused.stderr.contains("set back"), "{refused:?}");
+    assert!(refused.stderr.contains("metadata is stale"), "{refused:?}");
     let checked = cluster.run(&["fsck", "/"]);
-    assert!(checked.stderr.contains("set back"), "{checked:?}");
+    assert!(checked.stderr.contains("metadata is stale"), "{checked:?}");
     assert_eq!(checked.code, 1, "{checked:?}");
     let left = cluster.run(&["dfsadmin", "-safemode", "leave"]);
     assert_eq!(left.code, 1, "{left:?}");

@@ -15,7 +15,7 @@ fn without_tcp(config: &str) -> String {
             format!("[{section}]\nenabled = true"),
             format!("[{section}]\nenabled = false"),
         );
-        assert!(config.contains(&on), "{section} in {config}");
+        assert!(config.contains(&on), "{section} is not enabled in {config}");
         config.replace(&on, &off)
     };
     ["hadoop", "console"]
@@ -144,7 +144,7 @@ fn clients_with_the_wrong_certificate_are_refused() {
     let user = config
         .lines()
         .find_map(|line| line.strip_prefix("superuser = \"")?.strip_suffix('"'))
-        .expect("the superuser");
+        .expect("the configuration names a superuser");
     let foreign_dir = foreign.to_str().unwrap();
     cluster.run(&["tls", "init-ca", foreign_dir]).ok();
     cluster
@@ -169,7 +169,7 @@ fn clients_with_the_wrong_certificate_are_refused() {
             ("foreign.toml", ["foreign CA", "nn1"]),
             (
                 "datanode.toml",
-                ["datanode/dn1 is a node", "certificate of a user"],
+                ["datanode/dn1 is a node", "a user certificate"],
             ),
         ] {
             for subcommand in [&["-ls", "/"][..], &["-mkdir", "/x"]] {

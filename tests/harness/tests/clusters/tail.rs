@@ -18,8 +18,8 @@ impl Tail {
         let process = command
             .args(["dfs", "-tail", "-f", "-s", "50", path])
             .stdin(Stdio::null())
-            .stdout(File::create(&out).expect("a local file"))
-            .stderr(File::create(&errors).expect("a local file"))
+            .stdout(File::create(&out).expect("the output file is created"))
+            .stderr(File::create(&errors).expect("the error file is created"))
             .spawn();
         Self {
             process: process.expect("hadal starts"),
@@ -40,7 +40,7 @@ impl Tail {
 
     fn await_text(file: &PathBuf, fits: impl Fn(&str) -> bool, expected: &str) {
         eventually(expected, SOON, || {
-            let text = read_to_string(file).expect("its output");
+            let text = read_to_string(file).expect("the output is readable");
             fits(&text).then_some(()).ok_or(text)
         });
     }
@@ -48,8 +48,8 @@ impl Tail {
 
 impl Drop for Tail {
     fn drop(&mut self) {
-        self.process.kill().expect("it still runs");
-        self.process.wait().expect("it was killed");
+        self.process.kill().expect("tail is still running");
+        self.process.wait().expect("tail exits");
     }
 }
 

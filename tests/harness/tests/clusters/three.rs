@@ -70,7 +70,7 @@ fn three_namenodes_survive_crashes_and_corruption() {
         load.await_changes(BUSY);
         let (changes, longest) = load.end(at);
         let longest = longest.as_millis();
-        println!("kill of {active}: longest wait {longest} ms, {changes} changes");
+        println!("killed {active}: longest wait {longest} ms, {changes} changes");
     }
     let (active, _) = roles.settled();
     no_other_daemon(&cluster);
@@ -87,9 +87,9 @@ fn a_panic_leaves_no_process(cluster: TestCluster) {
     no_other_daemon(&cluster);
     let panicked = std::panic::catch_unwind(AssertUnwindSafe(move || {
         let _cluster = cluster;
-        panic!("on purpose");
+        panic!("intentional panic");
     }));
-    panicked.expect_err("it panicked");
+    panicked.expect_err("the closure should have panicked");
     assert_eq!(processes(&root), [""; 0]);
 }
 
@@ -102,7 +102,7 @@ fn no_other_daemon(cluster: &TestCluster) {
         .map(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
             let id = words.iter().position(|word| *word == "--id");
-            format!("{} {}", words[1], words[id.expect("an id") + 1])
+            format!("{} {}", words[1], words[id.expect("an --id argument") + 1])
         })
         .collect();
     running.sort();
@@ -122,7 +122,7 @@ fn no_other_daemon(cluster: &TestCluster) {
 /// peers and votes again, after which another JournalNode can fail.
 fn a_wiped_journalnode_votes_again(cluster: &TestCluster, load: &Load<'_>) {
     cluster.kill_node("jn3");
-    std::fs::rename(cluster.data("jn3"), cluster.local("lost")).expect("its directory");
+    std::fs::rename(cluster.data("jn3"), cluster.local("lost")).expect("the directory is moved");
     cluster.start_node("jn3");
     let stats = |id: &str| cluster.debug(&["jn-stats", "--id", id]);
     eventually("the wiped JournalNode votes again", SOON, || {
@@ -134,7 +134,7 @@ fn a_wiped_journalnode_votes_again(cluster: &TestCluster, load: &Load<'_>) {
             .ok_or_else(|| wiped.to_string())
     });
     let first = |stats: serde_json::Value| stats["segments"][0]["first"].clone();
-    eventually("it has the whole journal", SOON, || {
+    eventually("the wiped JournalNode has the whole journal", SOON, || {
         let (wiped, other) = (first(stats("jn3")?), first(stats("jn2")?));
         (wiped == other)
             .then_some(())
@@ -148,7 +148,7 @@ fn a_wiped_journalnode_votes_again(cluster: &TestCluster, load: &Load<'_>) {
 /// Checks that every NameNode has images. The active NameNode does not create any, so its images
 /// must be exact copies of a standby's.
 fn images_reach_all_namenodes(cluster: &TestCluster, active: &str) {
-    eventually("an image of a standby is at the active", SOON, || {
+    eventually("the active NameNode has a standby's image", SOON, || {
         // The load has stopped, so generate an edit to trigger the next checkpoint.
         cluster.dfs(&["-touchz", "/touched"]).ok();
         let all = NAMENODES.map(|id| (id, images(cluster, id)));
@@ -162,7 +162,7 @@ fn images_reach_all_namenodes(cluster: &TestCluster, active: &str) {
         });
         match (everywhere, shared) {
             (true, Some(equal)) => {
-                assert!(equal, "an image with other bytes than where it came from");
+                assert!(equal, "the image differs from the standby's original");
                 Ok(())
             }
             _ => Err(format!("{all:?}")),
@@ -172,10 +172,10 @@ fn images_reach_all_namenodes(cluster: &TestCluster, active: &str) {
 
 /// Flips a bit in the middle of a file.
 fn rot(path: &PathBuf) {
-    let mut bytes = std::fs::read(path).expect("an image");
+    let mut bytes = std::fs::read(path).expect("the image is readable");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
-    std::fs::write(path, bytes).expect("an image");
+    std::fs::write(path, bytes).expect("the image is writable");
 }
 
 /// Checks that a corrupt image is never served to other NameNodes, and that a NameNode starts from
@@ -203,22 +203,25 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     let fetched = cluster.local("fetched");
     let fetch = || {
         if fetched.exists() {
-            std::fs::remove_dir_all(&fetched).expect("a directory");
+            std::fs::remove_dir_all(&fetched).expect("the directory is removed");
         }
-        std::fs::create_dir_all(&fetched).expect("a directory");
+        std::fs::create_dir_all(&fetched).expect("the directory is created");
         cluster.run(&["dfsadmin", "-fetchImage", "fetched"])
     };
     rot(path);
     fetch().ok();
     assert!(fetched.join(older).exists());
-    assert!(!fetched.join(newest).exists(), "a rotten image");
+    assert!(
+        !fetched.join(newest).exists(),
+        "the corrupt image was fetched"
+    );
     // If no intact image is left, nothing is installed and the error explains why.
     rot(&here[older]);
     let refused = fetch();
     assert_ne!(refused.code, 0, "{}", refused.stdout);
     assert!(refused.stderr.contains("image"), "{}", refused.stderr);
-    let left = std::fs::read_dir(&fetched).expect("a directory");
-    assert_eq!(left.count(), 0, "something is left of it");
+    let left = std::fs::read_dir(&fetched).expect("the directory is readable");
+    assert_eq!(left.count(), 0, "the failed fetch left files behind");
     for path in here.values() {
         rot(path);
     }
@@ -233,7 +236,7 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     roles.await_equal_digests(&NAMENODES);
     if own.len() > 1 {
         let txid = name.trim_start_matches("fsimage_").trim_start_matches('0');
-        let logged = format!("image {txid} is passed over");
+        let logged = format!("skipping image {txid}:");
         assert!(cluster.log(&standby[0]).contains(&logged), "{logged}");
     }
 }
@@ -288,9 +291,9 @@ fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
         .stdout(std::process::Stdio::null())
         .stderr(std::process::Stdio::null())
         .spawn()
-        .expect("the stranger");
+        .expect("the foreign NameNode starts");
     let texts = ["CID-other", "two clusters"];
-    eventually("the active says who that is", SOON, || {
+    eventually("the active NameNode logs the foreign cluster", SOON, || {
         let log = cluster.log(&active);
         let all = texts.iter().all(|text| log.contains(text));
         all.then_some(())
@@ -298,7 +301,7 @@ fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
     });
     let refused = cluster.run(&["haadmin", "-failover", &active, stranger]);
     refused.fails(255, &texts);
-    eventually("the DataNode says so", SOON, || {
+    eventually("the DataNode logs the mismatch", SOON, || {
         let log = cluster.log("dn1");
         let logged = log.contains("mismatch: previously connected to");
         logged
@@ -306,8 +309,10 @@ fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
             .ok_or_else(|| log[log.len().saturating_sub(500)..].to_owned())
     });
     cluster.dfs(&["-mkdir", "/undisturbed"]).ok();
-    foreign_process.kill().expect("it runs");
-    foreign_process.wait().expect("it ends");
+    foreign_process
+        .kill()
+        .expect("the foreign NameNode is running");
+    foreign_process.wait().expect("the foreign NameNode exits");
     // The foreign NameNode's directory is also rejected when used with this cluster's
     // configuration.
     let mixed = cluster

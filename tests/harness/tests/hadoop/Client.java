@@ -18,7 +18,7 @@ public class Client {
     }
   }
 
-  /** Runs FsShell for each line of standard input, as one starts slowly. After what it prints comes "exit CODE". */
+  /** Runs each line of standard input as an FsShell command, then prints "exit CODE". Sharing one JVM saves startup time. */
   private static void shell() throws Exception {
     BufferedReader lines = new BufferedReader(new InputStreamReader(System.in));
     for (String line; (line = lines.readLine()) != null; ) {
@@ -40,8 +40,8 @@ public class Client {
     }
   }
 
-  /** Writes files /many/0, /many/1, ... with their number in them, and says so after each. One more file is open meanwhile and
-      gets every number, flushed. */
+  /** Writes the files /many/0, /many/1, ..., each containing its own number, and prints the number after each one. Every
+      number is also written and flushed to /all, which stays open throughout. */
   private static void write(int count) throws Exception {
     FileSystem files = FileSystem.get(new Configuration());
     files.mkdirs(new Path("/many"));

@@ -97,7 +97,7 @@ public class MiniDFSCluster implements AutoCloseable {
       return this;
     }
 
-    /** Tests name a port to restart the NameNode where their clients expect it. */
+    /** Tests specify a port so that the NameNode restarts where their clients expect it. */
     public Builder nameNodePort(int port) {
       keepPorts = port != 0;
       return this;
@@ -140,7 +140,7 @@ public class MiniDFSCluster implements AutoCloseable {
     }
   }
 
-  /** Tests that fail often leak their cluster. Beyond this many, the stand-in shuts one down. */
+  /** Failing tests often leak their cluster. Above this many open clusters, the stand-in shuts one down. */
   private static final int MAX_OPEN = 4;
   private static final long STARTUP_SECONDS = 60;
   private static final List<MiniDFSCluster> OPEN = new CopyOnWriteArrayList<>();
@@ -162,7 +162,7 @@ public class MiniDFSCluster implements AutoCloseable {
       UserGroupInformation.createRemoteUser(UserGroupInformation.getCurrentUser().getShortUserName());
   private final ServerStubs stubs = new ServerStubs(this);
   private final Configuration conf;
-  /** Everything that the test asked for, to decide whether the next test can have this cluster. */
+  /** Everything that the test requested, used to decide whether the next test can reuse this cluster. */
   private final List<Object> request;
   private final int port;
   private final int httpPort;
@@ -185,7 +185,7 @@ public class MiniDFSCluster implements AutoCloseable {
     Map<String, String> settings = settings();
     request = List.of(settings, builder.numDataNodes, Arrays.toString(builder.racks));
     if (OPEN.size() >= MAX_OPEN) {
-      // The first one may belong to the whole class.
+      // The first cluster may be shared by the whole test class.
       OPEN.get(1).shutdown();
     }
     hadal = obtainCluster(builder, settings);
@@ -283,7 +283,7 @@ public class MiniDFSCluster implements AutoCloseable {
       sleep(40);
     }
     reusable = false;
-    throw new IOException("gave up waiting for " + what, lastError);
+    throw new IOException("timed out waiting for " + what, lastError);
   }
 
   private static void sleep(long millis) throws InterruptedIOException {
@@ -462,7 +462,7 @@ public class MiniDFSCluster implements AutoCloseable {
     }
   }
 
-  /** A DataNode always keeps its port. Like Hadoop's, it is listening when this returns. */
+  /** A DataNode always keeps its port. As in Hadoop, it is listening by the time this method returns. */
   public boolean restartDataNode(DataNodeProperties dataNode) throws IOException {
     if (dataNode == null) {
       return false;
@@ -571,7 +571,7 @@ public class MiniDFSCluster implements AutoCloseable {
     }
   }
 
-  /** Hadoop's next cluster has a new port, so tests never expect to find this one's clients cached. */
+  /** In Hadoop, each cluster gets a new port, so tests never expect cached clients from an earlier one. */
   private void evictCachedClients() {
     Object renewers = readField(LeaseRenewer.class.getName() + "$Factory", null, "INSTANCE");
     synchronized (renewers) {

@@ -42,7 +42,7 @@ import org.objenesis.ObjenesisHelper;
 import suites.Hints.ServerInternals;
 
 /**
- * Stubs for the server objects that tests get from MiniDFSCluster. They answer what a client can
+ * Stubs for the server objects that tests get from MiniDFSCluster. They provide whatever a client can
  * learn over RPC or JMX. Every other method throws {@link ServerInternals}.
  */
 final class ServerStubs {
@@ -55,7 +55,7 @@ final class ServerStubs {
     this.cluster = cluster;
   }
 
-  /** In Hadoop these are direct calls. Here, the ones that ClientProtocol has go over the wire. */
+  /** In Hadoop these are direct calls. Here, the methods that are part of ClientProtocol use RPC. */
   NamenodeProtocols rpcServer() {
     Class<?>[] interfaces = {NamenodeProtocols.class};
     return (NamenodeProtocols) Proxy.newProxyInstance(getClass().getClassLoader(), interfaces, (self, method, args) -> {
