@@ -123,12 +123,6 @@ pub(crate) fn block_of(number: u64) -> Block {
     }
 }
 
-/// Returns the path of file `number` in the namespace created by [`build`].
-pub(crate) fn path_of(number: usize) -> String {
-    let directory = number / FILES_PER_DIR;
-    format!("/directory-{directory:06}/part-{number:08}")
-}
-
 /// Builds a namespace by replaying edits. It consists of directories of closed, single-block files.
 pub(crate) fn build(files: usize) -> Namesystem {
     let mut namesystem =

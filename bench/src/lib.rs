@@ -50,5 +50,3 @@ pub mod settings;
 pub mod small_files;
 pub mod standby;
 pub mod stats;
-pub mod tokens;
-pub mod watching;

@@ -9,7 +9,7 @@ use hadal_bench::settings::{Settings, normalize, parse_bytes};
 use hadal_bench::{
     background, balancer, block_report, compare, cores, curves, disk, edits, endurance, failover,
     fairness, flush, goals, hdfs, image, memory, namespace, network, pipeline, plot, quic,
-    recovery, restart, small_files, standby, tokens, watching,
+    recovery, restart, small_files, standby,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -76,10 +76,6 @@ enum Benchmark {
     Background,
     /// Work per CPU second of a daemon's busiest thread, with 1, 2 and 4 shards.
     Cores,
-    /// Cost of signing and verifying block tokens.
-    Tokens,
-    /// Per-call overhead of metrics and the audit log.
-    Watching,
 }
 
 #[derive(Subcommand)]
@@ -248,13 +244,11 @@ fn measure(question: Benchmark, settings: &Settings) -> Result<BenchmarkResult> 
         Benchmark::Balancer => balancer::run(settings),
         Benchmark::Background => background::run(settings),
         Benchmark::Cores => cores::run(settings),
-        Benchmark::Tokens => tokens::run(settings),
-        Benchmark::Watching => watching::run(settings),
     }
 }
 
 /// The benchmarks that `all` runs, starting with the hardware limits.
-const ALL: [Benchmark; 21] = [
+const ALL: [Benchmark; 19] = [
     Benchmark::Disk,
     Benchmark::Quic,
     Benchmark::Edits,
@@ -274,8 +268,6 @@ const ALL: [Benchmark; 21] = [
     Benchmark::Balancer,
     Benchmark::Background,
     Benchmark::Cores,
-    Benchmark::Tokens,
-    Benchmark::Watching,
 ];
 
 /// Prints a description of the hardware and software.

@@ -60,10 +60,6 @@ impl Trace {
         crate::rng::scramble(self.hash ^ self.events)
     }
 
-    pub(crate) fn events(&self) -> u64 {
-        self.events
-    }
-
     pub(crate) fn log_to(&mut self, log: Option<Box<dyn Write>>) {
         if let Some(mut old) = std::mem::replace(&mut self.log, log) {
             let _ = old.flush();

@@ -241,12 +241,6 @@ impl Handle {
         self.shared.trace.borrow().hash()
     }
 
-    /// Returns the number of events in the trace.
-    #[must_use]
-    pub fn trace_events(&self) -> u64 {
-        self.shared.trace.borrow().events()
-    }
-
     /// Returns the total number of task polls.
     #[must_use]
     pub fn polls(&self) -> u64 {

@@ -365,7 +365,7 @@ impl BlockManager {
             self.stamp = self.stamp.max(block.generation_stamp);
         }
         self.with(id, |partition, view, out| {
-            partition.apply(txid, command, view, out);
+            partition.apply(command, view, out);
         });
         self.check_safe_mode();
     }

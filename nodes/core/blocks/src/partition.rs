@@ -1,7 +1,7 @@
 //! One of the block map's 256 partitions. It consists of a main table, plus side tables for data
 //! that few blocks need.
 //!
-//! Edits reach a partition as [`PartitionCommand`]s tagged with a txid. The partition reads the
+//! Edits reach a partition as [`PartitionCommand`]s. The partition reads the
 //! rest of the block manager through a [`View`] and requests actions through [`Effect`]s.
 //! Partitions therefore share no state and could run on separate shards.
 
@@ -17,7 +17,7 @@ use crate::under_construction::{ObsoleteReplicas, Open};
 use crate::view::{Effect, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use hadal_types::{Block, BlockId, BlockState, DigestKey, InodeId, ReplicaState, TxId, mix};
+use hadal_types::{Block, BlockId, BlockState, DigestKey, InodeId, ReplicaState, mix};
 use smallvec::SmallVec;
 
 /// An edit's effect on one block.
@@ -180,8 +180,6 @@ pub(crate) struct Partition {
     /// The balancer's hint about which DataNode's replica to delete first. Set only while a report
     /// is being handled.
     pub(crate) hint: Option<u32>,
-    /// The txid of the last command.
-    pub(crate) watermark: TxId,
 }
 
 impl Partition {
@@ -201,7 +199,6 @@ impl Partition {
             pending: BTreeMap::new(),
             failed: BTreeMap::new(),
             hint: None,
-            watermark: TxId(0),
         }
     }
 
@@ -247,12 +244,10 @@ impl Partition {
     /// Applies one command from an edit, then replays the reports that were waiting for it.
     pub(crate) fn apply(
         &mut self,
-        txid: TxId,
         command: PartitionCommand,
         view: &View<'_>,
         out: &mut Vec<Effect>,
     ) {
-        self.watermark = self.watermark.max(txid);
         let key = mix(command.id());
         match command {
             PartitionCommand::Allocate {

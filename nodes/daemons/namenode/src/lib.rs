@@ -44,7 +44,6 @@ mod setup;
 mod start;
 
 pub use audit::{AuditLog, AuditText};
-pub use calls::latency::CallTimes;
 pub use calls::log::CallLog;
 pub use calls::log::CallNotes;
 pub use calls::log::ClientPeer;

@@ -224,16 +224,4 @@ impl SimDisk {
         content.read(0, &mut bytes);
         Some(bytes)
     }
-
-    /// Returns a file's bytes as they would be after a power failure that loses all unsynced
-    /// changes, or `None` if the name is not durable. Intended for checkers that run after every
-    /// step.
-    #[must_use]
-    pub fn peek_durable(&self, path: &Path) -> Option<Vec<u8>> {
-        let state = self.cell.state.borrow();
-        let Some(Entry::File(inode)) = state.names.get_durable(&clean(path)) else {
-            return None;
-        };
-        Some(state.inodes.get(&inode)?.durable.bytes())
-    }
 }

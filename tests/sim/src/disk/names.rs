@@ -152,11 +152,6 @@ impl Names {
         self.version
     }
 
-    /// Returns the entry stored on the medium for `path`.
-    pub(crate) fn get_durable(&self, path: &Path) -> Option<Entry> {
-        self.durable.get(text(path)).copied()
-    }
-
     /// Creates a directory whose name is immediately durable, as `create_dir_all` guarantees.
     pub(crate) fn create_dir_durably(&mut self, path: &Path) {
         self.change(vec![(path.to_path_buf(), Some(Entry::Dir))]);

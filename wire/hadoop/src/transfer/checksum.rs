@@ -64,12 +64,6 @@ impl DataChecksum {
         self.chunk
     }
 
-    /// Whether this is CRC32C, the algorithm that Hadal uses on disk.
-    #[must_use]
-    pub fn is_crc32c(self) -> bool {
-        self.kind == ChecksumTypeProto::ChecksumCrc32c
-    }
-
     /// Converts to the representation that is stored with a replica.
     #[must_use]
     pub const fn writer_crc(self) -> WriterCrc {

@@ -2,9 +2,7 @@
 //! `/system/balancer.id` open.
 
 use anyhow::Result;
-use hadal_client::{
-    AppendOptions, ClientError, CreateOptions, Dfs, DfsOutputStream, FaultClass, TokioRuntime,
-};
+use hadal_client::{AppendOptions, CreateOptions, Dfs, DfsOutputStream, FaultClass, TokioRuntime};
 
 /// Path of the lock file.
 const PATH: &str = "/system/balancer.id";
@@ -18,10 +16,6 @@ pub(super) struct Lock {
     file: DfsOutputStream<TokioRuntime>,
 }
 
-fn class(error: &ClientError) -> Option<FaultClass> {
-    error.class()
-}
-
 impl Lock {
     /// Acquires the lock, or returns `None` if another balancer holds it. A killed balancer's lock
     /// becomes available once its lease passes the soft limit.
@@ -32,11 +26,11 @@ impl Lock {
                     left.close().await?;
                     dfs.delete(PATH, false).await?;
                 }
-                Err(error) if class(&error) == Some(FaultClass::AlreadyBeingCreated) => {
+                Err(error) if error.class() == Some(FaultClass::AlreadyBeingCreated) => {
                     return Ok(None);
                 }
                 // The other balancer has just exited.
-                Err(error) if class(&error) == Some(FaultClass::NotFound) => {}
+                Err(error) if error.class() == Some(FaultClass::NotFound) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -47,7 +41,7 @@ impl Lock {
             })),
             Err(error)
                 if matches!(
-                    class(&error),
+                    error.class(),
                     Some(FaultClass::AlreadyBeingCreated | FaultClass::AlreadyExists)
                 ) =>
             {

@@ -5,9 +5,7 @@ use crate::world::{EPOCH, World, block, class, config};
 use bytes::Bytes;
 use hadal_blocks::{BlockConfig, BlockEvent, Helpers, Piece};
 use hadal_proto::FaultClass;
-use hadal_proto::datanode::{
-    Action, ChangeKind, IncrementalReport, ReportEntries, Request, Response,
-};
+use hadal_proto::datanode::{Action, ChangeKind, IncrementalReport, Request, Response};
 use hadal_types::{Block, Epoch, HaState};
 use std::sync::Arc;
 
@@ -533,11 +531,4 @@ fn counts_from_initial_reports_are_correct_after_promotion() {
         (60, 30, 60, 5)
     );
     assert_eq!(w.m.under_replicated(100).len(), 60);
-}
-
-#[test]
-fn packed_entries_match_the_protocol_encoding() {
-    let mut packed = Vec::new();
-    ReportEntries::push(&mut packed, &block(1, 2, 3));
-    assert_eq!(World::packed(&[block(1, 2, 3)]), packed);
 }

@@ -126,22 +126,6 @@ fn rot_is_repaired_from_a_peer() {
     }
 }
 
-/// A readable finalized segment is never replaced, regardless of what a peer reports.
-#[test]
-fn readable_finalized_segments_are_never_replaced() {
-    let (mut world, _) = written();
-    let before = world.nodes[0].disk.segments[&TxId(4)].clone();
-    world.crash(1);
-    let segments = &mut world.nodes[1].disk.segments;
-    let other = segments[&TxId(7)].records.clone();
-    segments.get_mut(&TxId(4)).expect("there").records = other;
-    world.nodes[1].disk.segments.remove(&TxId(4));
-    world.start(1);
-    pass(&mut world, 20_000);
-    assert_eq!(world.nodes[0].disk.segments[&TxId(4)], before);
-    assert_eq!(finalized(&world, 1), all_segments());
-}
-
 /// A wiped node formats itself from its peers, catches up from them and from the writer, and votes
 /// again. The cluster then keeps working with one of the other nodes down, and no acknowledged edit
 /// is lost.

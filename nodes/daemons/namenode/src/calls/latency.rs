@@ -14,7 +14,7 @@ struct Times {
 /// The latencies of all calls answered since startup, indexed by request tag. Threads can record
 /// calls without blocking each other.
 #[derive(Debug)]
-pub struct CallTimes(Vec<Times>);
+pub(crate) struct CallTimes(Vec<Times>);
 
 impl Default for CallTimes {
     fn default() -> Self {
@@ -24,7 +24,7 @@ impl Default for CallTimes {
 
 impl CallTimes {
     /// Records a call with the given wire tag.
-    pub fn answered(&self, tag: u8, began: Tick, now: Tick) {
+    pub(crate) fn answered(&self, tag: u8, began: Tick, now: Tick) {
         let us = now.0.saturating_sub(began.0) / 1_000;
         let times = &self.0[usize::from(tag)];
         times.total_us.fetch_add(us, Ordering::Relaxed);
