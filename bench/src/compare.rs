@@ -60,8 +60,8 @@ pub fn pairs<'a>(first: &'a Document, second: &'a Document) -> Vec<Pair<'a>> {
 }
 
 fn rows(document: &Document) -> impl Iterator<Item = (&str, &Row)> {
-    let questions = document.questions.iter();
-    questions.flat_map(|benchmark| {
+    let benchmarks = document.benchmarks.iter();
+    benchmarks.flat_map(|benchmark| {
         benchmark
             .rows
             .iter()
@@ -159,7 +159,7 @@ mod tests {
     fn rows_with_different_loads_are_not_paired() {
         let a = document(vec![row("mkdirs", &[10.0], Better::Higher)]);
         let mut b = a.clone();
-        b.questions[0].rows[0].load = "1 caller".into();
+        b.benchmarks[0].rows[0].load = "1 caller".into();
         assert!(pairs(&a, &b).iter().all(|pair| pair.gain().is_none()));
     }
 

@@ -189,7 +189,7 @@ impl Samples {
         }
     }
 
-    fn question(&self) -> Result<BenchmarkResult> {
+    fn benchmark(&self) -> Result<BenchmarkResult> {
         let (mut rows, mut notes) = (Vec::new(), Vec::new());
         for (&(work, clients, shards), samples) in &self.0 {
             let (samples, with_one) = (&samples[1..], &self.0[&(work, clients, 1)][1..]);
@@ -276,11 +276,11 @@ fn measure(settings: &Settings) -> Result<BenchmarkResult> {
         eprintln!("hadal-bench: cores: block reports, shards: {shards}");
         samples.add(REPORTERS, shards, reports(&cluster, settings)?);
     }
-    samples.question().map(|mut question| {
-        question.notes.push(crate::cluster::datagrams(
+    samples.benchmark().map(|mut benchmark| {
+        benchmark.notes.push(crate::cluster::datagrams(
             settings.datagram_bytes().unwrap_or(0),
         ));
-        question
+        benchmark
     })
 }
 

@@ -185,7 +185,7 @@ fn size_of(row: &Row) -> Option<f64> {
 
 fn series(document: &Document, curve: &Curve) -> Vec<Series> {
     let benchmark = document
-        .questions
+        .benchmarks
         .iter()
         .find(|it| it.name == curve.benchmark);
     let rows = benchmark.map_or(&[][..], |benchmark| &benchmark.rows);
@@ -232,7 +232,7 @@ pub fn save(document: &Document, out: &Path, model: &Path) -> Result<()> {
         )?;
     }
     page.push_str("\n## Tables\n");
-    for benchmark in &document.questions {
+    for benchmark in &document.benchmarks {
         write!(page, "\n```\n{}```\n", benchmark.table())?;
     }
     let path = out.join("README.md");
@@ -275,7 +275,7 @@ const REPORT_PERIOD: f64 = 6.0 * 3_600.0;
 /// totals.
 fn figures(document: &Document) -> String {
     let largest = |benchmark: &str, figure: &str| -> Option<&Row> {
-        let benchmark = document.questions.iter().find(|it| it.name == benchmark)?;
+        let benchmark = document.benchmarks.iter().find(|it| it.name == benchmark)?;
         let rows = benchmark.rows.iter().filter(|row| row.figure == figure);
         rows.max_by(|a, b| {
             size_of(a)
@@ -427,7 +427,7 @@ mod tests {
         };
         let mut blocks = settings.clone();
         blocks.blocks = vec![200, 2_000];
-        let questions = vec![
+        let benchmarks = vec![
             block_report::run(&blocks).unwrap(),
             image::run(&settings).unwrap(),
             restart::run(&settings).unwrap(),
@@ -436,7 +436,7 @@ mod tests {
             version: DOCUMENT_VERSION,
             environment: Environment::read(Path::new("/")),
             command: "curves".into(),
-            questions,
+            benchmarks,
         };
         let dir = tempfile::tempdir().unwrap();
         let (out, model) = (dir.path().join("results"), dir.path().join("SCALE.md"));

@@ -20,6 +20,9 @@ const LOCK: &str = include_str!("../../Cargo.lock");
 /// The machine and build that produced a result.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Environment {
+    /// The date of the run, in UTC.
+    #[serde(default)]
+    pub date: String,
     /// Kernel release.
     pub kernel: String,
     /// The number of CPUs available to this process.
@@ -38,7 +41,7 @@ pub struct Environment {
     /// Compiler version.
     pub rustc: String,
     /// Whether this is an optimized build.
-    pub optimised: bool,
+    pub optimized: bool,
     /// Versions of the libraries that affect the results.
     pub libraries: BTreeMap<String, String>,
 }
@@ -56,6 +59,7 @@ impl Environment {
             .and_then(|value| value.split(' ').next()?.parse::<u64>().ok());
         let uname = nix::sys::utsname::uname();
         Self {
+            date: chrono::Utc::now().date_naive().to_string(),
             kernel: uname.map_or_else(
                 |_| "unknown".into(),
                 |name| name.release().to_string_lossy().into_owned(),
@@ -73,7 +77,7 @@ impl Environment {
                 .trim()
                 .to_owned(),
             rustc: env!("HADAL_BENCH_RUSTC").into(),
-            optimised: !cfg!(debug_assertions),
+            optimized: !cfg!(debug_assertions),
             libraries: LIBRARIES
                 .iter()
                 .filter_map(|name| Some(((*name).to_owned(), locked(LOCK, name)?)))
@@ -90,7 +94,8 @@ impl Environment {
             .map(|(name, version)| format!("{name} {version}"))
             .collect();
         format!(
-            "Linux {}, {} cores ({}), {} MiB, {}, load {}; hadal {}{}, {}, {}",
+            "{}, Linux {}, {} cores ({}), {} MiB, {}, load {}; hadal {}{}, {}, {}",
+            self.date,
             self.kernel,
             self.cores,
             self.processor,
@@ -98,7 +103,7 @@ impl Environment {
             self.filesystem,
             self.load_average,
             self.hadal,
-            if self.optimised { "" } else { " UNOPTIMISED" },
+            if self.optimized { "" } else { " UNOPTIMIZED" },
             self.rustc,
             libraries.join(", "),
         )

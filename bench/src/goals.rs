@@ -48,14 +48,14 @@ pub fn measure(settings: &Settings) -> Vec<BenchmarkResult> {
         all.extend([image::run(&sized), restart::run(&sized)]);
     }
     all.extend([memory::run(&memory), failover::run(&kills)]);
-    let mut questions = Vec::new();
+    let mut benchmarks = Vec::new();
     for result in all {
         match result {
-            Ok(benchmark) => questions.push(benchmark),
+            Ok(benchmark) => benchmarks.push(benchmark),
             Err(error) => eprintln!("hadal-bench: {error:#}"),
         }
     }
-    questions
+    benchmarks
 }
 
 /// Which value to compare with the goal.
@@ -148,8 +148,8 @@ const GOALS: [Goal; 34] = [
     goal("memory per file, resident", ("memory", &["resident"], &[]), Median, (Lower, 110.0, "B/file")),
     goal("failover, killed: p50", ("failover", &["kill: first write"], &[]), Median, (Lower, 1000.0, "ms")),
     goal("- worst", ("failover", &["kill: first write"], &[]), Worst, (Lower, 2000.0, "ms")),
-    goal("planned failover, 16 callers: gap", ("failover", &["order: gap"], &[]), Median, (Lower, 100.0, "ms")),
-    goal("- worst", ("failover", &["order: gap"], &[]), Worst, (Lower, 100.0, "ms")),
+    goal("planned failover, 16 callers: gap", ("failover", &["planned: gap"], &[]), Median, (Lower, 100.0, "ms")),
+    goal("- worst", ("failover", &["planned: gap"], &[]), Worst, (Lower, 100.0, "ms")),
     goal("start to serving, 1 M, digests", ("restart", &["start to serving, digests"], MILLION), Median, (Lower, 1.0, "s")),
     goal("start to serving, 5 M, digests", ("restart", &["start to serving, digests"], FIVE), Median, (Lower, 2.0, "s")),
     goal("- bytes of reports, digests", ("restart", &["bytes of reports, digests"], FIVE), Median, (Lower, 30_720.0, "B")),
@@ -158,7 +158,7 @@ const GOALS: [Goal; 34] = [
 impl Goal {
     fn value(&self, document: &Document) -> Option<f64> {
         let rows: Vec<&Row> = document
-            .questions
+            .benchmarks
             .iter()
             .filter(|benchmark| benchmark.name == self.benchmark)
             .flat_map(|benchmark| &benchmark.rows)
@@ -247,7 +247,7 @@ pub fn save(document: &Document, out: &Path) -> Result<()> {
         table(document)
     );
     page.push_str("\n## Tables\n");
-    for benchmark in &document.questions {
+    for benchmark in &document.benchmarks {
         page.push_str(&format!("\n```\n{}```\n", benchmark.table()));
     }
     let path = out.join("goals.md");
@@ -290,7 +290,7 @@ mod tests {
         let mut rows = vec![row("tree", &[60.0, 60.0, 60.0], Better::Lower)];
         let named = |rows: &[Row]| {
             let mut measured = document(rows.to_vec());
-            measured.questions[0].name = "memory".into();
+            measured.benchmarks[0].name = "memory".into();
             measured
         };
         assert_eq!(goal.value(&named(&rows)), None);

@@ -18,7 +18,7 @@ pub fn draw(document: &Document) -> svg::Document {
     let mut chart = svg::Document::new();
     let mut y = HEAD;
     chart = chart.add(text(10.0, y - 14.0, 11.0, &document.environment.line()));
-    for benchmark in &document.questions {
+    for benchmark in &document.benchmarks {
         chart = chart.add(text(10.0, y + 16.0, 16.0, &benchmark.name));
         y += HEAD;
         for row in &benchmark.rows {

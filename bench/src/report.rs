@@ -120,7 +120,7 @@ pub struct Document {
     /// The command line.
     pub command: String,
     /// One result per benchmark.
-    pub questions: Vec<BenchmarkResult>,
+    pub benchmarks: Vec<BenchmarkResult>,
 }
 
 impl Document {
@@ -255,7 +255,7 @@ pub(crate) mod tests {
             version: DOCUMENT_VERSION,
             environment: Environment::default(),
             command: "namespace".into(),
-            questions: vec![BenchmarkResult {
+            benchmarks: vec![BenchmarkResult {
                 name: "namespace".into(),
                 notes: vec!["a note".into()],
                 rows,
@@ -321,7 +321,7 @@ pub(crate) mod tests {
     #[test]
     fn table_includes_every_row_and_note() {
         let result = document(vec![row("mkdirs", &[1.0, 2.0, 3.0], Better::Higher)])
-            .questions
+            .benchmarks
             .remove(0);
         let text = result.table();
         for wanted in [

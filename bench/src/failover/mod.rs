@@ -106,8 +106,8 @@ fn report_graceful(result: &mut BenchmarkResult, timings: &Timings, files: usize
         worst(&timings.first)
     ));
     for (figure, runs) in [
-        ("order: gap", &timings.first),
-        ("order: longest call", &timings.longest),
+        ("planned: gap", &timings.first),
+        ("planned: longest call", &timings.longest),
     ] {
         result.rows.push(row(figure, files, runs)?);
     }
