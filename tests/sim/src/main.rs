@@ -4,7 +4,7 @@ mod nightly;
 
 use clap::Parser;
 use nightly::Nightly;
-use sim::figures::{Record, record, sum_up};
+use sim::figures::{Record, record};
 use sim::runner::{Failure, is_full, short, sweep};
 use sim::scenario::{Run, Scenario, find, registry, run_caught};
 use std::fs::File;
@@ -42,12 +42,9 @@ struct Options {
     /// List the scenarios and the bugs that can be planted in each.
     #[arg(long)]
     list: bool,
-    /// Record the run in tests/FIGURES.md and update the totals in README.md.
+    /// Record the run in tests/FIGURES.md.
     #[arg(long)]
     record: bool,
-    /// Recompute the totals in README.md from tests/FIGURES.md without running any seeds.
-    #[arg(long, conflicts_with_all = ["planted", "trace", "scenario", "hashes", "record", "nightly"])]
-    figures: bool,
     /// Run and record the nightly suite: the determinism check, every planted bug, duels and QUIC,
     /// followed by full-cluster seeds (0..50000) until two hours have passed.
     #[arg(long, conflicts_with_all = ["planted", "trace", "scenario", "hashes"])]
@@ -115,15 +112,6 @@ fn main() -> ExitCode {
     if options.list {
         list();
         return ExitCode::SUCCESS;
-    }
-    if options.figures {
-        return match sum_up() {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => {
-                eprintln!("README.md was not updated: {error}");
-                ExitCode::FAILURE
-            }
-        };
     }
     if options.nightly {
         let night = Nightly {
