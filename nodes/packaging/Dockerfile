@@ -5,10 +5,10 @@
 FROM docker.io/library/rust:1.95-slim-trixie AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package hadal
+RUN cargo build --profile dist --locked --package hadal && strip --strip-debug target/dist/hadal
 
 FROM docker.io/library/debian:trixie-slim
-COPY --from=build /source/target/release/hadal /usr/bin/hadal
+COPY --from=build /source/target/dist/hadal /usr/bin/hadal
 RUN useradd --uid 10001 --no-create-home --home-dir /var/lib/hadal hadal \
  && install -d -o hadal -g hadal -m 750 /var/lib/hadal /var/log/hadal
 # Use a numeric UID so that Kubernetes can verify that the user is not root.
