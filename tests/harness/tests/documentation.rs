@@ -1,4 +1,4 @@
-//! Checks that everything referenced by the documentation and by comments actually exists.
+//! Checks the documentation against the code: its links, its file names and its module layers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -214,4 +214,61 @@ fn examples_in_comments_are_run() {
             );
         }
     }
+}
+
+/// Returns the top-level modules that `code` names in `crate::` paths.
+fn imported_modules(code: &str) -> Vec<&str> {
+    let is_in_name = |letter: char| letter.is_alphanumeric() || letter == '_';
+    let paths = code.split("crate::").skip(1).flat_map(|rest| {
+        let group = rest.strip_prefix('{').and_then(|it| it.split(';').next());
+        group.map_or(vec![rest], |group| group.split(',').collect())
+    });
+    paths
+        .filter_map(|path| path.trim_start().split(|it| !is_in_name(it)).next())
+        .collect()
+}
+
+/// The large crates list their modules from the top layer to the bottom. Imports that only run
+/// downward cannot form a cycle.
+#[test]
+fn modules_import_only_the_layers_below_them() {
+    let sources = files(&["rs"]);
+    let mut upward = Vec::new();
+    for name in [
+        "engine/store/replica",
+        "nodes/cli",
+        "nodes/daemons/datanode",
+        "nodes/daemons/namenode",
+    ] {
+        let src = root().join(name).join("src");
+        let lib = std::fs::read_to_string(src.join("lib.rs")).expect("read the crate root");
+        let layers: Vec<&str> = lib
+            .lines()
+            .filter_map(|line| line.strip_prefix("//! * `")?.split('`').next())
+            .collect();
+        let depth_of = |module: &str| layers.iter().position(|layer| *layer == module);
+        for (path, text) in &sources {
+            let Some(top) = path.strip_prefix(&src).ok().and_then(|it| it.iter().next()) else {
+                continue;
+            };
+            let module = top.to_str().expect("a UTF-8 name").trim_end_matches(".rs");
+            let is_test_only = lib.contains(&format!("#[cfg(test)]\nmod {module};"));
+            if is_test_only || ["lib", "main"].contains(&module) || path.ends_with("tests.rs") {
+                continue;
+            }
+            let depth = depth_of(module)
+                .unwrap_or_else(|| panic!("{name}/src/lib.rs does not list `{module}`"));
+            let code: String = text
+                .lines()
+                .take_while(|line| *line != "mod tests {")
+                .filter(|line| !line.trim_start().starts_with("//"))
+                .collect();
+            for import in imported_modules(&code) {
+                if depth_of(import).is_some_and(|other| other < depth) {
+                    upward.push(format!("{} imports `{import}`", path.display()));
+                }
+            }
+        }
+    }
+    assert!(upward.is_empty(), "{}", upward.join("\n"));
 }
