@@ -145,6 +145,15 @@ fn handbook_matches_client_library_example() {
     }
 }
 
+#[test]
+fn readme_matches_client_library_example() {
+    let example = read("../../wire/client/examples/hello.rs").replace("\n    ", "\n");
+    let (blocks, _) = split(&read("../../README.md"));
+    let mut shown = blocks.iter().filter(|(language, _)| language == "rust");
+    let (_, code) = shown.next().expect("the README shows the client library");
+    assert!(example.contains(&**code), "not in the example:\n{code}");
+}
+
 /// The example configurations for a three-host cluster are consistent, and the handbook shows the
 /// first one.
 #[test]
