@@ -79,12 +79,12 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         };
         let mut cluster = Cluster::open_shape(settings, shape)?;
         let measured = runtime.block_on(measure_all(&mut cluster, settings, files))?;
-        for (beside, measured) in measured {
+        for (activity, measured) in measured {
             for (what, runs) in [
                 ("small files", &measured.writes),
                 ("mkdirs", &measured.calls),
             ] {
-                let load = format!("{beside}, {limit}");
+                let load = format!("{activity}, {limit}");
                 let unit = ("ms", Better::Lower);
                 rows.push(Row::new(format!("p99 of {what}"), load, unit, "", runs)?);
             }

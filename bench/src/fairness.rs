@@ -100,7 +100,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
                 let delete = start_delete(&cluster, run)?;
                 (HeavyUser::start(&cluster, run)?, delete)
             };
-            let base = format!("{QUIET}/{run}-beside");
+            let base = format!("{QUIET}/{run}-loaded");
             // The run covers the permission check and the start of the removal.
             let deleted = async {
                 let deleted = tokio::time::timeout(DELETE_TIMEOUT, delete).await;

@@ -261,7 +261,7 @@ async fn checkpoint_impact(
         checkpoint_impact.device_alone.push(one_run.device);
         phases.ended("alone");
         reconfigure(&standby, &FREQUENT_CHECKPOINTS)?;
-        let checkpointing = format!("{ROOT}/beside-{run}");
+        let checkpointing = format!("{ROOT}/checkpointing-{run}");
         let one_run = measure_run(cluster, admin, settings, &checkpointing, rate, true).await?;
         checkpoint_impact.checkpointing.push(one_run.calls);
         checkpoint_impact.device_checkpointing.push(one_run.device);

@@ -29,22 +29,22 @@ fn bytes_per_file_are_bounded_and_reported_accurately() {
     let namesystem = grown(FILES).unwrap();
     let grown = (allocated() - before) / FILES as f64;
     let counted = namesystem.memory_estimate().tree_bytes + namesystem.blocks().map_bytes();
-    let told = counted as f64 / FILES as f64;
-    eprintln!("grown: {grown:.1} B/file, {told:.1} told");
+    let reported = counted as f64 / FILES as f64;
+    eprintln!("grown: {grown:.1} B/file, {reported:.1} reported");
     assert!(grown <= GROWN_MAX, "{grown:.1} B/file");
     assert!(
-        (told / grown - 1.0).abs() < 0.1,
-        "{told:.1} reported, {grown:.1} allocated"
+        (reported / grown - 1.0).abs() < 0.1,
+        "{reported:.1} reported, {grown:.1} allocated"
     );
 
     let namesystem = reloaded(namesystem, FILES).unwrap();
     let loaded = (allocated() - before) / FILES as f64;
     let counted = namesystem.memory_estimate().tree_bytes + namesystem.blocks().map_bytes();
-    let told = counted as f64 / FILES as f64;
-    eprintln!("loaded: {loaded:.1} B/file, {told:.1} told");
+    let reported = counted as f64 / FILES as f64;
+    eprintln!("loaded: {loaded:.1} B/file, {reported:.1} reported");
     assert!(loaded <= LOADED_MAX, "{loaded:.1} B/file");
     assert!(
-        (told / loaded - 1.0).abs() < 0.05,
-        "{told:.1} reported, {loaded:.1} allocated"
+        (reported / loaded - 1.0).abs() < 0.05,
+        "{reported:.1} reported, {loaded:.1} allocated"
     );
 }

@@ -23,9 +23,9 @@ struct Progress {
 
 /// Writes two segments with small and large appends that grow the files, and finalizes them. Then
 /// purges one, which becomes the spare, and starts a third segment from that spare.
-async fn workload(disk: &MemDisk, told: &Cell<Progress>) -> Result<(), JournalError> {
+async fn workload(disk: &MemDisk, progress: &Cell<Progress>) -> Result<(), JournalError> {
     let journal = try_open(disk, 0).await?;
-    let result = write(&journal, told).await;
+    let result = write(&journal, progress).await;
     if result.is_err() {
         let operations = disk.operations();
         let again = start(&journal, 9, 900).await.err();
@@ -51,11 +51,11 @@ async fn workload(disk: &MemDisk, told: &Cell<Progress>) -> Result<(), JournalEr
     result
 }
 
-async fn write(journal: &MemJournal, told: &Cell<Progress>) -> Result<(), JournalError> {
+async fn write(journal: &MemJournal, progress: &Cell<Progress>) -> Result<(), JournalError> {
     let note = |change: &dyn Fn(&mut Progress)| {
-        let mut now = told.get();
+        let mut now = progress.get();
         change(&mut now);
-        told.set(now);
+        progress.set(now);
     };
     for (first, batches) in [
         (1, &[(1, 1), (2, 4), (5, 60)][..]),
@@ -63,14 +63,14 @@ async fn write(journal: &MemJournal, told: &Cell<Progress>) -> Result<(), Journa
         (71, &[(71, 71)]),
     ] {
         start(journal, 1, first).await?;
-        note(&|told| told.started = first);
+        note(&|progress| progress.started = first);
         for &(from, to) in batches {
-            note(&|told| told.submitted = to);
+            note(&|progress| progress.submitted = to);
             append(journal, 1, from, to).await?;
-            note(&|told| told.appended = to);
+            note(&|progress| progress.appended = to);
         }
         if first == 71 {
-            note(&|told| told.submitted = 76);
+            note(&|progress| progress.submitted = 76);
             let mut digest = tail(journal).digest;
             let mut pipelined = Vec::new();
             for txid in 72..=76 {
@@ -79,7 +79,7 @@ async fn write(journal: &MemJournal, told: &Cell<Progress>) -> Result<(), Journa
                 let note = &note;
                 pipelined.push(async move {
                     let appended = journal.append(batch).await?;
-                    note(&|told| told.appended = told.appended.max(appended.last.0));
+                    note(&|progress| progress.appended = progress.appended.max(appended.last.0));
                     Ok::<_, JournalError>(())
                 });
             }
@@ -92,7 +92,7 @@ async fn write(journal: &MemJournal, told: &Cell<Progress>) -> Result<(), Journa
         }
         let last = batches[batches.len() - 1].1;
         journal.finalize(TxId(first), TxId(last), None).await?;
-        note(&|told| told.finalized = last);
+        note(&|progress| progress.finalized = last);
         if first == 61 {
             journal.purge(TxId(61)).await?;
             journal.sweep().await?;
@@ -113,36 +113,36 @@ fn bytes_of(first: u64, last: u64) -> u64 {
 
 /// Checks the journal after a fault: every acknowledged record is present, every record present was
 /// actually written, and the journal accepts new writes.
-fn check(disk: &MemDisk, told: Progress, context: &str) {
+fn check(disk: &MemDisk, progress: Progress, context: &str) {
     let journal = open(disk);
     let infos = journal.segments();
     let last = infos
         .last()
         .map_or(0, |info| info.last.map_or(info.first.0 - 1, |last| last.0));
     assert!(
-        last >= told.appended,
-        "{context}: {told:?}, but the log ends at {last}: {infos:?}"
+        last >= progress.appended,
+        "{context}: {progress:?}, but the log ends at {last}: {infos:?}"
     );
     for info in &infos {
         match info.end {
             None | Some(End::Clean) => {}
             Some(End::Doubtful(from)) => {
                 assert!(
-                    !info.finalized && from.0 > told.appended && from.0 <= told.submitted,
-                    "{context}: an acknowledged record is unreadable, or a record that was never submitted is doubtful: {told:?}, {info:?}"
+                    !info.finalized && from.0 > progress.appended && from.0 <= progress.submitted,
+                    "{context}: an acknowledged record is unreadable, or a record that was never submitted is doubtful: {progress:?}, {info:?}"
                 );
                 let bytes = |last| bytes_of(info.first.0, last);
                 let bound = info
                     .doubtful_bytes
                     .expect("a crash should leave a legal length");
                 assert!(
-                    bound > bytes(from.0 - 1) && bound <= bytes(told.submitted),
-                    "{context}: the doubtful region ends at {bound}: {told:?}, {info:?}"
+                    bound > bytes(from.0 - 1) && bound <= bytes(progress.submitted),
+                    "{context}: the doubtful region ends at {bound}: {progress:?}, {info:?}"
                 );
             }
             Some(end) => panic!("{context}: a crash should not result in {end:?}: {info:?}"),
         }
-        if info.last.is_some_and(|last| last.0 <= told.finalized) {
+        if info.last.is_some_and(|last| last.0 <= progress.finalized) {
             assert!(
                 info.finalized,
                 "{context}: a finalized segment reverted to in progress: {info:?}"
@@ -150,12 +150,12 @@ fn check(disk: &MemDisk, told: Progress, context: &str) {
         }
     }
     assert!(
-        infos.iter().any(|info| info.first.0 == told.started) || told.started < 61,
+        infos.iter().any(|info| info.first.0 == progress.started) || progress.started < 61,
         "{context}: a started segment was lost"
     );
     let oldest = infos.first().map_or(1, |info| info.first.0);
     assert!(
-        oldest == 1 || told.finalized == 70,
+        oldest == 1 || progress.finalized == 70,
         "{context}: purged too early"
     );
     run(disk, async {
@@ -209,9 +209,9 @@ fn no_failed_operation_loses_an_edit() {
         let mut failures = 0;
         for k in 0.. {
             let disk = new_disk();
-            let told = Cell::default();
+            let progress = Cell::default();
             disk.fail_in(k, kind);
-            let result = run(&disk, workload(&disk, &told));
+            let result = run(&disk, workload(&disk, &progress));
             let Some(op) = disk.failed() else {
                 result.unwrap();
                 break;
@@ -225,9 +225,9 @@ fn no_failed_operation_loses_an_edit() {
             }
             disk.heal();
             let context = format!("operation {k} ({op:?}) failed with {kind:?}");
-            check(&disk.killed(), told.get(), &context);
+            check(&disk.killed(), progress.get(), &context);
             for seed in 0..3 {
-                check(&disk.crashed_torn(seed), told.get(), &context);
+                check(&disk.crashed_torn(seed), progress.get(), &context);
             }
         }
         assert!(failures >= 60, "only {failures} operations");
@@ -241,14 +241,18 @@ fn no_crash_loses_an_edit() {
     let mut crashes = 0;
     for k in 0.. {
         let disk = new_disk();
-        let told = Cell::default();
+        let progress = Cell::default();
         disk.crash_in(k);
-        let ended = disk.run(workload(&disk, &told));
-        let told = told.get();
-        check(&disk.killed(), told, &format!("killed in operation {k}"));
+        let ended = disk.run(workload(&disk, &progress));
+        let progress = progress.get();
+        check(
+            &disk.killed(),
+            progress,
+            &format!("killed in operation {k}"),
+        );
         disk.each_crash(24, |disk| {
             crashes += 1;
-            check(&disk, told, &format!("crash in operation {k}"));
+            check(&disk, progress, &format!("crash in operation {k}"));
         });
         // Kill the process, reopen the journal, and then cut the power. Everything that the new
         // process saw as durable must survive.
@@ -280,7 +284,7 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
     let mut bytes = disk.content(in_progress(1));
     bytes[end..end.next_multiple_of(512)].fill(0);
     disk.set_content(in_progress(1), bytes);
-    let told = Progress {
+    let progress = Progress {
         appended: 10,
         submitted: 400,
         started: 1,
@@ -297,7 +301,7 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
                 open(&disk.fork()).segment(TxId(1)).unwrap().last,
                 Some(TxId(10))
             );
-            check(&disk, told, &format!("crash in operation {k}"));
+            check(&disk, progress, &format!("crash in operation {k}"));
         });
         if ended.is_some() {
             break;

@@ -354,7 +354,7 @@ mod tests {
         assert_eq!(
             deletions.take(now.after_ms(100), TxId(3), 100, 10),
             [block(2)],
-            "time-out"
+            "timeout"
         );
         deletions.resend_all();
         assert_eq!(deletions.take(now.after_ms(101), TxId(3), 100, 1).len(), 1);

@@ -465,8 +465,8 @@ async fn restarted_process_resets_its_old_connections() {
     // A different node on the same port cannot send a reset that the peer will accept.
     let stranger = cluster.identity(Role::Namenode, "nn2");
     let (kill, thread) = process(again(), stranger, options.clone());
-    let told = tokio::time::timeout(Duration::from_millis(300), conn.closed()).await;
-    assert!(told.is_err(), "{told:?}");
+    let closed = tokio::time::timeout(Duration::from_millis(300), conn.closed()).await;
+    assert!(closed.is_err(), "{closed:?}");
     kill.abort();
     thread.join().unwrap();
     let (kill, thread) = process(again(), identity, options);

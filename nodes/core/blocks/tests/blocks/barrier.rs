@@ -146,7 +146,7 @@ fn deletion_is_resent_until_confirmed() {
     assert_eq!(w.deletions(0), []);
     assert_eq!(w.m.stats().pending_deletion, 1);
     w.advance(60_000);
-    assert_eq!(w.deletions(0), [b], "time-out");
+    assert_eq!(w.deletions(0), [b], "timeout");
     w.register(0);
     assert_eq!(
         w.deletions(0),

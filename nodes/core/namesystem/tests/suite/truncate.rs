@@ -248,13 +248,13 @@ fn a_replica_that_missed_the_truncate_is_stale() {
     assert_eq!(located.blocks[0].locations.len(), 2);
     assert_eq!(located.blocks[0].corrupt_replicas, 1);
     world.pass(10_000);
-    let told = nodes[down].beat(&mut world);
+    let commands = nodes[down].beat(&mut world);
     assert!(
-        told.iter().any(|command| matches!(
+        commands.iter().any(|command| matches!(
             &command.action,
             Action::Invalidate { blocks: stale } if stale[..] == [blocks[0]]
         )),
-        "{told:?}"
+        "{commands:?}"
     );
 }
 
