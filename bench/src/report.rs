@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// The format version of [`Document`]. Increment it when older readers would misinterpret a new
 /// document.
-pub const DOCUMENT_VERSION: u32 = 1;
+pub const DOCUMENT_VERSION: u32 = 2;
 
 /// Whether higher or lower values are better.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
