@@ -19,7 +19,8 @@ import org.apache.hadoop.util.VersionInfo;
 
 /**
  * Diskless DataNodes that send full block reports to HDFS. This resembles NNThroughputBenchmark, but stays alive between
- * runs. Each of the THREADS DataNodes holds all BYTES blocks, and together they send COUNT reports.
+ * runs. THREADS is the number of DataNodes, BYTES is the number of blocks (each DataNode holds all of them), and COUNT
+ * is the total number of reports.
  */
 public class BlockReports extends Program {
   private static final int WRITERS = 32;

@@ -19,7 +19,7 @@ public class FileSystemCalls extends Program {
   /** Every file consists of this pattern, repeated. */
   private final byte[] pattern = new byte[1 << 20];
   private final List<FileSystem> clients = new ArrayList<>();
-  /** The size of the largest file, which positioned reads use. */
+  /** The size of the largest file written so far. The "pread" workload reads from that file. */
   private long largest;
 
   FileSystemCalls() throws IOException {
@@ -82,7 +82,7 @@ public class FileSystemCalls extends Program {
     }
   }
 
-  /** Compares only the first byte of each read, because the client already verifies checksums and is short of CPU. */
+  /** Checks only the first byte of each read, because the client is CPU-bound and already verifies checksums. */
   private void read(FileSystem fs, Path path, long bytes, byte[] buffer) throws IOException {
     try (FSDataInputStream in = fs.open(path)) {
       for (long at = 0; at < bytes; at = in.getPos()) {

@@ -39,7 +39,7 @@ public class HBaseEvaluation extends Program {
   @Override
   double run(Workload workload) throws Exception {
     if (workload.operation().equals("clean")) {
-      // Later rounds overwrite the same rows. Creating the table again would count as writing.
+      // Keep the table, because recreating it would add to the measured write time. Later rounds overwrite the same rows.
       return 0;
     }
     // Each put is sent immediately, so it waits for the write-ahead log.

@@ -19,7 +19,7 @@ import org.apache.hadoop.security.UserGroupInformation;
 abstract class Case {
   static final int MIB = 1 << 20;
 
-  /** Long enough for a loaded machine, and well below the 630 s after which a DataNode is declared dead. */
+  /** Long enough for a busy machine, and well below the 630 s after which a DataNode is declared dead. */
   private static final long TIMEOUT_SECONDS = 300;
 
   interface Action {

@@ -69,7 +69,8 @@ public final class OpenFiles extends Case {
     DistributedFileSystem reader = connectWithShortPrefetch();
     Path path = new Path("/refetch");
     try (FSDataOutputStream out = create(connect(), path, 1)) {
-      // Write until a completed block past the tenth is on a different DataNode from the open block.
+      // Keep writing until the open block is on a different DataNode than block 11, which is outside the
+      // prefetched range.
       extend(out, 11 * MIB + 5000);
       List<LocatedBlock> blocks;
       do {

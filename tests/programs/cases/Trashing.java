@@ -16,7 +16,7 @@ public final class Trashing extends Case {
 
   private static void keepsFilesOfTheSameName() throws Exception {
     FileSystem fs = connect("fs.trash.interval", "1");
-    // The last path needs a directory at the place in the trash that the first file occupies.
+    // Trashing the last path requires a directory named f in the trash, where a file already has that name.
     for (String name : new String[] {"/collisions/f", "/collisions/f", "/collisions/f/g"}) {
       write(fs, new Path(name), 10);
       moveToTrash(fs, new Path(name));

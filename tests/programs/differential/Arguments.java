@@ -4,7 +4,7 @@ import org.apache.hadoop.fs.permission.FsPermission;
 
 /** Generates random arguments. Most make sense in the current namespace, and some are edge cases. */
 final class Arguments {
-  /** What a path usually has to refer to for a call to succeed. */
+  /** The kind of path that a call usually needs in order to succeed. */
   enum Kind {
     FILE,
     OPEN_FILE,
@@ -36,7 +36,8 @@ final class Arguments {
     // Random's first values are similar for neighboring seeds.
     this.random = new Random(new Random(seed).nextLong());
     this.reference = reference;
-    // Some sequences mostly exercise the permission checks, and others the code that runs once they pass.
+    // Some sequences mostly exercise the permission checks. Others mostly exercise the code after those
+    // checks.
     this.superuserPercent = oneOf(15, 50, 90);
   }
 
@@ -119,7 +120,7 @@ final class Arguments {
     return percent(raw ? 25 : 4) ? target.spelled(misspell(target.text())) : target;
   }
 
-  /** Usually a file in the same directory as the target, which is what concat requires. */
+  /** Returns a path that is usually a file in the target's directory, as concat requires. */
   Target sibling(Target target, boolean raw) {
     List<String> files = paths(Kind.FILE).stream()
         .filter(path -> parent(path).equals(parent(target.plain())) && !path.equals(target.plain()))

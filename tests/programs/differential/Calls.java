@@ -48,7 +48,7 @@ final class Calls {
   private final Cluster reference;
   private final List<Supplier<Call>> generators = new ArrayList<>();
 
-  // These describe the call being generated, which runs on both clusters before the next one is generated.
+  // These fields describe the current call. Each call runs on both clusters before the next is generated.
   private Call.Route route;
   private String user;
 
@@ -242,7 +242,7 @@ final class Calls {
             (namenode, path) -> namenode.recoverLease(path, clientName(cluster))).run(cluster));
   }
 
-  /** A call that returns false if it started a block recovery. */
+  /** Wraps a call that returns false when it starts a block recovery, and waits for that recovery. */
   private Call recovering(String method, List<?> arguments, Target target, Call.Body body) {
     return mutation(method, arguments, cluster -> {
       boolean done = (Boolean) body.run(cluster);
@@ -407,7 +407,7 @@ final class Calls {
       while (listings.hasNext()) {
         PartialListing<?> listing = listings.next();
         try {
-          // Page boundaries are up to the server.
+          // Merge the pages, because each server may split the listing differently.
           results.addAll(listing.get());
         } catch (IOException e) {
           results.add(Outcome.className(e));

@@ -22,10 +22,10 @@ final class Cluster {
   /** The user who started both clusters. */
   static final String SUPERUSER = loginUser();
 
-  /** All except the first are listed in the {@code groups} file. */
+  /** The users who make calls. All except the superuser are listed in the {@code groups} file. */
   static final List<String> USERS = List.of(SUPERUSER, "admin", "alice", "bob", "carol");
 
-  /** Times below this were passed to {@code setTimes}. Later ones come from a server's clock. */
+  /** Timestamps below this value were set with {@code setTimes}. Larger ones come from a server's clock. */
   static final long EXPLICIT_TIMES = 1_000_000;
 
   private static final long TIMEOUT_NANOS = 30_000_000_000L;
@@ -71,7 +71,8 @@ final class Cluster {
     tree = Tree.read(this);
     for (int key : List.copyOf(streams.keySet())) {
       if (!tree.isOpen(((DFSOutputStream) streams.get(key).getWrappedStream()).getFileId())) {
-        // How such a stream fails depends on when its DataNode is notified.
+        // Further use of this stream would fail, but the error depends on when its DataNode learns that
+        // the file is no longer open. The two clusters could then report different errors.
         abandon(key);
       }
     }

@@ -21,7 +21,7 @@ import org.apache.hadoop.security.UserGroupInformation;
  * <ul>
  *   <li>{@code --seeds FIRST..END}: run one sequence of calls per seed, excluding END
  *   <li>{@code --messages}: also compare the first lines of exception messages
- *   <li>{@code --trace}: print every call, and at the end how often each outcome occurred
+ *   <li>{@code --trace}: print every call, followed by a count of each outcome
  *   <li>{@code --control}: compare HDFS with a second HDFS, to check that the test is deterministic
  * </ul>
  */
@@ -111,7 +111,7 @@ public final class Differential {
   private boolean compare(Call call) throws Exception {
     hadal.step = ++hdfs.step;
     if (call.mutates()) {
-      // Two steps must not read the same millisecond from a server's clock.
+      // Let the server's clock advance, so that no two steps get the same timestamp.
       Thread.sleep(1);
     }
     Tree before = hdfs.tree;
@@ -151,7 +151,7 @@ public final class Differential {
   /** Names the kind of difference between two outcomes, or returns null if they match. */
   private String difference(Outcome expected, Outcome actual) {
     if (expected.crashed() && (actual.failed() || actual.kind().equals("false"))) {
-      // Hadal must reject the call too, but need not imitate the bug.
+      // HDFS hit a bug. Hadal must reject the call too, but does not have to fail the same way.
       return null;
     }
     if (!Objects.equals(expected.exception(), actual.exception())

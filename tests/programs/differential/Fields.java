@@ -77,7 +77,7 @@ final class Fields {
   Set<String> kindsOfDifference(Fields other) {
     Set<String> kinds = new TreeSet<>();
     differences(other).forEach(name -> kinds.add(name.substring(name.lastIndexOf('.') + 1)));
-    // When one of these differs, the other differences follow from it.
+    // A difference in one of these fields explains all the others, so report only that field.
     for (String cause : List.of("value", "count", "type")) {
       if (kinds.contains(cause)) {
         return Set.of(cause);

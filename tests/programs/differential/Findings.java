@@ -4,7 +4,7 @@ import java.util.Map;
 import java.util.TreeMap;
 import java.util.regex.Pattern;
 
-/** Counts the calls, and groups the differences by call and by the two outcomes. */
+/** Counts the calls, and groups the differences by call and by each cluster's outcome. */
 final class Findings {
   private static final class Group {
     int count;

@@ -3,7 +3,7 @@ import org.apache.hadoop.fs.Path;
 /**
  * A path argument. It may contain an inode ID, which differs between the two clusters.
  *
- * @param plain the ordinary path that it was derived from
+ * @param plain the ordinary path that this argument was derived from
  * @param text what the client passes, with {@link #ID} in place of an inode ID
  * @param inode the path of the inode that {@link #ID} stands for, or null
  */

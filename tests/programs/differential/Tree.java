@@ -71,7 +71,7 @@ record Tree(SortedMap<String, Tree.Entry> entries) {
     return paths;
   }
 
-  /** Describes the entries along these paths, which are the state that determines a call's outcome. */
+  /** Describes the entries along these paths. A call's outcome depends on those entries. */
   List<String> along(List<String> paths) {
     Predicate<Map.Entry<String, Entry>> onTheWay =
         entry -> paths.stream().anyMatch(path -> (path + "/").startsWith(child(entry.getKey(), "")));

@@ -27,7 +27,7 @@ public final class Jobs extends Case {
   /** A task that reaches this word waits until the active NameNode is dead. */
   private static final String MIDPOINT = "word5000";
 
-  /** The local directory in which tasks and this program signal each other. */
+  /** The local directory that this program and the tasks use to signal each other. */
   private static final String SIGNALS = "jobs.signals";
 
   public static void main(String[] arguments) {

@@ -62,7 +62,7 @@ export function activity(root, app) {
     try {
       const after = lastBase === app.source.base ? samples.at(-1)?.atMs ?? 0 : 0;
       const next = await app.source.get('samples', { after });
-      // Each NameNode keeps its own history, so start over after switching to a different one.
+      // Each NameNode keeps its own history, so discard the samples when the UI switches to another NameNode.
       const isSameNamenode = lastBase === app.source.base && after > 0;
       lastBase = app.source.base;
       const all = isSameNamenode ? [...samples, ...next] : next;

@@ -16,8 +16,8 @@ function ceiling(value) {
 }
 
 /**
- * Adds a chart to `parent`. Each of `lines` has a name, a CSS class (`style`) and a function that extracts its value from a sample.
- * `format` formats values, the y-axis extends to at least `top`, and `isLog` makes it logarithmic.
+ * Adds a chart to `parent`. Each entry in `lines` has a name, a CSS class (`style`) and a function that extracts its value from a sample.
+ * `format` converts a value to text. The y-axis extends to at least `top`, and is logarithmic if `isLog` is set.
  * Returns a function that redraws the chart with new samples.
  */
 export function chart(parent, { title, note, lines, format, top = 0, isLog = false }) {

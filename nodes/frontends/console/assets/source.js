@@ -1,7 +1,7 @@
-// Fetches the UI's data from the active NameNode, which has the most complete view, or else from any NameNode that responds.
+// Fetches the UI's data from the active NameNode, which has the most complete view. Falls back to any NameNode that responds.
 
 const TIMEOUT_MS = 4000;
-/** How long to skip a NameNode after it fails to respond, unless all of them have failed. */
+/** How long to skip a NameNode after it fails to respond. If all NameNodes have failed, none is skipped. */
 const BACKOFF_MS = 10_000;
 
 /** Returns the URL prefix for requests to a NameNode. */

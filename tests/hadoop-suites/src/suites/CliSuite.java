@@ -27,7 +27,7 @@ final class CliSuite {
           output.text().lines()
               .filter(message -> message.matches("(?i).*(not supported|unsupported).*"))
               .forEach(Hints::unsupported);
-          // The cases expect Java's -1, not the 255 that a process exits with.
+          // Convert exit status 255 to -1, which is what the test cases expect.
           return (byte) output.status();
         }
       }.executeCommand(command.getCmd());

@@ -24,8 +24,8 @@ final class ExpectedFailures {
   }
 
   /**
-   * @param expect what the failure must contain; null if the outcome depends on the host
-   * @param skip whether a default run leaves the test out
+   * @param expect a pattern that the failure text must contain; null if the outcome depends on the host
+   * @param skip whether the test is skipped by default
    */
   record Entry(Kind kind, String reason, Pattern expect, boolean skip) {}
 

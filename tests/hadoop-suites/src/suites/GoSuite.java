@@ -12,7 +12,7 @@ import org.apache.hadoop.hdfs.HdfsConfiguration;
 import org.apache.hadoop.hdfs.MiniDFSCluster;
 import suites.Result.Outcome;
 
-/** Runs the Go client's tests, each in its own process so that a panic fails only one. */
+/** Runs the Go client's tests, each in its own process so that a panic fails only one test. */
 final class GoSuite {
   private static final String MODULE = "github.com/colinmarc/hdfs/v2@v2.4.0";
 
@@ -35,7 +35,8 @@ final class GoSuite {
         <configuration><property><name>fs.defaultFS</name><value>%s</value></property></configuration>
         """.formatted(fs.getUri()));
 
-    // Shorter than the worker's limit, so that Go prints its stacks and exits first.
+    // This timeout is shorter than the worker's, so that Go can print its stack traces before the worker
+    // gives up.
     String timeout = "-test.timeout=" + Long.getLong("suites.timeout") * 9 / 10 + "s";
     for (String test : Commands.run(binary, "-test.list", "^Test").lines().toList()) {
       String name = "go#" + test;

@@ -68,7 +68,7 @@ public final class HadalCluster {
     return ALL.get(ALL.size() - 1);
   }
 
-  /** Returns the nodes that have exited with an error since the last call, in any cluster. */
+  /** Returns the nodes from all clusters that have exited with an error since the last call. */
   static List<String> takeCrashedNodes() {
     List<String> crashed = new ArrayList<>();
     for (HadalCluster cluster : ALL) {
@@ -82,8 +82,9 @@ public final class HadalCluster {
   }
 
   /**
-   * Called when a test tells a DataNode to shut down; see {@link Instrument}. Tests then wait for a
-   * thread with this name, which performs the shutdown in Hadoop.
+   * Called when a test tells a DataNode to shut down; see {@link Instrument}. In Hadoop, a named thread
+   * performs the shutdown, and tests wait for it. This method starts a thread with the same name, which
+   * runs until a node exits.
    */
   public static void shutdownRequested() {
     if (!ALL.isEmpty()) {

@@ -41,7 +41,7 @@ public final class Hints {
   }
 
   static boolean usedCluster() {
-    // Hadoop's own MiniDFSCluster does not report here.
+    // Hadoop's own MiniDFSCluster never calls setOpenClusters, so assume that a cluster was used.
     return usedCluster || Boolean.getBoolean("suites.hdfs");
   }
 

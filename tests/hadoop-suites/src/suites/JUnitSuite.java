@@ -27,7 +27,7 @@ final class JUnitSuite implements TestExecutionListener {
   }
 
   static void run(Worker worker) {
-    // Hadoop's MiniDFSCluster does both as a side effect.
+    // Hadoop's MiniDFSCluster makes these two calls as a side effect.
     ExitUtil.disableSystemExit();
     DefaultMetricsSystem.setMiniClusterMode(true);
     JUnitSuite suite = new JUnitSuite(worker);
@@ -73,7 +73,7 @@ final class JUnitSuite implements TestExecutionListener {
 
   @Override
   public void executionFinished(TestIdentifier id, TestExecutionResult result) {
-    // Some tests leave the interrupt flag set, which would break the next one.
+    // Some tests leave the interrupt flag set, which would break the next test.
     Thread.interrupted();
     if (id.isTest()) {
       record(id, result);

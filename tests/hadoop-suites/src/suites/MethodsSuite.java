@@ -41,8 +41,8 @@ import org.apache.hadoop.thirdparty.protobuf.Message;
 import suites.Result.Outcome;
 
 /**
- * Calls every RPC method and WebHDFS operation that Hadoop's jars declare, once, as the superuser.
- * A call passes if it succeeds and Java can decode the response. The other suites check the contents.
+ * Makes one call, as the superuser, to each RPC method and WebHDFS operation in Hadoop's jars.
+ * A call passes if it succeeds and Java can decode the response. Other suites check the responses.
  */
 final class MethodsSuite {
   private static final int FILE_LENGTH = 512;

@@ -53,7 +53,7 @@ public final class Runner {
   private final List<String> settings = new ArrayList<>();
   private Map<String, Entry> expected;
   private Path output;
-  /** The JVM's class data archive, which saves a third of each worker's startup time. One worker writes it. */
+  /** The JVM's class data archive. One worker writes it, and it cuts worker startup time by a third. */
   private Path archive;
   private volatile boolean archiveReady;
   private final AtomicReference<Selection> archiveWriter = new AtomicReference<>();
@@ -180,7 +180,7 @@ public final class Runner {
     return report.finish(output);
   }
 
-  /** A test that is named on the command line always runs. */
+  /** Returns the tests to skip. A test that is named on the command line is never skipped. */
   private Set<String> skipped(Selection selection) {
     Set<String> skipped = new HashSet<>();
     expected.forEach((name, entry) -> {

@@ -6,7 +6,7 @@ import java.util.Set;
 /**
  * The tests to run from one class.
  *
- * @param className a class name without {@code org.apache.hadoop.}, or a suite that has no classes
+ * @param className a class name without {@code org.apache.hadoop.}, or the name of a suite without classes
  * @param tests method names or case numbers; empty for the whole class
  */
 record Selection(String className, Set<String> tests) {

@@ -63,7 +63,8 @@ public final class Settings {
   }
 
   private void translateNamespace() {
-    // A cluster without DataNodes has a replication of 0, and tests allow blocks of any size.
+    // Raise both values to at least 1. Tests use a replication of 0 if there are no DataNodes, and a
+    // minimum block size of 0.
     settings.put("namenode.replication", Integer.toString(Math.max(1, conf.getInt("dfs.replication", 3))));
     settings.put("namenode.min_block_size",
         quote(Math.max(1, conf.getLongBytes("dfs.namenode.fs-limits.min-block-size", 0))));
@@ -118,10 +119,11 @@ public final class Settings {
     map("dfs.namenode.stale.datanode.interval", "namenode.stale_interval", this::millis);
     map("dfs.namenode.redundancy.interval.seconds", "namenode.replication_interval", this::seconds);
     map("dfs.namenode.reconstruction.pending.timeout-sec", "namenode.pending_timeout", this::seconds);
-    // Tests trigger heartbeats and reports inside the DataNode. The stand-in waits for them instead.
+    // Tests trigger heartbeats and reports by calling into the DataNode. The stand-in can only wait for
+    // the next one, so keep the intervals short.
     settings.put("datanode.heartbeat_interval", duration(Math.max(50, Math.min(heartbeat, 1000))));
     settings.put("datanode.delete_report_interval", duration(1000));
-    // DataNodes start while the NameNode is still starting.
+    // Retry quickly, because DataNodes are launched before the NameNode is ready.
     settings.put("datanode.handshake_retry", duration(100));
   }
 

@@ -11,7 +11,7 @@ import org.apache.hadoop.security.UserGroupInformation;
  */
 public final class TestUsers {
   private static final Map<String, List<String>> GROUPS = new ConcurrentHashMap<>();
-  /** Looking up groups and refreshing the NameNode both call back into this class. */
+  /** Prevents recursion: looking up groups and refreshing the NameNode both call back into this class. */
   private static final ThreadLocal<Boolean> UPDATING = ThreadLocal.withInitial(() -> false);
   private static volatile Runnable listener = () -> {};
 

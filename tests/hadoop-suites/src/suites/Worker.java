@@ -99,7 +99,7 @@ public final class Worker {
   synchronized void record(String name, Outcome outcome, String detail) {
     List<String> crashed = HadalCluster.takeCrashedNodes();
     if (!crashed.isEmpty()) {
-      // No entry in the list of expected failures can match this, because the detail is replaced.
+      // Replace the detail, so that a crash can never match an expected failure.
       outcome = Outcome.FAILED;
       detail = "nodes exited unexpectedly: " + crashed;
     } else if (outcome == Outcome.FAILED) {
@@ -115,7 +115,10 @@ public final class Worker {
     }
   }
 
-  /** The line of the test that failed, followed by the first lines of the error and its causes. */
+  /**
+   * Describes a failure: the source line at which the test failed, then the first lines of the error and
+   * its causes.
+   */
   static String describe(Throwable error) {
     List<Throwable> chain = new ArrayList<>();
     for (Throwable cause = error; cause != null && !chain.contains(cause); cause = cause.getCause()) {

@@ -51,8 +51,8 @@ import suites.TestUsers;
  * Shadows Hadoop's class of the same name, and runs Hadal processes instead of in-process servers.
  * A test that calls a method that is missing here fails with {@link NoSuchMethodError}.
  *
- * <p>To save time, a cluster outlives {@link #shutdown}. The next test gets it with an empty
- * namespace if it asks for the same settings and no node was stopped or added.
+ * <p>To save time, {@link #shutdown} leaves the processes running. If the next test asks for the same
+ * settings, and no node was stopped or added, that test reuses them with an empty namespace.
  */
 public class MiniDFSCluster implements AutoCloseable {
   public static class Builder {
@@ -140,11 +140,11 @@ public class MiniDFSCluster implements AutoCloseable {
     }
   }
 
-  /** Failing tests often leak their cluster. Above this many open clusters, the stand-in shuts one down. */
+  /** Failing tests often leak their cluster. The stand-in shuts one down to stay within this limit. */
   private static final int MAX_OPEN = 4;
   private static final long STARTUP_SECONDS = 60;
   private static final List<MiniDFSCluster> OPEN = new CopyOnWriteArrayList<>();
-  /** For the stand-in's own calls, which the test's client settings must not affect. */
+  /** The configuration for the stand-in's own calls, which must not depend on the test's client settings. */
   private static final Configuration ADMIN_CONF = new HdfsConfiguration();
   /** The cluster that was shut down last. Its processes are still running. */
   private static MiniDFSCluster previous;
@@ -185,7 +185,7 @@ public class MiniDFSCluster implements AutoCloseable {
     Map<String, String> settings = settings();
     request = List.of(settings, builder.numDataNodes, Arrays.toString(builder.racks));
     if (OPEN.size() >= MAX_OPEN) {
-      // The first cluster may be shared by the whole test class.
+      // Shut down the second-oldest cluster, because the whole test class may share the oldest.
       OPEN.get(1).shutdown();
     }
     hadal = obtainCluster(builder, settings);
@@ -530,8 +530,9 @@ public class MiniDFSCluster implements AutoCloseable {
   }
 
   /**
-   * The test's connection to the old process fails on its next use. Hadoop's MiniDFSCluster absorbs
-   * that failure while it waits, because it shares the connection.
+   * After a NameNode restart, the next call on the test's old connection fails. This method makes that
+   * call, so that the test never sees the failure. Hadoop's MiniDFSCluster has the same effect, because
+   * it uses the test's connection to wait for the NameNode.
    */
   private void dropStaleConnection() {
     try (DFSClient client = new DFSClient(nameNodeAddress(), conf)) {
@@ -560,7 +561,7 @@ public class MiniDFSCluster implements AutoCloseable {
     evictCachedClients();
     for (FileSystem fs : fileSystems) {
       try {
-        // With nodes missing, closing the open files could take minutes of retries.
+        // If nodes are down, closing the open files could take minutes of retries.
         if (!reusable && fs instanceof DistributedFileSystem dfs && dfs.getClient() != null) {
           dfs.getClient().closeAllFilesBeingWritten(true);
         }
@@ -571,7 +572,10 @@ public class MiniDFSCluster implements AutoCloseable {
     }
   }
 
-  /** In Hadoop, each cluster gets a new port, so tests never expect cached clients from an earlier one. */
+  /**
+   * Evicts this cluster's clients from Hadoop's caches. In Hadoop, each cluster gets a new port, so
+   * tests do not expect to get a cached client from an earlier cluster.
+   */
   private void evictCachedClients() {
     Object renewers = readField(LeaseRenewer.class.getName() + "$Factory", null, "INSTANCE");
     synchronized (renewers) {

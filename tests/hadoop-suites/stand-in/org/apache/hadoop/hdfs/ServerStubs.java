@@ -46,7 +46,7 @@ import suites.Hints.ServerInternals;
  * learn over RPC or JMX. Every other method throws {@link ServerInternals}.
  */
 final class ServerStubs {
-  /** Above any call ID that the real client reaches during a test. */
+  /** The base for simulated call IDs. It is higher than any ID that the real client uses during a test. */
   private static final int SIMULATED_CALL_IDS = 1 << 30;
 
   private final MiniDFSCluster cluster;
@@ -167,7 +167,7 @@ final class ServerStubs {
     Object to(Object[] args) throws Throwable;
   }
 
-  /** Mockito would do, but it takes several seconds to mock classes of this size. */
+  /** Creates stubs without Mockito, which takes several seconds to mock classes of this size. */
   private static final class Stub {
     private static final Map<Class<?>, Class<?>> SUBCLASSES = new ConcurrentHashMap<>();
 
@@ -206,7 +206,7 @@ final class ServerStubs {
           .method(not(isDeclaredBy(Object.class)))
           .intercept(InvocationHandlerAdapter.toField("handler").withoutMethodCache())
           .make()
-          // The same class loader, so that package-private methods are overridden too.
+          // Use the same class loader, so that package-private methods are overridden too.
           .load(type.getClassLoader(), ClassLoadingStrategy.Default.INJECTION)
           .getLoaded();
     }
