@@ -9,8 +9,8 @@ use core::future::Future;
 /// The default methods run the work on the thread that awaits it. The simulator relies on this to
 /// keep the order of events deterministic.
 pub trait Compute {
-    /// Returns how many pieces can run in parallel. Start twice this many to keep all cores busy;
-    /// any more just use memory.
+    /// Returns how many pieces of work can run in parallel. Start twice this many to keep all cores
+    /// busy. Starting more than that only wastes memory.
     fn parallelism(&self) -> usize {
         1
     }

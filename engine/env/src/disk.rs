@@ -320,13 +320,15 @@ pub trait File: 'static {
         let end = offset.saturating_add(length);
         async move {
             match self.reserve(offset, length).await {
-                // The kernel remembers that this is unsupported, so trying again each time is free.
+                // The kernel remembers that reservations are unsupported, so attempting one on
+                // every call costs nothing.
                 Err(error) if error.is_unsupported() => {}
                 outcome => return outcome,
             }
-            // Extend the file in one step, like a reservation, so that a crash leaves either the
-            // old length or the new one. Writing zeros could leave an intermediate length. The
-            // journal writes its own zeros afterward anyway, and replicas do not need them.
+            // Extend the file in one step, as a reservation would, so that a crash leaves either
+            // the old length or the new one. Writing zeros could leave an intermediate length, and
+            // is unnecessary: the journal writes its own zeros afterward, and replicas do not need
+            // them.
             if self.length().await? < end {
                 self.truncate(end).await?;
             }

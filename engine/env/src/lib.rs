@@ -74,8 +74,8 @@ pub trait Runtime: Clock + Random + Clone + 'static {
     }
 
     /// Counts a rare event, such as a pipeline recovery, under the name `what`. The simulator
-    /// reports these counts, because runs that never trigger an event prove nothing about it. Does
-    /// nothing on a real machine, where such events are logged instead.
+    /// reports these counts to show which rare paths its runs actually exercised. Does nothing on a
+    /// real machine, where such events are logged instead.
     fn count_event(&self, what: &'static str) {
         let _ = what;
     }
@@ -153,7 +153,7 @@ pub trait Env: Runtime + Compute {
     /// and then returns from this call, so callers must `return` immediately afterward.
     fn stop(&self, exit_code: i32, reason: &str);
 
-    /// Reports the length of a queue that has no limit of its own because something else should
-    /// keep it to `most` entries. The simulator fails the run if the queue grows longer.
+    /// Reports the length of an unbounded queue. `most` is the maximum length that some other
+    /// mechanism is supposed to enforce. The simulator fails the run if the queue exceeds it.
     fn queue_length(&self, _queue: &'static str, _length: usize, _most: usize) {}
 }

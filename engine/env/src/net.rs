@@ -36,7 +36,8 @@ pub struct NetError {
 }
 
 impl NetError {
-    /// Creates the error for two Hadal nodes where one is too old to talk to the other.
+    /// Creates the error for a version mismatch, where one Hadal node is too old to talk to the
+    /// other.
     #[must_use]
     pub fn no_common_version(ours: FormatRange, theirs: FormatRange) -> Self {
         let older = if theirs.newest < ours.oldest {
@@ -85,9 +86,9 @@ pub struct Expect {
     pub role: Role,
     /// The name that the peer's certificate must have, if known in advance.
     pub name: Option<String>,
-    /// Whether the connection should survive a pause of the peer's process, provided that the peer
-    /// allows it. If set, the caller needs its own timeout, because a dead peer takes much longer
-    /// to detect.
+    /// Whether the connection should stay open while the peer's process is paused, provided that
+    /// the peer allows it. If this is set, a dead peer takes much longer to detect, so the caller
+    /// needs its own timeout.
     pub may_pause: bool,
 }
 
@@ -179,9 +180,9 @@ pub trait Conn: Clone + 'static {
         None
     }
 
-    /// Returns the rate limiter for logging this endpoint's rejected requests, which is driven by
-    /// [`uptime`](crate::uptime). If `None`, every rejection is logged, as in the simulator, where
-    /// tests search for those lines.
+    /// Returns the limiter that throttles log messages about this endpoint's rejected requests. It
+    /// takes its time from [`uptime`](crate::uptime). If this returns `None`, every rejection is
+    /// logged. The simulator does that, because its tests search for those messages.
     fn refusal_limit(&self) -> Option<Arc<LogLimit>> {
         None
     }

@@ -92,9 +92,10 @@ mod tests {
         assert!(!is_ready(pin!(notify.changed(notify.mark())), &task));
     }
 
-    /// A wait is polled every time its task runs, and the wakers may not compare equal. If they
-    /// were all retained, a NameNode that serves only reads would slow down with every read,
-    /// because it is waiting for a commit the whole time.
+    /// A waiting future is polled every time its task runs, possibly with a different waker each
+    /// time. It must keep only the latest one. A NameNode that serves only reads is waiting for a
+    /// commit the whole time, so it would otherwise accumulate a waker on every read and keep
+    /// getting slower.
     #[test]
     fn wait_keeps_only_latest_waker_and_releases_it_on_drop() {
         let notify = Notify::new();

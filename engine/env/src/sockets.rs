@@ -28,11 +28,12 @@ pub trait Sockets: Env {
     /// Takes over a connection from another shard.
     fn attach(&self, detached: Self::Detached) -> io::Result<Self::Stream>;
 
-    /// Sends `head`, followed by the first `length` bytes of `cached` straight from the page cache.
-    /// Not cancel-safe.
+    /// Sends `head`, followed by the first `length` bytes of the range `cached` in `file`, straight
+    /// from the page cache. Not cancel-safe.
     ///
     /// A missing page would block the whole shard, so the caller must first check `cached` with
-    /// [`crate::File::is_cached`]. If the peer stalls, the range is reloaded in the background.
+    /// [`crate::File::is_cached`]. If the peer stalls long enough for pages to be evicted, the
+    /// range is reloaded in the background.
     fn send_file(
         &self,
         stream: &Self::Stream,

@@ -1,4 +1,4 @@
-//! A clock for code that has no environment.
+//! A clock for code that has no access to an [`Env`](crate::Env).
 
 use hadal_types::Tick;
 use std::sync::LazyLock;

@@ -5,9 +5,9 @@ use hadal_types::Tick;
 use nix::time::{ClockId, clock_gettime};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The longest single sleep. The runtime's timers stop while the machine is suspended, but
-/// deadlines use `CLOCK_BOOTTIME`, which keeps running. This cap limits how late a deadline can
-/// fire after a resume.
+/// The maximum length of a single sleep. The runtime's timers stop while the machine is suspended,
+/// but deadlines use `CLOCK_BOOTTIME`, which keeps running. This cap limits how late a deadline can
+/// fire after the machine resumes.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
 /// The kernel's clocks, and a random number generator seeded by the kernel.

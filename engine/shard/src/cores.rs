@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use futures_util::future::join_all;
 
-    /// Every piece runs, and none runs on the waiting thread.
+    /// Every piece of work runs, and none of them runs on the thread that awaits it.
     #[test]
     fn every_piece_runs_on_another_thread() {
         let runtime = tokio::runtime::Builder::new_current_thread().build();

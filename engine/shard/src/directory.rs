@@ -40,8 +40,8 @@ pub(crate) fn create_all(path: &Path) -> Result<(), DiskError> {
         let above = part.parent().unwrap_or(part);
         match fs::File::open(above).and_then(|directory| directory.sync_all()) {
             Ok(()) => {}
-            // If the directory already existed and its parent cannot be opened or synced, it
-            // belongs to the system and is already durable.
+            // Ignore the error if the directory already existed and we may not open or sync its
+            // parent. Such a directory belongs to the system and is already durable.
             Err(source) if !created && is_denied_or_unsupported(&source) => {}
             Err(source) => return Err(DiskError::new(DiskOp::Sync, above, source)),
         }

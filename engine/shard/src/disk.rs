@@ -15,12 +15,12 @@ use std::panic::resume_unwind;
 use std::path::Path;
 use std::rc::Rc;
 
-/// Accesses local files, mostly through the shard's io_uring. Bound to the shard's thread.
+/// Accesses local files, mostly through the shard's io_uring. It can be used only on the shard's
+/// thread.
 ///
-/// Opens, renames, file removals, reads and writes go through the ring, unless the kernel can serve
-/// them from its caches. Truncation, locking, and listing, creating or removing directories run on
-/// blocking threads. Checks for existence, free space or length are quick, so they call the kernel
-/// directly.
+/// The ring handles open, rename, unlink, read and write operations, unless the kernel can serve
+/// them from its caches. Blocking threads handle truncation, locking and directory operations.
+/// Queries for existence, free space or length are quick, so they are made as direct system calls.
 #[derive(Clone, Debug)]
 pub struct ShardDisk {
     pool: Pool,

@@ -19,8 +19,9 @@ pub struct ShardFile {
     file: tokio_uring::fs::File,
     path: PathBuf,
     direct: bool,
-    /// The `errno` of the first failed sync, which every later sync repeats. The kernel reports a
-    /// lost write only once, and the next sync would succeed without having saved anything.
+    /// The `errno` of the first failed sync. Every later sync returns the same error, because the
+    /// kernel reports a lost write only once, and the next sync would succeed without having saved
+    /// anything.
     sync_failed: Cell<Option<i32>>,
 }
 
@@ -38,8 +39,8 @@ impl ShardFile {
         DiskError::new(op, &self.path, source)
     }
 
-    /// Rejects ranges for which the kernel would return a bare `EINVAL`, with an error that
-    /// explains the cause.
+    /// Rejects invalid ranges with a descriptive error. The kernel would return only a bare
+    /// `EINVAL`.
     fn check(
         &self,
         op: DiskOp,

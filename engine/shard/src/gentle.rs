@@ -8,20 +8,23 @@
 use nix::sys::resource::{UsageWho, getrusage};
 use std::time::{Duration, Instant};
 
-/// At this nice value, a thread gets a tenth of the time of a normal thread competing for the same
-/// CPU. `SCHED_IDLE` would starve it on a busy machine, and a caller is waiting for the result.
+/// The nice value for low-priority work. It gives the thread a tenth of the time of a normal thread
+/// competing for the same CPU. We do not use `SCHED_IDLE`, because that would starve the work on a
+/// busy machine while a caller is waiting for the result.
 const NICENESS: i32 = 10;
-/// Since Linux 6.12, a waking thread immediately preempts one that has requested a longer time
-/// slice. Normal slices are at most 2.8 ms. Without this setting, a shard might have to wait for
-/// the slice to end every time it wakes up.
+/// The time slice that the low-priority thread requests. Since Linux 6.12, a waking thread
+/// immediately preempts a thread with a longer slice, and normal slices are at most 2.8 ms. Without
+/// this setting, a shard that wakes up might have to wait for the low-priority thread's slice to
+/// end.
 const SLICE_NS: u64 = 5_000_000;
 
 /// While the CPU is contended, the work uses at most 1 / `SHARE` of the time.
 const SHARE: u32 = 4;
-/// How long the CPU is considered contended after a preemption. Most steps are too short to be
-/// preempted even on a busy machine, but several in a row would be as disruptive as one long step.
+/// How long the CPU is considered contended after the thread is preempted. Checking each step on
+/// its own would not work: most steps are too short to be preempted even on a busy machine, yet
+/// several in a row are as disruptive as one long step.
 const CONTENDED_FOR: Duration = Duration::from_millis(30);
-/// Shorter pauses accumulate until they reach this length.
+/// The minimum length of a pause. Shorter pauses are deferred until they add up to this.
 const PAUSE_MIN: Duration = Duration::from_micros(400);
 /// How far the work may run ahead of or fall behind its share. A step can take longer because it
 /// was waiting for a CPU, and a pause can overrun if no CPU is free when it ends.
@@ -47,9 +50,9 @@ pub(crate) fn run<T>(mut step: impl FnMut() -> Option<T>) -> T {
 struct Pauses {
     /// The thread's preemption count at the end of the last step.
     preempted: i64,
-    /// The work is limited to its share until this time.
+    /// The time until which the CPU is considered contended, and the work is limited to its share.
     contended_until: Instant,
-    /// The time at which the steps so far will be back within their share.
+    /// The time at which the work may resume without exceeding its share.
     even_at: Instant,
 }
 

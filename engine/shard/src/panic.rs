@@ -1,9 +1,9 @@
 //! Terminates the process when a shard's thread panics.
 //!
-//! There are two layers. The panic hook sees every panic on a shard's thread before the stack
-//! unwinds. That includes tasks spawned by libraries such as quinn, whose panics the runtime would
-//! otherwise swallow. If the hook is later replaced, the guard around each
-//! [`hadal_env::Env::spawn`] task still works.
+//! Two mechanisms do this. The first is a panic hook, which sees every panic on a shard's thread
+//! before the stack unwinds. That includes panics in tasks spawned by libraries such as quinn,
+//! which the runtime would otherwise swallow. The second is a guard around each
+//! [`hadal_env::Env::spawn`] task, which still works if the hook is later replaced.
 
 use futures_util::FutureExt;
 use std::any::Any;
@@ -26,8 +26,8 @@ thread_local! {
     static TASK: Cell<&'static str> = const { Cell::new("main") };
 }
 
-/// Marks the current thread as a shard thread until dropped, so that a panic on it terminates the
-/// process. Stores whether the thread was already marked.
+/// A guard that marks the current thread as a shard thread, so that a panic on that thread
+/// terminates the process. The field holds the previous mark, which is restored on drop.
 pub(crate) struct ShardMark(bool);
 
 impl ShardMark {

@@ -16,12 +16,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Semaphore;
 use tokio_uring::buf::{IoBuf, IoBufMut};
 
-/// Extra pages beyond the bound, reserved for single-page buffers such as headers and records. A
-/// task that holds a large buffer often needs one of these to write it out. If it had to wait for
-/// other large buffers to be freed, the tasks could deadlock.
+/// The number of extra pages, beyond the pool's bound, that are reserved for single-page buffers
+/// such as headers and records. A task that holds a large buffer often needs a small one in order
+/// to write it out. If that request had to wait for other large buffers to be freed, the tasks
+/// could deadlock.
 const RESERVED_PAGES: usize = 64;
-/// The most buffer memory that an open block stream holds while waiting for its peer: one 1 MiB
-/// buffer.
+/// The maximum amount of buffer memory that an open block stream holds while it waits for its peer.
+/// This is one 1 MiB buffer.
 const STREAM_BYTES: usize = 1 << 20;
 
 /// Returns the pool bound, in bytes, for a node with up to `streams` open block streams. This
@@ -51,7 +52,7 @@ struct PoolInner {
     /// One permit per free page ([`ALIGN`] bytes). Permits are granted in FIFO order, so that small
     /// requests cannot starve a large one.
     pages: Semaphore,
-    /// One permit for each of the [`RESERVED_PAGES`] that is free.
+    /// One permit for each free page in the reserve ([`RESERVED_PAGES`]).
     reserved: Semaphore,
     slabs: Mutex<Slabs>,
 }
@@ -280,7 +281,8 @@ pub struct ShardBuf {
 }
 
 // SAFETY: A buffer has exclusive ownership of its bytes, because the pool does not hand out a slot
-// again until it has been returned. The state that returning it modifies is protected by a mutex.
+// again until it has been returned. Returning a slot modifies only state that is protected by a
+// mutex.
 unsafe impl Send for ShardBuf {}
 // SAFETY: A shared reference allows only reading the bytes; writing requires an exclusive
 // reference.
@@ -288,9 +290,9 @@ unsafe impl Sync for ShardBuf {}
 
 impl AsRef<[u8]> for ShardBuf {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: The bytes are in a live region, because we hold the pool. They are initialized,
-        // because the kernel zeroed them when they were mapped, and this buffer owns them
-        // exclusively.
+        // SAFETY: The region is still mapped, because we hold a reference to the pool. The bytes
+        // are initialized, because the kernel zeroed them when they were mapped. This buffer owns
+        // them exclusively.
         unsafe { slice::from_raw_parts(self.start.as_ptr(), self.bytes) }
     }
 }
@@ -333,8 +335,8 @@ unsafe impl IoBufMut for ShardBuf {
 
 impl Drop for ShardBuf {
     fn drop(&mut self) {
-        // Return the memory before the permits, because the task that gets the permits takes the
-        // memory immediately.
+        // Return the memory before releasing the permits. A task that acquires the permits will try
+        // to take the memory immediately.
         match std::mem::replace(&mut self.backing, Backing::Released) {
             Backing::Slab { slab, slot } => {
                 self.pool.slabs().release(slab, slot, self.pool.bound_bytes)
@@ -432,7 +434,8 @@ mod tests {
     #[test]
     fn memory_above_the_bound_goes_back_to_the_kernel() {
         let pool = Pool::new(4 << 20);
-        // One small buffer keeps each region in use, so the large buffer needs a third region.
+        // Keep one small buffer in each of the two slabs, so that the large buffer needs a third
+        // slab.
         let mut small: Vec<_> = (0..1024).map(|_| now(&pool, 4096)).collect();
         let kept = (small.remove(0), small.pop());
         drop(small);

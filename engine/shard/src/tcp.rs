@@ -21,7 +21,8 @@ use tokio::net::UdpSocket;
 const BACKLOG: i32 = 4096;
 /// How often TCP checks whether a silent peer still exists.
 const KEEPALIVE: Duration = Duration::from_secs(60);
-/// After this long, pages that were cached may have been evicted.
+/// If a send blocks for longer than this, the pages being sent may have been evicted from the
+/// cache.
 const EVICTION_TIME: Duration = Duration::from_millis(100);
 /// How long a probe waits for an ICMP error.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -58,8 +59,9 @@ impl ShardListener {
 /// A TCP connection owned by a shard.
 #[derive(Debug)]
 pub struct ShardStream {
-    /// Borrowed only for the duration of a poll. tokio's `&self` methods would need an extra system
-    /// call to learn that the socket is drained, and would never yield to other tasks.
+    /// The socket, which is borrowed mutably only for the duration of a poll. We avoid tokio's
+    /// `&self` methods because they need an extra system call to learn that the socket is drained,
+    /// and they never yield to other tasks.
     socket: RefCell<tokio::net::TcpStream>,
     peer: SocketAddr,
     local: SocketAddr,

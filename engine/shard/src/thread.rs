@@ -63,8 +63,8 @@ impl ShardOptions {
     }
 }
 
-/// The handle passed to a shard's main function, which provides its name, clock and disk. Bound to
-/// the shard's thread.
+/// The handle passed to a shard's main function. It provides the shard's name, clock and disk, and
+/// can be used only on the shard's thread.
 #[derive(Clone, Debug)]
 pub struct ShardHandle {
     name: String,

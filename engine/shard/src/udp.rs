@@ -56,8 +56,8 @@ pub fn bind_lanes(
         // The kernel rejects a BPF program on a socket that does not share its port.
         return Ok(vec![first]);
     }
-    // Enable port sharing only after binding, so that a second node gets an error instead of half
-    // the datagrams.
+    // Enable port sharing only after binding. That way, a second node configured with the same port
+    // fails to bind, instead of receiving half the datagrams.
     setsockopt(&first.socket, sockopt::ReusePort, &true)?;
     let addr = first.socket.local_addr()?;
     let mut lanes = vec![first];
@@ -150,8 +150,9 @@ impl Runtime for ShardRuntime {
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
         if ShardMark::is_set() {
-            // Use the same queue as the shard's other tasks, so that they take turns. tokio would
-            // poll a task in its other queue up to 61 times in a row.
+            // Use the same queue as the shard's other tasks, so that they are scheduled fairly.
+            // With `tokio::spawn`, the task would go into a separate queue, where tokio would poll
+            // it up to 61 times in a row.
             tokio::task::spawn_local(future);
         } else {
             TokioRuntime.spawn(future);

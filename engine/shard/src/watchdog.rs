@@ -145,8 +145,8 @@ mod tests {
     use tracing::span::{Attributes, Id, Record};
     use tracing::{Event, Metadata, Subscriber};
 
-    /// A logger that takes the shard list's lock, as a starting shard might while a line is being
-    /// written.
+    /// A logger that locks the shard list for every event. This simulates a shard that starts while
+    /// a log line is being written.
     struct SlowLog(Arc<AtomicUsize>);
 
     impl Subscriber for SlowLog {

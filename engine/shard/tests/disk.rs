@@ -169,7 +169,8 @@ fn full_file_system_is_detected() {
     });
 }
 
-/// The kernel reports a lost write only once, and the next sync would succeed.
+/// After one sync fails, all later syncs must fail too. The kernel reports a lost write only once,
+/// and would let the next sync succeed.
 #[test]
 fn sync_failure_is_sticky() {
     let dir = dir();

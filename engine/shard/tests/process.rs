@@ -1,4 +1,5 @@
-//! Tests process exit on panic or stop, inter-process locks, and thread pinning.
+//! Tests for inter-process locks, thread pinning, and how the process exits after a panic or a call
+//! to `stop`.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! Tests quinn and io_uring running on the same thread.
+//! Tests that quinn and io_uring work together on the same thread.
 
 mod common;
 

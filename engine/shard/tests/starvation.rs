@@ -12,8 +12,8 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Returns this thread's CPU time. The thread is never idle in this test, so this measures a
-/// write's duration while excluding time taken by other processes.
+/// Returns this thread's CPU time. The thread is never idle in this test, so CPU time is a good
+/// measure of how long a write takes, and it excludes time taken by other processes.
 fn own_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
         .unwrap()

@@ -11,9 +11,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// After a task has yielded this many times, everything that was ready when it started must have
-/// run. A task that merely woke itself would be polled more times than this before anything outside
-/// the `LocalSet` got to run.
+/// The number of times that the test task yields. By then, every task that was ready at the start
+/// must have run. The number is small enough to catch a yield that only wakes its own task, because
+/// that task would be polled many more times before anything outside the `LocalSet` ran.
 const TIMES: usize = 4;
 
 #[test]

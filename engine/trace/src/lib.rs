@@ -55,7 +55,7 @@ pub fn with_parent(span: Span, parent: Option<TraceContext>) -> Span {
             true,
             TraceState::NONE,
         );
-        // This fails if the span is logged but not exported.
+        // Ignore the error, which occurs if the span is logged but not exported.
         drop(span.set_parent(Context::new().with_remote_span_context(remote)));
     }
     span

@@ -9,9 +9,10 @@ use hadal_env::{ALIGN, Disk, File};
 use hadal_types::TxId;
 use std::path::Path;
 
-/// Receives an image file that another NameNode reads with [`Image::read_raw`].
+/// Receives an image file that the sending NameNode reads with [`Image::read_raw`].
 ///
-/// As long as this value is kept, an interrupted transfer can resume at [`ImageCopy::offset`].
+/// An interrupted transfer can resume at [`ImageCopy::offset`], as long as this value has not been
+/// dropped.
 pub struct ImageCopy<D: Disk> {
     disk: D,
     sink: Sink<D>,

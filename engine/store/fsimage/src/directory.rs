@@ -21,8 +21,9 @@ pub fn rollback_image_name(txid: TxId) -> String {
 
 const ROLLBACK_PREFIX: &str = "fsimage_rollback_";
 
-/// Returns the file name of a rollback image that is still being written. It differs from the name
-/// of an unfinished checkpoint, because newer checkpoints remove those.
+/// Returns the file name of a rollback image that is still being written. The name differs from
+/// that of an unfinished checkpoint, so that the cleanup after a newer checkpoint does not remove
+/// the file.
 #[must_use]
 pub fn rollback_ckpt_name(txid: TxId) -> String {
     format!("{}.ckpt", rollback_image_name(txid))
@@ -83,7 +84,7 @@ pub async fn list<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<ImageFile>,
     Ok(images)
 }
 
-/// Lists the rollback images by the txids at which their upgrades started.
+/// Lists the rollback images. Each is identified by the txid at which its upgrade started.
 ///
 /// # Errors
 /// Returns an error if the disk fails.
@@ -174,8 +175,10 @@ pub async fn newest_read<D: Disk, T>(
 }
 
 /// Keeps the newest `keep` images (HDFS keeps 2) and removes the rest. Also removes unfinished
-/// files at or below the newest txid; a checkpoint that is still running has a higher one. Returns
-/// the txid of the oldest retained image. Edits after that txid must not be purged.
+/// files whose txid is at or below that of the newest image. This never affects a running
+/// checkpoint, which has a higher txid.
+///
+/// Returns the txid of the oldest retained image. Edits after that txid must not be purged.
 ///
 /// # Errors
 /// Returns an error if the disk fails.

@@ -15,14 +15,14 @@ pub type Digest = [u8; 16];
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SectionId(pub u32);
 
-/// The content size of every chunk except a section's last, in bytes.
+/// The number of content bytes in each chunk. Only the last chunk of a section may be shorter.
 pub const CHUNK_LEN: usize = 256 << 10;
 /// The maximum number of sections in an image.
 pub const SECTIONS_MAX: usize = 4096;
 /// The maximum length of the cluster ID and of the block pool ID, in bytes.
 pub const IDENTITY_BYTES_MAX: usize = 1024;
 
-/// The header and the footer each occupy one block.
+/// The size of the header and of the footer, each of which occupies one block.
 pub(crate) const BLOCK_LEN: usize = ALIGN;
 pub(crate) const CHUNK_HEAD_LEN: usize = size_of::<ChunkHead>();
 const HEADER_MAGIC: [u8; 8] = *b"HADALIMG";
@@ -58,15 +58,15 @@ pub struct ImageInfo {
     /// The digest of everything before the footer block, which has its own checksum. Used to verify
     /// transfers.
     pub file_digest: Digest,
-    /// The digest of the ID, length and content of every section except side sections, in ID order.
-    /// It is identical on all NameNodes at the same txid.
+    /// A digest of every section's ID, length and content, taken in ID order. Side sections are
+    /// excluded, so the digest is identical on all NameNodes at the same txid.
     pub content_digest: Digest,
     /// The sections, in the order they were written.
     pub sections: Vec<SectionInfo>,
 }
 
-/// The fixed fields of the header, which is stored as a [`block`]. They are followed by the cluster
-/// ID and the block pool ID.
+/// The header's fixed-size fields, which are followed by the cluster ID and the block pool ID. The
+/// header is stored as a [`block`].
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct HeaderLayout {
@@ -133,7 +133,11 @@ impl Header {
             cluster.len() <= IDENTITY_BYTES_MAX && pool.len() <= IDENTITY_BYTES_MAX,
             "cluster ID or block pool ID is too long"
         );
-        let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("capped").into();
+        let length = |bytes: &[u8]| {
+            u32::try_from(bytes.len())
+                .expect("the ID length is at most IDENTITY_BYTES_MAX")
+                .into()
+        };
         let fields = HeaderLayout {
             txid: txid.0.into(),
             namespace_id: namespace.namespace_id.into(),
@@ -208,7 +212,9 @@ impl Footer {
             txid: self.txid.0.into(),
             file_length: self.length.into(),
             table_offset: self.table_offset.into(),
-            sections: u32::try_from(self.sections).expect("capped").into(),
+            sections: u32::try_from(self.sections)
+                .expect("the section count is at most SECTIONS_MAX")
+                .into(),
             table_crc: self.table_crc.into(),
             file_digest: self.file_digest,
             content_digest: self.content_digest,
@@ -238,8 +244,8 @@ impl Footer {
         self.sections * size_of::<TableEntry>()
     }
 
-    /// Decodes the section table. Returns `None` if the table fails verification or a section is
-    /// not located before it.
+    /// Decodes the section table. Returns `None` if the table fails verification, or if any section
+    /// does not lie between the header and the table.
     pub(crate) fn sections(&self, table: &[u8]) -> Option<Vec<SectionInfo>> {
         if table.len() != self.table_len() || crc32c(table) != self.table_crc {
             return None;

@@ -11,8 +11,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// Bytes per read.
 const READ_LEN: usize = 1 << 20;
-/// Bytes per read on a shard that is also serving requests. Its other tasks wait while each read is
-/// hashed.
+/// Bytes per read on a shard that is also serving requests. Reads are kept small because the
+/// shard's other tasks cannot run while one is being hashed.
 const SMALL_READ_LEN: usize = 256 << 10;
 
 /// An open image.
@@ -166,7 +166,8 @@ impl<D: Disk> Image<D> {
         let mut digest = Xxh3::new();
         let mut at = 0;
         while at < end {
-            let length = usize::try_from((end - at).min(read_len as u64)).expect("bounded");
+            let length = usize::try_from((end - at).min(read_len as u64))
+                .expect("the length is at most read_len, which is a usize");
             let bytes = self.read_raw(at, length).await?;
             if bytes.len() < length {
                 return Err(self.damaged("length", at + bytes.len() as u64));
@@ -238,7 +239,7 @@ async fn read_range<D: Disk>(
     length: usize,
 ) -> Result<Bytes, hadal_env::DiskError> {
     let base = offset / ALIGN as u64 * ALIGN as u64;
-    let skip = usize::try_from(offset - base).expect("within a block");
+    let skip = usize::try_from(offset - base).expect("an offset within a block fits in a usize");
     let wanted = (skip + length).next_multiple_of(ALIGN);
     if length == 0 {
         return Ok(Bytes::new());
@@ -287,7 +288,8 @@ impl<'a, D: Disk> SectionReader<'a, D> {
 
     /// Like [`Self::next`], but includes the chunk's header.
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, ImageError> {
-        let length = usize::try_from(self.left.min(CHUNK_LEN as u64)).expect("bounded");
+        let length = usize::try_from(self.left.min(CHUNK_LEN as u64))
+            .expect("the length is at most CHUNK_LEN");
         if length == 0 {
             return Ok(None);
         }
@@ -357,7 +359,7 @@ impl<D: Disk> Contents<'_, D> {
         }
         while self.hashed < end {
             let length = usize::try_from((end - self.hashed).min(READ_LEN as u64));
-            let length = length.expect("bounded");
+            let length = length.expect("the length is at most READ_LEN");
             let bytes = self.image.read_raw(self.hashed, length).await?;
             self.hashed += bytes.len() as u64;
             if bytes.len() < length {

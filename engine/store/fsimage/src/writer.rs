@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use store_record::checksum::crc32c;
 use xxhash_rust::xxh3::Xxh3;
 
-/// The number of bytes to buffer before writing. It is small because the shard's other tasks wait
-/// while this much data is copied and hashed.
+/// The number of bytes to buffer before writing. It is kept small because the shard's other tasks
+/// cannot run while the buffer is being copied and hashed.
 const STAGE_LEN: usize = 256 << 10;
 
 /// An append-only file that is written in whole blocks and hashed as it is written.
@@ -306,8 +306,8 @@ impl<D: Disk> ImageWriter<D> {
         Ok(finished.expect("the stop condition is never true"))
     }
 
-    /// Like [`ImageWriter::finish`], but aborts if `stop` returns true before the image is
-    /// published, so that a failover does not have to wait. In that case, it removes the file and
+    /// Like [`ImageWriter::finish`], but can be canceled, so that a failover does not have to wait
+    /// for it. If `stop` returns true before the image is published, this removes the file and
     /// returns `None`.
     ///
     /// # Errors
@@ -323,7 +323,8 @@ impl<D: Disk> ImageWriter<D> {
         let padding = self.sink.length().next_multiple_of(ALIGN as u64) - self.sink.length();
         self.sink.put(&vec![
             0;
-            usize::try_from(padding).expect("less than a block")
+            usize::try_from(padding)
+                .expect("the padding is shorter than a block")
         ]);
         self.sink.flush_all().await?;
         if stop() {

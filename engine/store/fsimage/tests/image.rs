@@ -1,4 +1,5 @@
-//! Tests writing, reading and receiving images, including under corruption and crashes.
+//! Tests for writing, reading and receiving images, including the handling of corruption and
+//! crashes.
 
 use bytes::Bytes;
 use hadal_env::Disk;
@@ -439,9 +440,9 @@ fn a_received_image_is_verified_before_it_is_published() {
     ));
 }
 
-/// Flips every bit of an image, truncates it, and overwrites every sector. The image must be
-/// rejected each time, and every fifth case also checks single-pass reading. Reading an individual
-/// section must return either the correct bytes or an error.
+/// Corrupts an image by flipping each bit, truncating it, and overwriting each sector. The image
+/// must be rejected every time. Every fifth case is also checked with a single-pass read. Reading
+/// an individual section must return either the correct bytes or an error.
 #[test]
 fn corruption_anywhere_in_an_image_is_detected() {
     let disk = new_disk();
@@ -512,9 +513,9 @@ fn corruption_anywhere_in_an_image_is_detected() {
     });
 }
 
-/// Injects a disk failure or power loss at every step of a checkpoint. A readable image must always
-/// exist: the new one if the checkpoint reported success, and otherwise either one. A published
-/// image must always be complete.
+/// Injects a disk failure or power loss at every step of a checkpoint. Afterward, a readable image
+/// must always exist. It must be the new image if the checkpoint reported success, and may
+/// otherwise be either the old or the new one. A published image must always be complete.
 #[test]
 fn crash_while_publishing_leaves_a_complete_image() {
     let size = CHUNK_LEN / 2 + 1000;
@@ -537,7 +538,7 @@ fn crash_while_publishing_leaves_a_complete_image() {
         let txid = loaded.image.info().txid.0;
         assert!(
             txid == 20 || (txid == 10 && !reported),
-            "{context}: image {txid}"
+            "{context}: loaded unexpected image {txid}"
         );
         run(disk, check_content(&loaded.image, txid, size));
         run(disk, checkpoint(disk)).expect("the next checkpoint should succeed");
@@ -592,7 +593,7 @@ fn crash_while_publishing_leaves_a_complete_image() {
     }
     assert!(
         failures > 20 && crashes > 80,
-        "{failures} failures, {crashes} crashes"
+        "too few cases were tested: {failures} failures, {crashes} crashes"
     );
 }
 

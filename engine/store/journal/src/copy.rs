@@ -35,7 +35,8 @@ pub struct SegmentCopy<D: Disk> {
     /// The file offset of the staged bytes.
     offset: u64,
     finished: bool,
-    /// Lets the journal detect that this copy is still in use.
+    /// A liveness token. The journal holds a weak reference to it, to detect whether this copy is
+    /// still in use.
     _held: Rc<()>,
 }
 
@@ -58,7 +59,7 @@ impl<D: Disk> SegmentCopy<D> {
         self.digest
     }
 
-    /// Verifies framed records, chains them to the previous ones, and appends them.
+    /// Verifies framed records, checks that they continue from the previous ones, and appends them.
     ///
     /// # Errors
     /// Returns [`JournalError::Batch`] if the records are invalid, in which case nothing is

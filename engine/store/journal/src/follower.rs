@@ -1,8 +1,8 @@
 //! Reads a journal that another process is writing, as a standby does with a shared directory.
 //!
 //! This module never writes. The writer may finalize, restart or purge segments at any time, so
-//! every read reopens its file and verifies each record. Reopening is also what makes network file
-//! systems show writes from another host.
+//! every read reopens its file and verifies each record. On a network file system, reopening is
+//! also necessary to see writes from another host.
 
 use crate::header::{HEADER_LEN, Name, finalized_name, in_progress_name};
 use crate::read::next_record;
@@ -63,7 +63,7 @@ pub struct Follower<D: Disk> {
     disk: D,
     directory: PathBuf,
     namespace_id: u64,
-    /// The segment that was read last, and the position in it.
+    /// The most recently read segment, and the position at which that read ended.
     position: Option<(Listed, Entry)>,
 }
 

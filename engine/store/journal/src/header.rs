@@ -138,8 +138,8 @@ pub(crate) const SPARE_NAME: &str = "spare";
 
 const RETIRED_PREFIX: &str = "retired_";
 
-/// Returns the name for a file that is no longer, or not yet, part of the journal. `number` counts
-/// such files since the journal was opened.
+/// Returns the name for a file that is not part of the journal: either a purged segment or a spare
+/// that is being prepared. `number` counts such files since the journal was opened.
 pub(crate) fn retired_name(number: u64) -> String {
     format!("{RETIRED_PREFIX}{number:020}")
 }

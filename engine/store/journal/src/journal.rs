@@ -39,7 +39,8 @@ pub(crate) struct Inner<D: Disk> {
     pub(crate) copying: BTreeMap<TxId, Weak<()>>,
     pub(crate) queue: VecDeque<Batch>,
     pub(crate) queued_bytes: usize,
-    /// The number of batches submitted and the number made durable since the journal was opened.
+    /// The number of batches submitted (`tickets`) and made durable (`written`) since the journal
+    /// was opened.
     pub(crate) tickets: u64,
     pub(crate) written: u64,
     /// Whether the write lock is held.
@@ -278,7 +279,7 @@ impl<D: Disk> Journal<D> {
         self.rescan(first).await
     }
 
-    /// Raises the highest txid known to be committed, which later scans use.
+    /// Raises the highest txid known to be committed. Later scans use it to classify bad records.
     pub fn note_committed(&self, txid: TxId) {
         self.committed.set(self.committed.get().max(txid));
     }
@@ -350,8 +351,8 @@ impl<D: Disk> Journal<D> {
         Ok(file)
     }
 
-    /// Returns the position that record `txid` has, or would have, in a segment, along with the
-    /// digest before it.
+    /// Returns the position of record `txid` in a segment, along with the digest before it. If
+    /// `txid` is the next record to be written, returns the position where it will go.
     pub(crate) async fn locate(&self, first: TxId, txid: TxId) -> Result<Entry, JournalError> {
         let file = self.file(first).await?;
         let mut position = {

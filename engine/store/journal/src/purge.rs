@@ -1,5 +1,5 @@
-//! Purges segments that an image has made obsolete, and runs the background work of releasing space
-//! and preparing the next file.
+//! Purges segments that an image has made obsolete. Also contains the background work that releases
+//! disk space and prepares the file for the next segment.
 
 use crate::header::{Name, SPARE_NAME, retired_name};
 use crate::journal::Journal;
@@ -21,8 +21,8 @@ pub(crate) struct Leftovers<D: Disk> {
     names: u64,
     /// Whether a sweep is in progress.
     busy: bool,
-    /// Set if there was no space for a spare and none has been released since. This avoids retrying
-    /// on every batch.
+    /// Whether the last attempt to create a spare ran out of space, and no space has been released
+    /// since. This avoids retrying on every batch.
     no_room: bool,
 }
 
@@ -54,11 +54,12 @@ impl<D: Disk> Drop for Sweeping<'_, D> {
 }
 
 impl<D: Disk> Journal<D> {
-    /// Removes the segments whose records are all below `below`, except for the open segment.
-    /// Segments are removed oldest first, so that a crash cannot leave a gap. Copies below `below`
-    /// are removed too, provided that they are not being fetched and their segments are finalized
-    /// or gone. `below` must not exceed the oldest image that any NameNode might start from, or the
-    /// edits after that image would be lost.
+    /// Removes the segments whose records all precede the txid `below`, except for the open
+    /// segment. Segments are removed oldest first, so that a crash cannot leave a gap. Segment
+    /// copies that start before `below` are removed too, provided that they are not being fetched
+    /// and the original segment is finalized or gone. `below` must not exceed the txid of the
+    /// oldest image that any NameNode might start from, or the edits after that image would be
+    /// lost.
     ///
     /// Appends are blocked only while the files are renamed; [`Journal::sweep`] deletes them later.
     /// Until then, a power loss may bring back the newest of these segments.
@@ -159,7 +160,8 @@ impl<D: Disk> Journal<D> {
         !leftovers.busy && (!nothing || (self.wants_spare() && !leftovers.no_room))
     }
 
-    /// A spare is needed only while a segment is being written.
+    /// Returns whether a spare should be created. One is needed only while a segment is being
+    /// written.
     fn wants_spare(&self) -> bool {
         let inner = self.inner.borrow();
         !inner.spare && inner.open.is_some()
@@ -215,8 +217,9 @@ impl<D: Disk> Journal<D> {
         let inner = self.inner.borrow();
         let mut purgeable = Vec::new();
         for (&first, segment) in &inner.segments {
-            // An in-progress segment can be purged if the next segment starts at or below `below`,
-            // because the next segment supersedes it from that point on.
+            // An in-progress segment can be purged if the next segment starts no later than
+            // `below`. Any records that it has from that txid onward are superseded by the next
+            // segment.
             let superseded = inner
                 .segments
                 .range(first.next()..=below.max(first.next()))

@@ -33,14 +33,15 @@ impl<D: Disk> Journal<D> {
     /// exceeds [`BATCH_BYTES_MAX`]. The newest records are served from memory; older ones are read
     /// from disk and verified.
     ///
-    /// Returns `None` if `from` is not durable here yet and is no later than the next txid. Where
-    /// segments overlap, the later one takes precedence, because its writer knew where the earlier
-    /// one ended.
+    /// Returns `None` if `from` is the next txid and is not durable here yet. Where segments
+    /// overlap, the later one takes precedence, because its writer knew where the earlier one
+    /// ended.
     ///
     /// # Errors
     /// Returns [`JournalError::NotHere`] if the records were purged or fall in a gap between
-    /// segments. This is never reported as "no new edits", because a reader would then wait for
-    /// them here. Returns [`JournalError::Unreadable`] if the records are corrupt, or a disk error.
+    /// segments. Returning `None` in that case would make the reader wait for records that will
+    /// never arrive on this node. Returns [`JournalError::Unreadable`] if the records are corrupt,
+    /// or a disk error.
     pub async fn read(
         &self,
         from: TxId,
@@ -69,7 +70,8 @@ impl<D: Disk> Journal<D> {
         let position = self.locate(first, from).await?;
         let file = self.file(first).await?;
         let base = position.offset / ALIGN as u64 * ALIGN as u64;
-        let skip = usize::try_from(position.offset - base).expect("within a block");
+        let skip = usize::try_from(position.offset - base)
+            .expect("an offset within a block fits in a usize");
         let mut window = skip
             + max_bytes
                 .max(1)
@@ -121,8 +123,8 @@ impl<D: Disk> Journal<D> {
         Ok(remaining.flatten().unwrap_or(usize::MAX).max(1))
     }
 
-    /// Returns the first txid of the segment that holds `txid`, the last txid to read from it, and
-    /// its last txid if it is finalized.
+    /// Finds the segment that holds `txid`. Returns the segment's first txid, the last txid that
+    /// may be read from it, and its final txid if it is finalized.
     fn holder(&self, txid: TxId) -> Result<Option<(TxId, TxId, Option<TxId>)>, JournalError> {
         let inner = self.inner.borrow();
         let oldest = inner.segments.keys().next().copied();

@@ -1,5 +1,5 @@
-//! An in-memory cache of the open segment's newest durable batches. Standbys request them within a
-//! few milliseconds of the write.
+//! An in-memory cache of the newest durable batches in the open segment. Standbys request these
+//! batches within a few milliseconds of the write.
 
 use crate::Batch;
 use hadal_types::TxId;
@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 /// The maximum total size of the cached records, in bytes.
 const BYTES_MAX: usize = 4 << 20;
-/// The maximum number of cached batches. Even a small batch can keep its entire receive buffer
-/// alive.
+/// The maximum number of cached batches. The count is limited as well as the size, because even a
+/// small batch can keep its entire receive buffer alive.
 const BATCHES_MAX: usize = 256;
 
 /// Consecutive batches, oldest first.
@@ -31,7 +31,8 @@ impl Recent {
     }
 
     /// Returns the records `first..=last` if they consist of whole batches totaling at most
-    /// `max_bytes`. Digests are known only at batch boundaries, which is also where commits end.
+    /// `max_bytes`. Partial batches are not served because digests are known only at batch
+    /// boundaries. Commits always end at a batch boundary anyway.
     pub(crate) fn get(&self, first: TxId, last: TxId, max_bytes: usize) -> Option<Batch> {
         let from = self
             .batches

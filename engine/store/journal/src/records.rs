@@ -28,7 +28,7 @@ impl RecordHead {
 
 /// The size of a record's header, in bytes.
 pub const RECORD_HEAD_LEN: usize = size_of::<RecordHead>();
-/// The offset of the bytes that both the checksum and the digest cover.
+/// The offset within a record at which the bytes covered by both the checksum and the digest begin.
 const CONTENT_AT: usize = std::mem::offset_of!(RecordHead, epoch);
 /// The maximum payload size of a record, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
@@ -77,7 +77,8 @@ pub fn frame(out: &mut Vec<u8>, epoch: Epoch, txid: TxId, payload: &[u8]) {
     );
     assert!(txid.0 > 0, "txids start at 1");
     let start = out.len();
-    let length = u32::try_from(payload.len()).expect("checked above");
+    let length =
+        u32::try_from(payload.len()).expect("the payload is at most PAYLOAD_BYTES_MAX bytes");
     let head = RecordHead {
         payload_length: length.into(),
         crc: U32::ZERO,
@@ -87,7 +88,8 @@ pub fn frame(out: &mut Vec<u8>, epoch: Epoch, txid: TxId, payload: &[u8]) {
     out.extend_from_slice(head.as_bytes());
     out.extend_from_slice(payload);
     let crc = record_crc(&head, &out[start..]);
-    let (head, _) = RecordHead::mut_from_prefix(&mut out[start..]).expect("just appended");
+    let (head, _) = RecordHead::mut_from_prefix(&mut out[start..])
+        .expect("the record header was just appended");
     head.crc = crc.into();
 }
 
@@ -186,8 +188,8 @@ pub struct Batch {
 
 impl Batch {
     /// Verifies framed records in one pass and computes the digest after them, starting from
-    /// `before`. Checks the size limits and checksums, that txids are consecutive from `first`, and
-    /// that epochs never decrease.
+    /// `before`. The records must be within the size limits and have valid checksums. Their txids
+    /// must be consecutive from `first`, and their epochs must never decrease.
     ///
     /// # Errors
     /// Returns a [`BatchError`] that identifies the first invalid record.
@@ -459,7 +461,7 @@ mod tests {
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert!(
                 Batch::verify(bytes.into(), TxId(5), EMPTY_DIGEST).is_err(),
-                "bit {bit}"
+                "flipping bit {bit} went undetected"
             );
         }
     }

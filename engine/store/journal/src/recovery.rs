@@ -2,7 +2,7 @@
 
 use hadal_types::TxId;
 
-/// How far a segment can be read, and what is found at that point.
+/// Describes how far a segment can be read, and why reading stops there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum End {
     /// The records are followed only by zeros. As far as this disk can tell, everything that it
@@ -42,8 +42,8 @@ impl Stop {
     pub const ALL: [Self; 4] = [Self::Zeros, Self::Hole, Self::OutOfSequence, Self::Bad];
 }
 
-/// The inputs to the decision about a segment. Below, `n` is the txid that would come next where
-/// the scan stopped.
+/// The facts from which a segment is classified. In the field descriptions, `n` is the txid that
+/// the scan expected next when it stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Facts {
     /// The segment is finalized, so its file name gives its last txid.
@@ -58,7 +58,7 @@ pub struct Facts {
     pub length_legal: bool,
     /// The segment is finalized and contains every record up to the last txid in its name.
     pub complete: bool,
-    /// `n` is at or below the highest committed txid known to the caller.
+    /// Whether `n` is at or below the highest committed txid known to the caller.
     pub committed: bool,
 }
 
@@ -271,7 +271,7 @@ impl Facts {
             .expect("the recovery table covers every segment")
     }
 
-    /// Classifies the segment. `next` is the txid that would come next where the scan stopped.
+    /// Classifies the segment. `next` is the txid that the scan expected next when it stopped.
     #[must_use]
     pub fn decide(&self, next: TxId) -> End {
         match self.row().verdict {

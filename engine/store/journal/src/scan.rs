@@ -125,7 +125,8 @@ impl<'a, D: Disk> Stream<'a, D> {
             next,
             ended: false,
         };
-        let skip = usize::try_from(offset - next).expect("within a block");
+        let skip =
+            usize::try_from(offset - next).expect("an offset within a block fits in a usize");
         stream.fill(skip).await?;
         stream.at = skip.min(stream.window.len());
         Ok(stream)
@@ -202,7 +203,8 @@ fn non_zero_span(bytes: &[u8]) -> Option<(usize, usize)> {
     Some((first, last))
 }
 
-/// Returns whether a file that grows from `initial` can have this length.
+/// Returns whether a file that starts out `initial` bytes long can reach `length` through growth
+/// steps.
 fn length_legal(length: u64, initial: u64) -> bool {
     let mut step = initial;
     if initial <= HEADER {
@@ -250,8 +252,8 @@ pub(crate) async fn read_header<D: Disk>(
     Ok(Some(header))
 }
 
-/// Scans a segment. `first` and, for a finalized segment, `name_last` are the txids in its file
-/// name.
+/// Scans a segment. `first` is the first txid in its file name. `name_last` is the last txid in the
+/// name, which only finalized segments have.
 pub(crate) async fn scan<D: Disk>(
     disk: &D,
     file: &D::File,
@@ -302,7 +304,7 @@ pub(crate) async fn scan<D: Disk>(
                 index.note(Entry {
                     txid: next,
                     offset,
-                    digest: digest.expect("just computed"),
+                    digest: digest.expect("the digest was just computed"),
                 });
             }
         }
@@ -358,7 +360,7 @@ pub(crate) async fn zero<D: Disk>(
         let buf = disk.buf(ALIGN).await;
         let (read, mut buf) = file.read_at(buf, 0..ALIGN, block).await;
         let keep = usize::try_from(from - block)
-            .expect("within a block")
+            .expect("an offset within a block fits in a usize")
             .min(read?);
         buf.as_mut()[keep..ALIGN].fill(0);
         file.write_at(buf, 0..ALIGN, block).await.0?;
@@ -366,7 +368,8 @@ pub(crate) async fn zero<D: Disk>(
     }
     let end = to.next_multiple_of(BLOCK);
     while at < end {
-        let bytes = usize::try_from((end - at).min(ZERO_LEN as u64)).expect("bounded");
+        let bytes = usize::try_from((end - at).min(ZERO_LEN as u64))
+            .expect("the length is at most ZERO_LEN");
         let mut buf = disk.buf(bytes).await;
         buf.as_mut()[..bytes].fill(0);
         file.write_at(buf, 0..bytes, at).await.0?;

@@ -164,7 +164,8 @@ impl<D: Disk> Journal<D> {
                 segment.info.epochs.map_or(Epoch(0), |(_, high)| high),
             )
         };
-        let kept = usize::try_from(end.offset % ALIGN as u64).expect("within a block");
+        let kept = usize::try_from(end.offset % ALIGN as u64)
+            .expect("an offset within a block fits in a usize");
         let mut block = Vec::new();
         if kept > 0 {
             let buf = self.disk.buf(ALIGN).await;
@@ -340,8 +341,9 @@ impl<D: Disk> Journal<D> {
         let length = file.length().await?;
         let data_end = self.inner.borrow().segment(first)?.data_end;
         zero(&self.disk, &file, position.offset, data_end.min(length)).await?;
-        // A length that is not one of the growth steps makes everything after the records doubtful.
-        // Recovery has resolved that doubt as well, so restore a legal length.
+        // If the file's length is not one of the growth steps, a scan treats everything after the
+        // last record as doubtful. Recovery has now decided where the log ends, so restore a legal
+        // length.
         self.restore_length(first, &file).await?;
         file.sync_data().await?;
         if let Ok(segment) = self.inner.borrow_mut().segment_mut(first) {
@@ -368,7 +370,8 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Closes a segment for appending. Nothing is queued while the guard is held.
+    /// Closes a segment, so that it accepts no more appends. Holding the guard ensures that no
+    /// batches are queued.
     pub(crate) fn close(&self, first: TxId, _guard: &mut Guard<'_, D>) {
         let mut inner = self.inner.borrow_mut();
         if inner.is_open(first) {

@@ -33,8 +33,8 @@ impl Options {
 pub struct SegmentInfo {
     /// First txid of the segment.
     pub first: TxId,
-    /// The last txid in the file name if the segment is finalized, and otherwise the last readable,
-    /// durable txid. `None` if there are no records.
+    /// The segment's last txid. For a finalized segment, this comes from the file name. Otherwise,
+    /// it is the last readable, durable txid, or `None` if there are no records.
     pub last: Option<TxId>,
     /// Whether the segment is finalized, as opposed to in progress.
     pub finalized: bool,
@@ -50,10 +50,11 @@ pub struct SegmentInfo {
     /// The total size of the readable records, in bytes. Identical logs have identical sizes.
     /// `None` if the segment has not been scanned or its header is unreadable.
     pub bytes: Option<u64>,
-    /// For [`crate::End::Doubtful`], the end of the doubtful region, in bytes from the start of the
-    /// first record. No record that was ever durable here starts at or past this offset, because
-    /// only zeros follow and a record header is never all zeros. `None` if nothing is in doubt, or
-    /// if the bound is unknown because the header is unreadable or the file was truncated.
+    /// The end of the doubtful region if the segment is [`crate::End::Doubtful`], in bytes from the
+    /// start of the first record. Only zeros follow this offset, and a record header is never all
+    /// zeros, so every record that was ever durable here starts before it. This is `None` if
+    /// nothing is in doubt. It is also `None` if the header is unreadable or the file was
+    /// truncated, because the bound is then unknown.
     pub doubtful_bytes: Option<u64>,
     /// The lowest and highest epochs among the readable records. `None` if the segment has not been
     /// scanned or has no records.
@@ -61,9 +62,9 @@ pub struct SegmentInfo {
     /// How the segment ends, or `None` if it has not been scanned. Use [`crate::Journal::scan`] to
     /// scan older finalized segments.
     pub end: Option<End>,
-    /// The first txid of a gap that was found and closed when the journal was opened. This disk
-    /// definitely does not have that txid, and the data after it was discarded. Used for logging
-    /// and repair.
+    /// The first txid of a gap that was found when the journal was opened, if any. This disk
+    /// definitely does not have that txid, and the data after the gap was discarded. Used for
+    /// logging and repair.
     pub closed_gap: Option<TxId>,
 }
 

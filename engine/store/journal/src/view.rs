@@ -25,8 +25,8 @@ pub enum ViewError {
     },
 }
 
-/// An iterator over a segment's records. It stops at the zeros after the last record, or after the
-/// first error.
+/// An iterator over a segment's records. It stops when it reaches the zeros that follow the last
+/// record, or after returning an error.
 #[derive(Clone, Debug)]
 pub struct SegmentView {
     header: SegmentHeader,

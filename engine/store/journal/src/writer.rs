@@ -11,14 +11,15 @@ use hadal_env::{ALIGN, Disk, DiskError, File};
 use hadal_types::{Epoch, TxId};
 use std::rc::Rc;
 
-/// The maximum size of the batches coalesced into one write, chosen so that they fit in a 1 MiB
-/// buffer along with the preceding partial block. A single batch may be larger.
+/// The maximum total size of the batches that are coalesced into one write. It is chosen so that
+/// they fit in a 1 MiB buffer along with the preceding partial block. A single batch may exceed
+/// this limit.
 const GROUP_BYTES_MAX: usize = (1 << 20) - ALIGN;
 /// The maximum number of bytes that may be queued for writing. Further appends are rejected.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// The minimum and maximum amount of zeros to write ahead along with one group. The first write to
-/// a block changes file system metadata, and every durable append to the file has to wait for that.
-/// Zeros are therefore written infrequently and in large runs.
+/// The minimum and maximum number of zero bytes that one group commit writes ahead of the records.
+/// The first write to a block changes file system metadata, and every durable append to the file
+/// has to wait for that. Zeros are therefore written infrequently and in large runs.
 const ZEROS_MIN: u64 = 256 << 10;
 const ZEROS_MAX: u64 = 1 << 20;
 const BLOCK: u64 = ALIGN as u64;
@@ -114,7 +115,7 @@ impl<D: Disk> Open<D> {
 struct Group<D: Disk> {
     batches: Vec<Batch>,
     file: Rc<D::File>,
-    /// The existing bytes that precede the batches in the first block.
+    /// The bytes already in the first block, which are rewritten in front of the new batches.
     block: Vec<u8>,
     /// The file offset of the first block.
     start: u64,
@@ -155,7 +156,10 @@ impl<D: Disk> Journal<D> {
                     queued: inner.queued_bytes,
                 });
             }
-            let open = inner.open.as_mut().expect("checked above");
+            let open = inner
+                .open
+                .as_mut()
+                .expect("we already checked that a segment is open");
             open.next = batch.last().next();
             open.digest = batch.digest();
             open.epoch = batch.epochs().1;
@@ -265,14 +269,16 @@ impl<D: Disk> Journal<D> {
         if blocks_end + self.options.zero_ahead_bytes > length {
             match grow(&**file, length).await {
                 Ok(longer) => length = longer,
-                // This group still fits. The first group that does not will report the error.
+                // The disk is full, but this group still fits in the file. The first group that
+                // does not fit will report the error.
                 Err(error) if error.is_full() => {}
                 Err(error) => return Err(error),
             }
         }
         let mut last_block = Vec::new();
         let records = async {
-            let total = usize::try_from(blocks_end - start).expect("bounded by the group");
+            let total =
+                usize::try_from(blocks_end - start).expect("the size of a group fits in a usize");
             let mut buf = self.disk.buf(total).await;
             let out = &mut buf.as_mut()[..total];
             out[..block.len()].copy_from_slice(block);
@@ -300,7 +306,8 @@ impl<D: Disk> Journal<D> {
                 .next_multiple_of(BLOCK)
         };
         let ahead = blocks_end.saturating_add(runway).min(length);
-        let zeros = usize::try_from(wanted.min(ahead.saturating_sub(from))).expect("bounded");
+        let zeros = usize::try_from(wanted.min(ahead.saturating_sub(from)))
+            .expect("the zero run is at most ZEROS_MAX bytes");
         let ahead = async {
             if zeros > 0 {
                 let mut buf = self.disk.buf(zeros).await;

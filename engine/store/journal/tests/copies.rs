@@ -1,5 +1,5 @@
-//! Tests segments copied from peers. A copy must be verified and durable before it takes effect,
-//! and must never remove more than recovery decided to.
+//! Tests for copying segments from peers. A copy must be verified and durable before it takes
+//! effect, and must never remove records that recovery decided to keep.
 
 mod common;
 
@@ -11,8 +11,8 @@ async fn open_async(disk: &store_record::testing::MemDisk) -> MemJournal {
     try_open(disk, 0).await.unwrap()
 }
 
-/// A copy is verified against the digest that recovery chose, and it replaces a segment that has
-/// the same number of records but different ones.
+/// A copy is verified against the digest that recovery chose. It then replaces a local segment that
+/// has the same txids but different records.
 #[test]
 fn copy_replaces_divergent_records() {
     let disk = new_disk();
@@ -82,8 +82,8 @@ fn a_copy_that_was_not_installed_is_dropped() {
     assert!(disk.names(DIRECTORY).is_empty());
 }
 
-/// The number of records lost from a truncated file is unknown until recovery decides where the
-/// segment ends.
+/// When a file has been truncated, it is unknown how many records were lost. The segment is
+/// doubtful until recovery decides where it ends.
 #[test]
 fn cut_resolves_a_truncated_file() {
     let disk = new_disk();
@@ -111,8 +111,8 @@ fn cut_resolves_a_truncated_file() {
     );
 }
 
-/// A finalized copy replaces both an in-progress segment, whatever it contains, and a corrupt
-/// finalized segment.
+/// A finalized copy can replace an in-progress segment, whatever it contains. It can also replace a
+/// corrupt finalized segment.
 #[test]
 fn finalized_copy_replaces_in_progress_and_corrupt_segments() {
     let disk = new_disk();
@@ -168,8 +168,8 @@ async fn read_until_error(journal: &MemJournal) -> Vec<u64> {
     found
 }
 
-/// A purge spares a copy that is still in use, whether or not it is finished. A later purge removes
-/// it once it has been installed or abandoned.
+/// A purge keeps a copy that is still in use, whether or not the copy is finished. Once the copy
+/// has been installed or abandoned, a later purge removes it.
 #[test]
 fn a_purge_spares_a_copy_that_is_being_fetched() {
     for finished in [false, true] {

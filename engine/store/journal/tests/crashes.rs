@@ -1,5 +1,5 @@
-//! Tests disk failures and crashes. Nothing that was acknowledged may be lost, and nothing that was
-//! not written may be served.
+//! Tests for disk failures and crashes. No acknowledged record may be lost, and the journal must
+//! never serve a record that was not written.
 
 mod common;
 
@@ -21,8 +21,9 @@ struct Progress {
     started: u64,
 }
 
-/// Writes two segments with small and large appends that grow the files, and finalizes them. Then
-/// purges one, which becomes the spare, and starts a third segment from that spare.
+/// Writes and finalizes two segments, using a mix of small and large appends that make the files
+/// grow. Then purges the first segment, whose file becomes the spare, and starts a third segment
+/// from that spare.
 async fn workload(disk: &MemDisk, progress: &Cell<Progress>) -> Result<(), JournalError> {
     let journal = try_open(disk, 0).await?;
     let result = write(&journal, progress).await;
@@ -230,12 +231,15 @@ fn no_failed_operation_loses_an_edit() {
                 check(&disk.crashed_torn(seed), progress.get(), &context);
             }
         }
-        assert!(failures >= 60, "only {failures} operations");
+        assert!(
+            failures >= 60,
+            "only {failures} operations were made to fail"
+        );
     }
 }
 
-/// Crashes during every operation, keeping every subset of the unsynced changes, and also tearing
-/// them at 512-byte boundaries.
+/// Crashes during each operation in turn. For each crash, checks every subset of the unsynced
+/// changes, as well as writes torn at 512-byte boundaries.
 #[test]
 fn no_crash_loses_an_edit() {
     let mut crashes = 0;
@@ -266,11 +270,11 @@ fn no_crash_loses_an_edit() {
             break;
         }
     }
-    assert!(crashes > 1500, "only {crashes} crashes");
+    assert!(crashes > 1500, "only {crashes} crashes were tested");
 }
 
-/// A crash while closing a gap leaves either a gap, which the next open closes, or no data after
-/// it.
+/// After a crash while closing a gap, either the gap is still there and the next open closes it, or
+/// the data after it is already gone.
 #[test]
 fn a_crash_while_closing_a_gap_loses_nothing() {
     let disk = new_disk();
@@ -424,6 +428,9 @@ fn a_crash_while_replacing_leaves_one_whole_segment() {
                 break;
             }
         }
-        assert!(old > 20 && new > 0, "{old} old, {new} new");
+        assert!(
+            old > 20 && new > 0,
+            "too few outcomes were tested: {old} kept the old segment, {new} had the new one"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Tests corrupt files. Either the corruption is detected or the content is provably unchanged, and
-//! incorrect data is never served.
+//! Tests for corrupt files. Either the corruption is detected or the content is provably unchanged.
+//! Incorrect data is never served.
 
 mod common;
 
@@ -11,7 +11,8 @@ use store_record::testing::MemDisk;
 
 const LAST: u64 = 30;
 
-/// Returns a disk with one segment, written as `1..=20` and `21..=30`, and the path of its file.
+/// Returns a disk with one segment, and the path of that segment's file. The segment is written in
+/// two batches, `1..=20` and `21..=30`.
 fn written(finalize: bool) -> (MemDisk, PathBuf) {
     let disk = new_disk();
     run(&disk, async {
@@ -40,7 +41,7 @@ fn inspect(disk: &MemDisk, committed: u64) -> SegmentInfo {
     let info = journal
         .segment(TxId(1))
         .expect("the segment should be listed");
-    let readable = match info.end.expect("scanned") {
+    let readable = match info.end.expect("the segment should have been scanned") {
         End::Clean => info.last.map_or(0, |last| last.0),
         End::Gap(from) | End::Doubtful(from) | End::Damaged(from) => from.0 - 1,
     };
@@ -116,7 +117,10 @@ fn every_flipped_bit_is_detected() {
                 let bound = info
                     .doubtful_bytes
                     .expect("the header and length are intact");
-                assert!(bound >= before_last + 24, "bit {bit}: {bound}");
+                assert!(
+                    bound >= before_last + 24,
+                    "bit {bit}: the doubtful region ends too early, at {bound}"
+                );
             }
         }
         assert!(seen >= used * 8, "only {seen} flips were detected");
@@ -162,12 +166,12 @@ fn every_truncation_is_detected() {
     }
 }
 
-/// Overwrites every sector with zeros, with its contents before the last write, and with a sector
-/// from another segment.
+/// Overwrites each sector in three ways: with zeros, with the contents it had before the last
+/// write, and with a sector from another segment.
 ///
 /// One case cannot be detected from a single disk: a lost write that leaves the segment exactly as
-/// it was before its last records were appended. The peers' running digests and committed txids
-/// reveal that case.
+/// it was before its last records were appended. Detecting that requires the running digests and
+/// committed txids of the peers.
 #[test]
 fn every_misplaced_sector_is_detected() {
     let (disk, path) = written(false);
@@ -341,7 +345,7 @@ fn unknown_version_is_reported() {
         Journal::open(&disk, Path::new(DIRECTORY), OPTIONS, TxId(0)),
     )
     .err()
-    .expect("refused");
+    .expect("the unknown version should be rejected");
     assert!(
         refused.to_string().contains("format version 9"),
         "{refused}"

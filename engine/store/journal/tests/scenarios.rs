@@ -1,4 +1,4 @@
-//! Tests the journal in the scenarios that a JournalNode relies on.
+//! Tests for the journal behavior that a JournalNode relies on.
 
 mod common;
 
@@ -57,8 +57,8 @@ fn appends_survive_a_reopen_and_read_back() {
     });
 }
 
-/// A reader that is tailing the writer requests as much data as possible. That must not cause the
-/// preallocated zeros to be read.
+/// A reader that is tailing the writer requests as much data as possible. Serving that request must
+/// not read the preallocated zeros.
 #[test]
 fn tailing_reader_does_not_read_preallocated_zeros() {
     let disk = new_disk();
@@ -71,7 +71,10 @@ fn tailing_reader_does_not_read_preallocated_zeros() {
             let chunk = journal.read(TxId(txid), TxId(txid), 1 << 20).await.unwrap();
             assert_eq!(chunk.unwrap().batch.last(), TxId(txid));
             let read = disk.bytes_read() - before;
-            assert!(read <= 2 * ALIGN as u64, "{read} bytes for one record");
+            assert!(
+                read <= 2 * ALIGN as u64,
+                "read {read} bytes to serve one record"
+            );
         }
     });
 }
@@ -522,7 +525,7 @@ fn no_room_for_a_spare_does_not_block_appends() {
 }
 
 /// A stale in-progress segment is purged once a later segment covers all retained txids. It is kept
-/// if it might span the limit.
+/// as long as it might contain records at or after the purge limit.
 #[test]
 fn an_unfinished_segment_is_purged_once_superseded() {
     let disk = new_disk();

@@ -19,7 +19,7 @@ pub enum Contents {
         sequence: u64,
     },
     /// Something was stored but can no longer be read. Never treat this as [`Contents::Empty`],
-    /// because the node may have made a promise that it no longer remembers.
+    /// because the node may have promised an epoch and lost the record of it.
     Unreadable,
 }
 
@@ -64,10 +64,12 @@ enum RecordState {
 /// single file.
 ///
 /// The file is `{slot A, slot B}`, each [`SLOT_LEN`] bytes. A store writes slot A, waits for it to
-/// be durable, then writes slot B, and is acknowledged only after that. A new file is written under
-/// a temporary name, with both slots valid and marked "never stored", and then renamed. Any file
-/// under its final name has therefore held two valid slots, so a corrupt file is never mistaken for
-/// a new one. The [`crate::RECOVERY`] table defines what each combination of slots means.
+/// be durable, and then writes slot B. It is acknowledged only once both are durable.
+///
+/// A new file is written under a temporary name, with both slots valid and marked "never stored",
+/// and is then renamed. Every file that has its final name therefore started out with two valid
+/// slots, so a corrupt file is never mistaken for a new one. The [`crate::RECOVERY`] table defines
+/// what each combination of slots means.
 pub struct Record<D: Disk> {
     path: PathBuf,
     name_crc: u32,

@@ -45,7 +45,9 @@ impl Slot {
             sequence: self.sequence.into(),
             name_crc: name_crc.into(),
             index: index.into(),
-            payload_length: u32::try_from(self.payload.len()).expect("capped").into(),
+            payload_length: u32::try_from(self.payload.len())
+                .expect("the payload is at most PAYLOAD_MAX bytes")
+                .into(),
             reserved: U32::ZERO,
         };
         block::write(out, MAGIC, LAYOUT, &fields, &self.payload);
@@ -96,8 +98,8 @@ pub enum Take {
 pub enum Why {
     /// The last store completed.
     Settled,
-    /// The node crashed after A was durable but before B was. The store was not acknowledged, and
-    /// it is returned only after it has been copied to B.
+    /// The node crashed after A was durable but before B was. The store was never acknowledged. Its
+    /// payload is returned only after it has been copied to B.
     StoreCutShort,
     /// Either the node crashed while writing A, or A was corrupted later. In the first case, B
     /// holds the previous version and the new one was never acknowledged. In the second, B holds
@@ -112,8 +114,8 @@ pub enum Why {
     /// Two different payloads have the same sequence number. No combination of writes and crashes
     /// can produce this.
     Conflict,
-    /// Both slots are corrupt. Any promise stored here is lost, which is not the same as never
-    /// having made one.
+    /// Both slots are corrupt. Any promise stored here has been lost, so the node must not act as
+    /// if it never made one.
     BothUnreadable,
 }
 
@@ -169,10 +171,10 @@ const fn row(
 
 /// The decision table. Every [`Pair`] matches exactly one row, which a test checks exhaustively.
 ///
-/// One readable slot is always enough. Both slots hold a version before a store acknowledges it or
-/// an open returns it, so a single corrupt slot is never the only copy of anything that has been
-/// observed. An interrupted write corrupts only the slot being written. The other slot then holds
-/// the last acknowledged version (if A was being written) or the new one (if B was).
+/// One readable slot is always enough. A version is written to both slots before a store
+/// acknowledges it or an open returns it, so losing one slot never loses a version that a caller
+/// has seen. An interrupted write corrupts only the slot being written. If that was A, then B still
+/// holds the last acknowledged version. If it was B, then A already holds the new version.
 pub const RECOVERY: [Row; 7] = {
     use core::cmp::Ordering::{Equal, Greater, Less};
     [

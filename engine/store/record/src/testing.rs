@@ -61,7 +61,8 @@ impl Change {
 struct Inode {
     visible: Vec<u8>,
     durable: Vec<u8>,
-    /// The changes made since `durable`, in order. The flag marks changes that survive any crash.
+    /// The changes that have not yet been applied to `durable`, in order. The flag marks changes
+    /// that survive any crash.
     changes: Vec<(Change, bool)>,
 }
 
@@ -290,9 +291,9 @@ impl MemDisk {
         })
     }
 
-    /// Runs `check` on the possible outcomes of a crash at this point. It covers every subset of
-    /// the unsynced changes (only some subsets if there are more than eight changes), plus `torn`
-    /// random outcomes with torn sectors.
+    /// Runs `check` on each state that a crash at this point could leave behind. This covers every
+    /// subset of the unsynced changes, or only some subsets if there are more than eight changes.
+    /// It also covers `torn` random states with torn sectors.
     pub fn each_crash(&self, torn: u64, mut check: impl FnMut(Self)) {
         let count = self.unsynced().min(8);
         for mask in 0..1u64 << count {
@@ -426,8 +427,8 @@ impl MemDisk {
                 act(&mut self.0.borrow_mut()).map_err(|error| DiskError::new(op, path, error))
             }
             Turn::Crash => {
-                // An interrupted sync guarantees nothing. Any other operation may already have been
-                // in progress.
+                // An interrupted sync guarantees nothing, so skip it. Any other operation may
+                // already have taken effect.
                 if op != DiskOp::Sync {
                     let _ = act(&mut self.0.borrow_mut());
                 }
@@ -652,7 +653,9 @@ impl File for MemFile {
             .disk
             .operate(DiskOp::Read, &self.path, |state| {
                 let content = &state.nodes[self.node].visible;
-                let offset = usize::try_from(offset).expect("small").min(content.len());
+                let offset = usize::try_from(offset)
+                    .expect("the offset fits in a usize")
+                    .min(content.len());
                 let length = range.len().min(content.len() - offset);
                 buf.0[range.start..range.start + length]
                     .copy_from_slice(&content[offset..offset + length]);
@@ -676,7 +679,7 @@ impl File for MemFile {
         );
         self.check(&range, offset);
         let change = Change::Write {
-            offset: usize::try_from(offset).expect("small"),
+            offset: usize::try_from(offset).expect("the offset fits in a usize"),
             data: buf.0[range].to_vec(),
         };
         let node = self.node;
@@ -693,7 +696,7 @@ impl File for MemFile {
                 let mut state = self.disk.0.borrow_mut();
                 state.failed = Some(DiskOp::Write);
                 let Change::Write { offset, mut data } = change else {
-                    unreachable!("built above")
+                    unreachable!("`change` was constructed as a write")
                 };
                 data.truncate((data.len() / 2).next_multiple_of(SECTOR).min(data.len()));
                 state.nodes[node].change(Change::Write { offset, data }, false);
@@ -714,7 +717,10 @@ impl File for MemFile {
     }
 
     async fn reserve(&self, offset: u64, length: u64) -> Result<(), DiskError> {
-        let (node, end) = (self.node, usize::try_from(offset + length).expect("small"));
+        let (node, end) = (
+            self.node,
+            usize::try_from(offset + length).expect("the file length fits in a usize"),
+        );
         self.disk
             .operate(DiskOp::Allocate, &self.path, |state| {
                 if state.nodes[node].visible.len() < end {
@@ -726,7 +732,10 @@ impl File for MemFile {
     }
 
     async fn truncate(&self, length: u64) -> Result<(), DiskError> {
-        let (node, length) = (self.node, usize::try_from(length).expect("small"));
+        let (node, length) = (
+            self.node,
+            usize::try_from(length).expect("the file length fits in a usize"),
+        );
         self.disk
             .operate(DiskOp::Truncate, &self.path, |state| {
                 state.nodes[node].change(Change::Truncate(length), false);

@@ -1,4 +1,4 @@
-//! Tests records under crashes, disk failures and corruption.
+//! Tests for how records handle crashes, disk failures and corruption.
 
 use hadal_env::Disk;
 use std::io::ErrorKind;
@@ -21,7 +21,10 @@ async fn open(disk: &MemDisk) -> Result<(Record<MemDisk>, Contents), RecordError
 }
 
 fn read(disk: &MemDisk) -> Contents {
-    disk.run(open(disk)).expect("no crash").expect("no fault").1
+    disk.run(open(disk))
+        .expect("no crash was injected")
+        .expect("no disk fault was injected")
+        .1
 }
 
 fn present(payload: &[u8], sequence: u64) -> Contents {
@@ -226,9 +229,9 @@ fn no_failed_operation_loses_a_store() {
     }
 }
 
-/// Crashes during every operation, keeping or tearing every subset of the unsynced writes.
-/// Acknowledged stores must survive. A value that has been read must also survive a second crash
-/// and corruption of either slot.
+/// Crashes during each operation in turn, and checks every subset of the unsynced writes as well as
+/// torn writes. Acknowledged stores must survive. Once a value has been read, it must also survive
+/// a second crash, or corruption of either slot.
 #[test]
 fn no_crash_loses_a_store() {
     let mut crashes = 0;
@@ -289,7 +292,7 @@ fn no_crash_loses_a_store() {
             break;
         }
     }
-    assert!(crashes > 500, "only {crashes} crashes");
+    assert!(crashes > 500, "only {crashes} crashes were tested");
 }
 
 /// Canceling a store partway through poisons the record and leaves either version on disk.

@@ -85,7 +85,7 @@ pub enum StoreError {
         id: BlockId,
         /// The replica's generation stamp.
         here: GenerationStamp,
-        /// The generation stamp in the request, or the minimum that it accepts.
+        /// The generation stamp that the request requires, or the minimum that it accepts.
         wanted: GenerationStamp,
     },
     /// The replica's length does not match the request.

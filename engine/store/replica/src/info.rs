@@ -44,9 +44,10 @@ pub struct RecoveryInfo {
     pub original_state: ReplicaState,
 }
 
-/// An accepted deletion. The replica has been removed from the map, and its file has been durably
-/// renamed or its slot durably freed. The space is reclaimed by [`crate::ReplicaStore::collect`],
-/// or else at the next startup.
+/// A token for a deleted replica whose space has not been reclaimed yet. The replica has been
+/// removed from the map, and the deletion is durable: its file has been renamed or its slot has
+/// been freed. The space is reclaimed by [`crate::ReplicaStore::collect`], or else at the next
+/// startup.
 #[derive(Debug)]
 #[must_use = "the space is not reclaimed until this token is passed to ReplicaStore::collect"]
 pub struct Deleted {
@@ -76,8 +77,8 @@ pub struct VolumeStatus {
     pub used: u64,
     /// Bytes used by this store's replicas.
     pub pool_used: u64,
-    /// Bytes that can still be written: the available space plus free slots, minus the reserved
-    /// space and the reservations of open replicas.
+    /// Bytes that can still be written. This is the file system's available space plus the free
+    /// slots, minus the configured reserve and the space that open replicas have reserved.
     pub remaining: u64,
     /// Bytes that open replicas have reserved but not yet allocated.
     pub reserved: u64,
@@ -104,9 +105,9 @@ pub struct StartupReport {
     pub corrupt: Vec<CorruptReplica>,
     /// Number of slots with a corrupt header, whose block is therefore unknown.
     pub damaged_slots: usize,
-    /// Slots whose header cannot be read, as the extent path and the slot's byte offset. Their
-    /// blocks are unknown. The store leaves these slots untouched and does not use them until the
-    /// next startup.
+    /// The extent path and byte offset of each slot whose header cannot be read. It is unknown
+    /// which blocks these slots hold. The store leaves them untouched and does not use them until
+    /// the next startup.
     pub unreadable_slots: Vec<(PathBuf, u64)>,
     /// Files in the data directories that do not belong to the store. They are left untouched.
     pub foreign: Vec<PathBuf>,

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 /// Sizes and limits for a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoreOptions {
-    /// Bytes of data per gathered write to a replica file, rounded down to whole units of the
-    /// replica's [`crate::Geometry`]. Defaults to 1008 KiB, so that the data plus its checksums or
-    /// header fits in the buffer pool's 1 MiB size class.
+    /// Bytes of data that are buffered for each write to a replica file, rounded down to whole
+    /// units of the replica's [`crate::Geometry`]. Defaults to 1008 KiB, so that the data plus its
+    /// checksums or header fits in the buffer pool's 1 MiB size class.
     pub group_bytes: u32,
     /// Maximum number of gathered writes in flight per writer. Defaults to 3.
     pub writes_in_flight: usize,
@@ -60,7 +60,7 @@ pub struct StoreIdentity {
     pub readable: FormatRange,
 }
 
-/// A data directory. It is a single storage, no matter how many shards use it
+/// Describes a data directory. Each directory is a single storage, no matter how many shards use it
 /// ([`crate::ReplicaStore::split`]).
 #[derive(Clone, Debug)]
 pub struct VolumeSpec {

@@ -74,9 +74,9 @@ impl Rng {
 pub(crate) enum Fault {
     /// Only this operation fails. A write may be partially applied.
     Error,
-    /// Only this operation fails with a disk-full error, provided that it needs space.
+    /// If this operation needs space, it fails with a disk-full error. Later operations succeed.
     Full,
-    /// Only this operation fails with a disk-full error, provided that it is a flush.
+    /// If this operation is a flush, it fails with a disk-full error. Later operations succeed.
     FullFlush,
     /// The machine crashes, so this and all later operations fail.
     Crash,
@@ -191,7 +191,8 @@ fn apply_name(names: &mut BTreeMap<PathBuf, u64>, change: &NameChange) {
 fn directory_of(change: &NameChange) -> &Path {
     let (NameChange::Link(path, _) | NameChange::Unlink(path) | NameChange::Rename(path, _)) =
         change;
-    path.parent().expect("absolute")
+    path.parent()
+        .expect("test paths are absolute, so they have a parent")
 }
 
 impl TestDisk {
@@ -200,7 +201,7 @@ impl TestDisk {
         self.0.operations.get()
     }
 
-    /// Numbers of reads and writes so far that bypassed the page cache.
+    /// Returns the number of direct reads and the number of direct writes so far.
     pub(crate) fn direct_io(&self) -> (u64, u64) {
         (self.0.direct_reads.get(), self.0.direct_writes.get())
     }
@@ -342,7 +343,8 @@ impl TestDisk {
         world.durable_names.insert(path.to_owned(), number);
     }
 
-    /// Flips bits in one byte of the contents that reads see, without copying the file.
+    /// Flips the bits in `mask` in one byte of a file's visible contents. Unlike `edit`, this does
+    /// not copy the file.
     pub(crate) fn flip(&self, path: &Path, byte: usize, mask: u8) {
         let mut world = self.0.world.borrow_mut();
         let inode = world.names[path];

@@ -57,7 +57,7 @@ pub fn open(disk: &MemDisk) -> MemJournal {
 }
 
 pub fn open_committed(disk: &MemDisk, committed: u64) -> MemJournal {
-    run(disk, try_open(disk, committed)).expect("opens")
+    run(disk, try_open(disk, committed)).expect("the journal should open")
 }
 
 /// Returns the payload for record `txid` of `epoch`. Both the length and the content vary from

@@ -13,7 +13,7 @@ const VERSION: u32 = 1;
 const FILE_MAGIC: [u8; 8] = *b"HADALREP";
 const TAIL_MAGIC: [u8; 8] = *b"HADALTAI";
 const SLOT_MAGIC: [u8; 8] = *b"HADALSLT";
-/// A file header is one sector, so it is written atomically.
+/// The size of a file header. It is one sector, so it is written atomically.
 pub(crate) const FILE_HEADER: usize = 512;
 /// The offset of the checksums in a tail record.
 const TAIL_FIXED: usize = size_of::<TailLayout>();
@@ -141,8 +141,8 @@ fn encode_writer_crc(chosen: Option<WriterCrc>) -> (u8, U32) {
     (crc_type, chosen.bytes_per_crc.into())
 }
 
-/// Treats an unknown type as if the writer had not chosen one. This affects only the file checksum,
-/// not the data.
+/// Decodes the writer's checksum settings. An unknown type is treated as if the writer had not
+/// chosen one, which affects only the file checksum and not the data.
 fn decode_writer_crc(crc_type: u8, chunk: U32) -> Option<WriterCrc> {
     let crc_type = match crc_type {
         1 => CrcType::Crc32,
@@ -161,23 +161,23 @@ fn decode_writer_crc(crc_type: u8, chunk: U32) -> Option<WriterCrc> {
 pub(crate) enum Found<T> {
     /// All zeros, so nothing was written here.
     Empty,
-    /// Not a valid record. Includes the block and sequence number if that part is intact.
+    /// Not a valid record. Holds the block and sequence number if those fields are intact.
     Damaged(Option<(Block, u64)>),
     /// A valid record.
     Valid(T),
 }
 
-/// The header of a replica's meta file. It is one 512-byte sector, written alternately to two
-/// pages, and the valid copy with the higher sequence number wins.
+/// The header of a replica's meta file. It is one 512-byte sector, and successive versions
+/// alternate between two pages. The valid copy with the higher sequence number wins.
 ///
 /// * `length` is exact for a FINALIZED replica and 0 otherwise.
 /// * `synced_length` is the length that was known to be durable when the header was written.
 /// * `tail_sequence` identifies a FINALIZED replica's tail record, or is 0 if there is none.
-/// * `tail_floor` is the lowest sequence number that a valid tail record can have, so that a tail
-///   from before a truncation never reappears.
+/// * `tail_floor` is the lowest sequence number that a valid tail record can have. It keeps a tail
+///   written before a truncation from reappearing.
 /// * `settled` is written only after the flush that makes a FINALIZED replica's data durable. If it
-///   is not set, a restart verifies the data. This lets finalization use a single flush instead of
-///   one for the data and another for the state.
+///   is not set, the data is verified at the next startup. This lets finalization use a single
+///   flush instead of one for the data and another for the state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FileHeader {
     pub(crate) state: StoredState,
@@ -218,11 +218,14 @@ impl FileHeader {
             ..FileLayout::new_zeroed()
         };
         layout.crc = crc_of(&layout);
-        layout.write_to_prefix(sector).expect("a whole sector");
+        layout
+            .write_to_prefix(sector)
+            .expect("the buffer holds a whole sector");
     }
 
     pub(crate) fn decode(sector: &[u8]) -> Found<Self> {
-        let (layout, _) = FileLayout::ref_from_prefix(sector).expect("a whole sector");
+        let (layout, _) =
+            FileLayout::ref_from_prefix(sector).expect("the buffer holds a whole sector");
         if layout.as_bytes() == [0; FILE_HEADER] {
             return Found::Empty;
         }
@@ -322,13 +325,13 @@ impl TailRecord {
 /// A slot is written only once, with its header and data in a single write. Any change writes a new
 /// slot and then frees the old one.
 ///
-/// * `upgrade` is 0, or the upgrade for which a deleted replica is set aside (see `store::trash`).
-///   It is the only field that is ever changed in place.
-/// * `sequence` increases per volume. If a block has two slots, the one with the higher sequence
-///   number wins, provided that it is intact.
+/// * `upgrade` identifies the upgrade during which a deleted replica was moved to the trash, or is
+///   0 for a live replica (see `store::trash`). It is the only field that is ever changed in place.
+/// * `sequence` increases with each write to the volume. If a block has two slots, the one with the
+///   higher sequence number wins, provided that it is intact.
 /// * `synced_sequence` means that every slot up to this sequence number was durable when this slot
-///   was written. A restart takes the highest value it finds and verifies the data of later slots
-///   only, since those are the ones a crash may have torn.
+///   was written. At startup, the store takes the highest value it finds and verifies the data of
+///   later slots only, since those are the ones a crash may have torn.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SlotHeader {
     pub(crate) state: StoredState,
@@ -390,10 +393,11 @@ impl SlotHeader {
         layout.crc = crc_of(layout);
     }
 
-    /// Sets the upgrade for which this header's slot is set aside. If the header is corrupt, leaves
-    /// it unchanged and returns `false`.
+    /// Marks the slot as being in the trash for `upgrade`, or clears the mark if `upgrade` is
+    /// `None`. If the header is corrupt, leaves it unchanged and returns `false`.
     pub(crate) fn set_upgrade(header: &mut [u8], upgrade: Option<TxId>) -> bool {
-        let (layout, _) = SlotLayout::mut_from_prefix(header).expect("a whole header");
+        let (layout, _) =
+            SlotLayout::mut_from_prefix(header).expect("the buffer holds a whole slot header");
         let is_valid = layout.crc == crc_of(layout);
         if is_valid {
             Self::seal(layout, upgrade);
@@ -403,7 +407,8 @@ impl SlotHeader {
 
     /// Decodes the header of the slot at `place`. `header` must contain the entire header.
     pub(crate) fn decode(place: SlotPlace, header: &[u8]) -> Found<Self> {
-        let (layout, checksums) = SlotLayout::ref_from_prefix(header).expect("a whole header");
+        let (layout, checksums) =
+            SlotLayout::ref_from_prefix(header).expect("the buffer holds a whole slot header");
         if layout.as_bytes() == [0; SLOT_FIXED] {
             return Found::Empty;
         }
@@ -602,7 +607,7 @@ mod tests {
             sector[bit / 8] ^= 1 << (bit % 8);
             assert!(
                 !matches!(FileHeader::decode(&sector), Found::Valid(_)),
-                "bit {bit}"
+                "flipping bit {bit} of the file header went undetected"
             );
             sector[bit / 8] ^= 1 << (bit % 8);
         }
@@ -614,7 +619,10 @@ mod tests {
         for bit in 0..4096 * 8 {
             page[bit / 8] ^= 1 << (bit % 8);
             let read = TailRecord::decode(&geometry, &page);
-            assert!(read.is_none() || read == Some(record.clone()), "bit {bit}");
+            assert!(
+                read.is_none() || read == Some(record.clone()),
+                "flipping bit {bit} produced a different valid tail record"
+            );
             page[bit / 8] ^= 1 << (bit % 8);
         }
     }
@@ -662,7 +670,8 @@ mod tests {
             tail.encode(&geometry, &mut page);
             slot.encode(&mut bytes);
             for _ in 0..1 + next() % 3 {
-                // Change bytes between the magic number and the checksum of each fixed part.
+                // Corrupt only the fixed fields between each record's magic number and its
+                // checksum.
                 let value = [0, 1, 0x7f, 0xff, next() as u8][(next() % 5) as usize];
                 sector[12 + (next() % 90) as usize] = value;
                 page[8 + (next() % 40) as usize] = value;

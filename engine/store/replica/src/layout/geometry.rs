@@ -23,17 +23,18 @@ pub(crate) const fn round_up(value: u64, to: u64) -> u64 {
 /// page       page       page + unit each           `head` bytes each
 /// ```
 ///
-/// * A **unit** is the smallest size that is a multiple of both the chunk size and the page size
-///   (4096 bytes at 512 or 4096 bytes per checksum). A unit in the data file is valid only once it
-///   is complete, and acknowledged bytes in that file are never overwritten with different content.
+/// * A **unit** is the smallest size that is a multiple of both the chunk size and the page size.
+///   With 512 or 4096 bytes per checksum, a unit is 4096 bytes. A unit in the data file is valid
+///   only once it is complete, and acknowledged bytes in that file are never overwritten with
+///   different content.
 /// * A **group** is about 1 MiB of data, transferred in a single read or write. Its head holds the
 ///   checksums of its chunks.
 /// * The incomplete last unit is stored in a **tail record**, which holds both data and checksums.
 ///   The record is written to a tail slot that holds neither the durable tail nor the last flushed
 ///   tail, so a torn write never loses acknowledged bytes. The tail stays in its slot when the
-///   replica is finalized, so append and truncate never rewrite data. The data file of a FINALIZED
-///   replica ends with a copy of the tail for other programs to read, but the store never relies on
-///   that copy.
+///   replica is finalized, so appends and truncations never have to rewrite data. The data file of
+///   a FINALIZED replica ends with a copy of the tail for other programs to read, but the store
+///   never relies on that copy.
 /// * A stored checksum is the CRC32C of its chunk, XORed with a salt derived from the block ID and
 ///   the chunk index. If a misdirected write puts data and checksums in the wrong block or at the
 ///   wrong offset, they fail verification.

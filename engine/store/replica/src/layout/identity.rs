@@ -217,14 +217,17 @@ mod tests {
         for cut in 0..text.len() {
             assert!(
                 VolumeIdentity::decode(&text[..cut]).is_err(),
-                "truncated at {cut}"
+                "an identity truncated at {cut} was accepted"
             );
         }
         for bit in 0..text.len() * 8 {
             let mut bytes = text.clone().into_bytes();
             bytes[bit / 8] ^= 1 << (bit % 8);
             if let Ok(text) = String::from_utf8(bytes) {
-                assert!(VolumeIdentity::decode(&text).is_err(), "bit {bit}");
+                assert!(
+                    VolumeIdentity::decode(&text).is_err(),
+                    "flipping bit {bit} went undetected"
+                );
             }
         }
     }

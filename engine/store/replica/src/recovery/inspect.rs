@@ -53,8 +53,9 @@ impl FileFound {
             evidence: Evidence {
                 home: Home::File,
                 header,
-                // A crash can preserve one of the two new directory entries and lose the other. In
-                // that case a slot may hold the authoritative version.
+                // A crash can preserve one of the two new directory entries and lose the other. A
+                // missing file therefore does not count as settled, because a slot may hold the
+                // authoritative version.
                 settled: header == Header::Unreadable,
                 whole: true,
                 data: Data::All,
@@ -122,8 +123,8 @@ pub(crate) async fn inspect<D: Disk>(
             next_page = 1 - page;
         }
     }
-    // Every flush of the file includes its header, so a missing header means that nothing in the
-    // file was durable.
+    // Every flush of the file includes its header, so if there is no header, nothing in the file
+    // was ever durable.
     let empty = start.iter().all(|byte| *byte == 0);
     drop(buf);
     let geometry = newest.and_then(|header| {

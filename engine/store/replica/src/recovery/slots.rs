@@ -16,7 +16,8 @@ use std::rc::Rc;
 
 /// Small slots are scanned in reads of this many bytes.
 const SCAN_BYTES: u64 = 1 << 20;
-/// Slots up to this size are read sequentially and in full, because they consist mostly of headers.
+/// Slots up to this size are read sequentially and in full. Skipping their data would save little,
+/// because headers make up much of the extent.
 const SCAN_WHOLE: u64 = 32 << 10;
 /// Maximum number of reads in flight during the scan.
 const SCAN_READS: usize = 8;
@@ -30,7 +31,7 @@ pub(crate) struct SlotFound<D: Disk> {
 }
 
 impl<D: Disk> SlotFound<D> {
-    /// Returns the upgrade and the block ID if the slot is in the trash.
+    /// If the slot is in the trash, returns the upgrade that it is kept for and its block ID.
     pub(crate) fn set_aside(&self) -> Option<(TxId, BlockId)> {
         match &self.found {
             Found::Valid(header) => Some((header.upgrade?, header.id)),
@@ -76,9 +77,9 @@ pub(crate) async fn scan_extents<D: Disk>(
                         found,
                     }),
                     None => {
-                        // The slot's sequence number is unknown, so assume 1. As a result, no
-                        // header written by this process vouches for any slot, and the next startup
-                        // verifies them all.
+                        // The slot's sequence number is unknown, so treat everything from sequence
+                        // 1 onward as unsynced. Headers written by this process then do not claim
+                        // that any slot is durable, and the next startup verifies all slots.
                         volume.shared.mark_unsynced(1);
                         let path = extent_path(volume, class, number);
                         report.unreadable_slots.push((path, extent.offset(slot)));
@@ -115,8 +116,8 @@ async fn read_each<D: Disk>(
     Ok(each)
 }
 
-/// Reads the headers of `count` slots in a single read. Discards their checksums to save memory,
-/// since few slots need them again.
+/// Reads the headers of `count` slots in a single read. The chunk checksums are discarded to save
+/// memory, because only a few slots will need them later.
 pub(crate) async fn read_headers<D: Disk>(
     volume: &Rc<Volume<D>>,
     extent: &Rc<Extent<D>>,

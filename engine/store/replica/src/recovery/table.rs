@@ -32,12 +32,12 @@ pub(crate) enum Header {
 /// Otherwise this is `All`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Data {
-    /// Every byte that the header claims. The header of an open replica in a file claims no length,
-    /// so any amount qualifies.
+    /// Every byte that the header claims is valid. An open replica in a file has no length in its
+    /// header, so any amount of data qualifies.
     All,
-    /// A prefix that includes all bytes known to have been durable.
+    /// Only a prefix is valid, but it includes all bytes known to have been durable.
     Prefix,
-    /// Fewer bytes than were known to be durable.
+    /// Fewer bytes are valid than were known to be durable.
     Short,
 }
 
@@ -47,8 +47,8 @@ pub(crate) struct Evidence {
     pub(crate) home: Home,
     pub(crate) header: Header,
     /// Whether the replica is known to have been durable in this state. A file records this with a
-    /// *settled* mark. A slot is settled if it is covered by the highest *synced sequence* in any
-    /// slot header on the volume.
+    /// *settled* mark. A slot is settled if its sequence number does not exceed the highest *synced
+    /// sequence* in any slot header on the volume.
     pub(crate) settled: bool,
     /// Whether the metadata is consistent: both files are long enough, and the tail record that the
     /// header refers to exists.
@@ -81,10 +81,11 @@ fn valid(evidence: &Evidence, state: StoredState) -> bool {
     evidence.header == Header::Valid(state)
 }
 
-/// The table depends on the order of writes. For files, the store writes the data and checksums,
-/// then the header that describes them, then flushes each file, and finally writes the settled
-/// mark. For a slot, it writes the header and data together. A valid FINALIZED header therefore
-/// proves only that the data was *submitted*. The settled mark proves that the data is durable.
+/// The decision table, which relies on the order of writes. For a file, the store writes the data
+/// and checksums first, and then the header that describes them. It then flushes both files, and
+/// finally writes the settled mark. For a slot, it writes the header and data together. A valid
+/// FINALIZED header therefore proves only that the data was *submitted*. The settled mark proves
+/// that the data is durable.
 const TABLE: [Row; 14] = [
     Row {
         name: "free slot",

@@ -47,9 +47,9 @@ impl Unreadable {
         Ok(())
     }
 
-    /// Runs `attempt`, retrying if it hits an unreadable sector. The next read may succeed, and
-    /// this could be the last replica of its block. If every attempt fails, counts the replica as
-    /// unreadable and returns `None`.
+    /// Runs `attempt`, retrying if it hits an unreadable sector. Retrying is worthwhile because a
+    /// later read may succeed, and this could be the last replica of its block. If every attempt
+    /// fails, counts the replica as unreadable and returns `None`.
     pub(crate) async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<Option<T>, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,

@@ -55,7 +55,8 @@ pub(crate) struct Body<D: Disk> {
     pub(crate) fill: usize,
     /// The CRC32C of each chunk in the current group.
     pub(crate) checksums: Vec<u32>,
-    /// The length of the block's prefix that has been submitted to the disk as complete units.
+    /// The number of bytes at the start of the block that have been submitted to the disk as
+    /// complete units.
     pub(crate) submitted: u64,
     pub(crate) file: Option<Rc<ReplicaFile<D>>>,
     pub(crate) handles: Option<Handles<D>>,

@@ -2,8 +2,9 @@
 //!
 //! The meta file always goes through the page cache. The data file starts out with direct I/O,
 //! which uses the least CPU time for bulk transfers, and permanently switches to the page cache at
-//! the first flush. As a result, no page is written both ways, and a reader only needs to match the
-//! access mode of the writes until the next sync. See [`ReplicaFile::required_access`].
+//! the first flush. As a result, no page is written in both modes. A reader must use the same mode
+//! as any unsynced writes, but may use either mode after a sync. See
+//! [`ReplicaFile::required_access`].
 
 use super::names::{self, meta_path};
 use crate::StoreError;
@@ -80,8 +81,8 @@ pub(crate) struct ReplicaFile<D: Disk> {
     direct_end: Cell<u64>,
     /// Whether a client has read a long range since this process started.
     pub(crate) was_scanned: Cell<bool>,
-    /// Length of the block's prefix that is in its final location, meaning complete units whose
-    /// writes have finished.
+    /// The number of bytes at the start of the block that are in their final location, meaning
+    /// complete units whose writes have finished.
     pub(crate) in_place: Cell<u64>,
     pub(crate) tail: Cell<Option<TailRef>>,
     /// Slot of the newest tail that is known to be durable.
@@ -90,7 +91,8 @@ pub(crate) struct ReplicaFile<D: Disk> {
     pub(crate) next_page: Cell<u8>,
     /// Whether the parent directory has been synced, so that the file names survive a crash.
     pub(crate) name_durable: Cell<bool>,
-    /// Whether truncated units and checksums may remain past the replica's length.
+    /// Whether the files may still contain units and checksums past the replica's length, left over
+    /// from a truncation.
     pub(crate) stale_beyond: Cell<bool>,
     /// The lowest sequence number of a valid tail record while the replica is open. Older records
     /// predate a truncation.
@@ -239,8 +241,8 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(handle)
     }
 
-    /// Returns the access mode that unsynced writes require for reading the group at `position`, or
-    /// `None` if either mode works.
+    /// Returns the access mode to use for reading the group at `position`. It must match the mode
+    /// of any unsynced writes. Returns `None` if either mode works.
     pub(crate) fn required_access(&self, position: u64) -> Option<Access> {
         if position < self.direct_end.get() {
             Some(Access::Direct)

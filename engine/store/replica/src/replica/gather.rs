@@ -1,7 +1,7 @@
 //! Verifies the packets of an open replica and gathers their bytes into buffers for writing.
 //!
-//! Disk writes belong to the body, not to the call that began them. So when a caller drops its
-//! call, the next call still waits for those writes.
+//! In-flight disk writes are owned by the [`Body`], not by the call that started them. If that call
+//! is canceled, the next call still waits for those writes.
 
 use super::body::{Body, CompletedWrite, WriteKind};
 use super::file::{Access, ReplicaFile};
@@ -165,8 +165,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Records that the replica's file now holds `on_disk` bytes, which is at least as many as any
-    /// slot holds.
+    /// Records that the replica's data now lives in its own file, which holds `on_disk` bytes. No
+    /// slot holds more of the replica than that.
     pub(crate) fn moved_to_file(
         &self,
         replica: &Replica<D>,
@@ -265,12 +265,21 @@ impl<D: Disk> Body<D> {
             };
             self.gather = Some(self.acquire(replica, self.front + bytes).await?);
         }
-        let have = self.gather.as_ref().expect("set above").as_ref().len() - self.front;
+        let have = self
+            .gather
+            .as_ref()
+            .expect("the gather buffer was just allocated")
+            .as_ref()
+            .len()
+            - self.front;
         if have < room {
             let mut wide = self
                 .acquire(replica, self.front + self.geometry.group)
                 .await?;
-            let old = self.gather.take().expect("set above");
+            let old = self
+                .gather
+                .take()
+                .expect("the gather buffer was just allocated");
             let range = self.front..self.front + self.fill;
             wide.as_mut()[range.clone()].copy_from_slice(&old.as_ref()[range]);
             replica
@@ -432,7 +441,11 @@ impl<D: Disk> Body<D> {
         let bytes = (expected.len() * chunk).min(self.geometry.group - self.fill);
         self.ensure_gather(replica, self.fill + bytes).await?;
         let (start, before) = (self.front + self.fill, self.checksums.len());
-        let target = &mut self.gather.as_mut().expect("ensured").as_mut()[start..start + bytes];
+        let target = &mut self
+            .gather
+            .as_mut()
+            .expect("ensure_gather provided a buffer")
+            .as_mut()[start..start + bytes];
         pieces.copy_to(target);
         let mut mismatch = None;
         for (data, expected) in target.chunks(chunk).zip(expected) {
@@ -492,7 +505,11 @@ impl<D: Disk> Body<D> {
                 .expect("a partial chunk has a checksum")
         };
         let start = self.front + self.fill;
-        let target = &mut self.gather.as_mut().expect("ensured").as_mut()[start..start + bytes];
+        let target = &mut self
+            .gather
+            .as_mut()
+            .expect("ensure_gather provided a buffer")
+            .as_mut()[start..start + bytes];
         pieces.copy_to(target);
         let crc = crc32c_append(if alone { 0 } else { before }, target);
         if crc != expected {

@@ -73,8 +73,8 @@ pub(crate) struct Meta<D: Disk> {
 }
 
 /// Wraps a replica's [`Meta`] and is the only way to modify it. Every change also updates the
-/// volume's digest tree. The NameNode compares that tree with its own view, so the tree must always
-/// match the map. Modifying a FINALIZED replica also recalls its loans.
+/// volume's digest tree, which must always match the replica map because the NameNode compares it
+/// with its own view. Modifying a FINALIZED replica also recalls any loans of its files.
 pub(crate) struct MetaCell<D: Disk> {
     meta: RefCell<Meta<D>>,
     id: BlockId,
@@ -175,8 +175,8 @@ pub(crate) struct Replica<D: Disk> {
     pub(crate) volume: Rc<Volume<D>>,
     pub(crate) geometry: Geometry,
     pub(crate) meta: MetaCell<D>,
-    /// Every operation that modifies the replica holds this lock. `None` while the replica has no
-    /// writer.
+    /// The replica's write state, or `None` while it has no writer. Every operation that modifies
+    /// the replica holds this lock.
     pub(crate) body: Mutex<Option<Box<Body<D>>>>,
 }
 

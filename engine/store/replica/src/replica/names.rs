@@ -20,8 +20,8 @@ pub fn meta_path(data: &Path) -> PathBuf {
     path.into()
 }
 
-/// Returns whether the file existed. It can be missing if an operator removed it, or if an earlier
-/// call was canceled after this step.
+/// Converts the result of a rename or removal into whether the file existed. The file can be
+/// missing if an operator removed it, or if an earlier call got this far before it was canceled.
 fn existed<D: Disk>(volume: &Volume<D>, result: Result<(), DiskError>) -> Result<bool, StoreError> {
     match result {
         Err(error) if error.is_not_found() => Ok(false),
@@ -49,8 +49,7 @@ pub(crate) async fn remove<D: Disk>(volume: &Volume<D>, data: &Path) -> Result<(
     Ok(())
 }
 
-/// Extracts the block ID from the name of a data file that is a replica or could be restored as
-/// one.
+/// Extracts the block ID from a data file's name, if the file is a live replica or is in the trash.
 fn block_of(name: &str) -> Option<&str> {
     let in_trash = || name.strip_prefix("trash_")?.split('_').nth(1);
     name.strip_prefix("blk_").or_else(in_trash)

@@ -14,8 +14,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use store_record::checksum::crc32c;
 
-/// Writeback of cached groups starts in batches of this many groups, so that little is left to sync
-/// on close.
+/// Writeback is started after every batch of this many cached groups, so that little is left to
+/// sync on close.
 const WRITEBACK_GROUPS: u64 = 8;
 
 impl<D: Disk> Body<D> {
@@ -47,8 +47,8 @@ impl<D: Disk> Body<D> {
         };
         let header = file.header(state, stamp, replica.meta.borrow().durable);
         self.put_header(replica, &file, header).await?;
-        // Record the file only after submitting its header. Without a header, a restart would treat
-        // the file as an empty leftover and remove it.
+        // Store the file in `self` only after submitting its header. Without a header, a restart
+        // would treat the file as an empty leftover and remove it.
         self.file = Some(file.clone());
         self.handles = Some(handles);
         Ok(file)
@@ -169,7 +169,7 @@ impl<D: Disk> Body<D> {
     ) -> Result<(), StoreError> {
         self.drain(replica).await?;
         self.access = Access::Cached;
-        // After a crash, the meta file may be shorter than its fixed part.
+        // A crash may have left the meta file too short to hold its headers and tail slots.
         file.allocate_meta().await?;
         let (unit, fill) = (self.geometry.unit, self.fill);
         let full = fill / unit * unit;
@@ -257,7 +257,7 @@ impl<D: Disk> Body<D> {
             place: lease.place(),
             checksums: self.checksums.clone(),
         };
-        let mut buf = self.gather.take().expect("ensured");
+        let mut buf = self.gather.take().expect("ensure_gather provided a buffer");
         let (start, stop) = (self.front - class.header(), self.front + self.fill);
         let padded = self.front + self.fill.next_multiple_of(PAGE);
         header.encode(&mut buf.as_mut()[start..self.front]);
@@ -419,8 +419,8 @@ impl<D: Disk> Body<D> {
         let length = self.received();
         if file.stale_beyond.get() {
             // After a truncation, the tail record must be durable before the header that refers to
-            // it. The current durable header also still refers to the units past the new end, so
-            // those are removed last.
+            // it is written. The units past the new end are removed last, because the current
+            // durable header still refers to them.
             file.sync().await?;
         } else {
             file.truncate_to(length).await?;
@@ -441,9 +441,9 @@ impl<D: Disk> Body<D> {
         };
         self.put_header(replica, file, header).await?;
         self.drain(replica).await?;
-        // A single flush makes both the data and the header durable. The second header records that
-        // fact and needs no flush of its own. If it is lost, the next startup just has more to
-        // read.
+        // A single flush makes both the data and the header durable. A second header then marks the
+        // replica as settled, and needs no flush of its own. If that header is lost, the next
+        // startup simply verifies the data.
         if durable {
             self.sync_location(replica).await?;
             file.truncate_to(length).await?;
@@ -500,9 +500,10 @@ impl<D: Disk> Body<D> {
             self.put_header(replica, &file, header).await?;
             self.drain(replica).await?;
             if stale && was_open {
-                // Here the order is reversed, because the old header still claims the bytes past
-                // the truncation point until the new header is durable. Those bytes came from the
-                // same writer, so they are harmless in the meantime.
+                // For a replica that was already open, write the header first and scrub afterward.
+                // Until the new header is durable, the old one still claims the bytes past the
+                // truncation point. Those bytes came from the same writer, so they are harmless in
+                // the meantime.
                 file.sync().await?;
                 self.scrub(replica, &file).await?;
             }
@@ -531,7 +532,7 @@ impl<D: Disk> Body<D> {
     }
 
     /// Durably removes the units and checksums past the current length. A restart accepts any bytes
-    /// of an open replica that pass verification, and those must not include truncated data.
+    /// of an open replica that pass verification, so truncated data would otherwise reappear.
     async fn scrub(
         &mut self,
         replica: &Replica<D>,

@@ -88,8 +88,8 @@ impl<D: Disk> ReplicaStore<D> {
                 let id = block_of(&entry.name).filter(|id| self.owns(*id));
                 let Some(id) = id else { continue };
                 // Deletion renames the file before removing the replica from the map, and creation
-                // adds the replica to the map before creating the file. A file is therefore extra
-                // if it exists and the map has no replica for it both before and after that check.
+                // adds the replica to the map before creating the file. To avoid racing with
+                // either, check the map both before and after checking that the file exists.
                 let path = dir.join(&entry.name);
                 if self.find(id).is_err() && exists(&volume, &path).await? && self.find(id).is_err()
                 {
@@ -116,8 +116,8 @@ impl<D: Disk> ReplicaStore<D> {
             Location::Slot(lease) => {
                 let path = extent_path(volume, lease.extent.class, lease.extent.number);
                 let end = lease.offset() + lease.extent.class.slot();
-                // If the extent is not in the listing, it was either created since then or is
-                // already in `lost_extents`.
+                // An extent that is not in the listing was either created after the listing was
+                // taken or is already in `lost_extents`.
                 Some(length_in(extents, &path).is_none_or(|length| length >= end))
             }
             Location::File(file) => {

@@ -74,8 +74,8 @@ async fn prepare<D: Disk>(file: &ReplicaFile<D>, length: u64) -> Result<Vec<u32>
         checksums.extend(file.read_checksums(start..end).await?);
     }
     // Sync if the file was written with direct I/O, because the borrower reads through the page
-    // cache. Also sync if a crash interrupted a truncation, because only then is it safe to remove
-    // the bytes past the end.
+    // cache. Also sync if a crash interrupted a truncation, because the bytes past the end can be
+    // removed safely only after a sync.
     if file.required_access(0) == Some(Access::Direct) || file.data_length.get() > length {
         file.sync().await?;
     }

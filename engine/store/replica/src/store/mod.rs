@@ -195,7 +195,8 @@ impl<D: Disk> ReplicaStore<D> {
         outcome
     }
 
-    /// Permanently takes a volume out of service because of some other failure on the same disk.
+    /// Permanently takes a volume out of service, after something outside this store has found that
+    /// its disk is failing.
     pub fn fail_volume(&self, dir: &Path, reason: &str) {
         for volume in &self.inner.volumes {
             if volume.dir == dir {
@@ -312,8 +313,8 @@ impl<D: Disk> ReplicaStore<D> {
         });
         self.inner.map.borrow_mut().insert(replica.clone());
         if volume.is_failed() {
-            // Another shard has failed the volume in the meantime. Force `forget_failed` to check
-            // again.
+            // Another shard has marked the volume as failed in the meantime. Force `forget_failed`
+            // to check again.
             self.inner.forgotten.set(0);
         }
         replica

@@ -85,8 +85,8 @@ impl<D: Disk> ReplicaStore<D> {
 
     /// Opens a FINALIZED replica for appending. Its generation stamp and length must match `block`
     /// exactly. The replica durably becomes RBW with `new_stamp` before this returns.
-    /// `expected_length` is the length that it may grow to. If the volume has no room for that, the
-    /// call fails and has no effect.
+    /// `expected_length` is the length that the replica may grow to. If the volume does not have
+    /// that much room, the call fails and has no effect.
     pub async fn append(
         &self,
         block: Block,
@@ -310,7 +310,7 @@ impl<D: Disk> ReplicaStore<D> {
     }
 
     /// Durably converts a TEMPORARY replica to RBW with `visible` readable bytes, so that it can
-    /// join a pipeline. The returned writer replaces the writer of the transfer.
+    /// join a pipeline. The returned writer replaces the one that received the transfer.
     pub async fn convert_temporary(
         &self,
         id: BlockId,
@@ -385,10 +385,12 @@ impl<D: Disk> ReplicaStore<D> {
     /// Starts block recovery: stops any writer, flushes the data it received, and puts the replica
     /// under recovery (RUR). Returns `None` if there is no replica of the block.
     ///
-    /// The result includes the previous state, which the primary uses to choose among the replicas.
-    /// A replica with a checksum mismatch is therefore rejected, because it could otherwise win
-    /// over intact replicas that are in a worse state. A higher recovery ID preempts a recovery in
-    /// progress. Recovery IDs do not survive a restart, so after one the primary starts over.
+    /// The result includes the replica's previous state, which the primary uses to choose among the
+    /// replicas. A replica with a checksum mismatch is rejected, because the primary might
+    /// otherwise prefer it to intact replicas in a worse state.
+    ///
+    /// A higher recovery ID preempts a recovery in progress. Recovery IDs are not persisted, so the
+    /// primary must start over if this DataNode restarts.
     pub async fn init_recovery(
         &self,
         id: BlockId,

@@ -20,7 +20,8 @@ use store_record::checksum::crc32c;
 const LONG_READ: u64 = 256 << 10;
 /// Parts smaller than this are cheaper to copy than to look up in the page cache.
 const CACHED_PART_MIN: u64 = 128 << 10;
-/// Maximum number of unneeded bytes to read after a slot's header in order to avoid a second read.
+/// The maximum number of unneeded bytes to read between a slot's header and the requested data. If
+/// the gap is larger, the header and the data are read separately.
 const READ_ALONG: u64 = 32 << 10;
 
 /// Selects which reads of a data file go through the page cache. All other reads use direct I/O,
@@ -182,8 +183,8 @@ impl<D: Disk> ReplicaStore<D> {
     }
 }
 
-/// Syncs a replica that was closed with unsynced direct writes, because it cannot be cached until
-/// then.
+/// Syncs a replica that was closed with unsynced direct writes. Until it is synced, it cannot be
+/// read through the page cache.
 async fn sync_direct_writes<D: Disk>(replica: &Replica<D>) -> Result<(), StoreError> {
     let unsynced = || match &replica.meta.borrow().location {
         Location::File(file) if file.required_access(0) == Some(Access::Direct) => {
@@ -243,8 +244,8 @@ impl<D: Disk> ReplicaReader<D> {
     }
 
     /// Returns the next part, or `None` at the end, and starts reading the part after it. The data
-    /// is not verified here, because the client verifies it. The only exception is a last chunk
-    /// that is truncated to the visible length and therefore needs a new checksum.
+    /// is normally not verified here, because the client verifies it. The exception is a last chunk
+    /// that is only partly visible, which is verified before its new checksum is computed.
     ///
     /// # Errors
     /// Returns [`StoreError::OutOfRange`] if the replica has since been truncated or deleted,
@@ -369,8 +370,8 @@ fn truncated_error<D: Disk>(replica: &Replica<D>, position: u64, end: u64) -> St
     }
 }
 
-/// Wraps a buffer in a part. `buf[at..]` holds bytes `position..stop` of the block, and only the
-/// bytes before `end` are visible to readers.
+/// Builds a [`ReadPart`] from a buffer. `buf[at..]` holds bytes `position..stop` of the block, but
+/// only the bytes before `end` are visible to readers.
 fn part<D: Disk>(
     replica: &Replica<D>,
     buf: D::Buf,

@@ -1,6 +1,6 @@
-//! Splits a store among a DataNode's shards. One shard opens and recovers the volumes, then sends
-//! each of the other shards the metadata of its replicas. The number of shards can therefore change
-//! at any restart without moving data.
+//! Splits a store among a DataNode's shards. One shard opens and recovers the volumes, and then
+//! sends each replica's metadata to the shard that owns it. The number of shards can therefore
+//! change at any restart without moving data.
 
 use crate::layout::geometry::{Geometry, SlotClass};
 use crate::replica::file::{FileSnapshot, ReplicaFile};
@@ -73,9 +73,9 @@ impl IdleReplica {
 }
 
 impl<D: Disk> ReplicaStore<D> {
-    /// Splits the store. This store keeps the blocks of shard 0 (according to [`shard_of`]), and
-    /// the parts for shards 1 and up are returned in order. Call this immediately after
-    /// [`ReplicaStore::open`], before any reads or writes.
+    /// Splits the store among `shards` shards. This store keeps the blocks that [`shard_of`]
+    /// assigns to shard 0. Returns the parts for the remaining shards, in order. Call this
+    /// immediately after [`ReplicaStore::open`], before any reads or writes.
     #[must_use]
     pub fn split(&self, shards: u16) -> Vec<StorePart> {
         self.forget_failed();

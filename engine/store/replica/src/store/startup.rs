@@ -233,8 +233,8 @@ impl<D: Disk> ReplicaStore<D> {
             CandidateLocation::Slot(extent, slot) => {
                 let overstated = kept.overstated.then_some(kept.sequence);
                 if !kept.settled {
-                    // The header of the next slot write vouches for all earlier slots, so this slot
-                    // must be durable first.
+                    // The header of the next slot write will claim that all earlier slots are
+                    // durable, so sync this one first.
                     extent.sync(volume).await?;
                 }
                 let lease = SlotLease::found(volume, &extent, slot);
@@ -244,8 +244,8 @@ impl<D: Disk> ReplicaStore<D> {
                 let settled = found.evidence.settled;
                 let file = found.into_file(volume, kept.block.length);
                 if !settled {
-                    // The newest tail record may exist only in the page cache, and the next record
-                    // could overwrite the durable one.
+                    // Sync now, because the newest tail record may exist only in the page cache.
+                    // Otherwise, writing the next record could overwrite the only durable one.
                     file.sync().await?;
                 }
                 Location::File(Rc::new(file))

@@ -30,8 +30,8 @@ use std::rc::Rc;
 
 /// Number of bytes to copy at a time.
 const COPY_BYTES: usize = 1 << 20;
-/// Number of slots to free, or blocks to restore, concurrently. Concurrent operations share
-/// flushes.
+/// The number of slots to free or blocks to restore at a time. Running these concurrently lets them
+/// share flushes.
 const SLOTS_AT_ONCE: usize = 32;
 /// Number of replicas to inspect concurrently, and the maximum number held in memory between
 /// inspection and restoration.
@@ -51,10 +51,15 @@ struct DiscardedStamps {
 }
 
 impl DiscardedStamps {
-    /// Ranks the versions of a block by how well they match the rolled-back namespace. Best is the
-    /// newest version written after the rollback, then the newest version from before the upgrade,
-    /// and then the version that changed least during the upgrade. Within one generation stamp, a
-    /// replica only grows.
+    /// Ranks a version of a block by how well it matches the rolled-back namespace. From best to
+    /// worst, the order is:
+    ///
+    /// 1. Versions written after the rollback, newest first.
+    /// 2. Versions from before the upgrade, newest first.
+    /// 3. Versions written during the upgrade, oldest first, because the oldest has changed least.
+    ///
+    /// If the generation stamps are equal, the longer version wins, because a replica only grows
+    /// within one stamp.
     fn fitness(self, block: &Block) -> (u8, u64, u64) {
         let stamp = block.generation_stamp;
         if stamp > self.last {
@@ -91,8 +96,8 @@ impl<D: Disk> ReplicaStore<D> {
                 return Ok(self.forget(&replica, state, 0, None));
             }
         }
-        // Also fall back to deletion if the disk is full or has unreadable sectors. A delete
-        // command must not wait forever.
+        // Fall back to deleting the replica. This also covers a full disk or unreadable sectors,
+        // because a delete command must not wait forever.
         drop(held);
         self.delete_replica(&replica).await
     }
@@ -114,8 +119,8 @@ impl<D: Disk> ReplicaStore<D> {
         if held.is_some() || state != ReplicaState::Finalized {
             return Ok(());
         }
-        // Copying can take so long that the NameNode restarts the recovery. Making another copy
-        // each time would fill the disk.
+        // Copy each version only once. Copying can take so long that the NameNode restarts the
+        // recovery, and making another copy each time would fill the disk.
         let version = (upgrade, replica.block());
         if self.inner.copied.borrow().contains(&version) {
             return Ok(());
@@ -164,10 +169,12 @@ impl<D: Disk> ReplicaStore<D> {
     }
 
     /// Restores this shard's replicas from the trash after `upgrade` was rolled back, and returns
-    /// how many were restored. `last_stamp` is the last generation stamp of the restored namespace.
-    /// The stamps after it, up to `discarded`, were issued before the rollback and are now
-    /// discarded. If a block has several versions, the newest one without a discarded stamp is
-    /// kept. If a crash interrupts this call, the next call finishes the work.
+    /// how many were restored.
+    ///
+    /// `last_stamp` is the last generation stamp of the restored namespace. Later stamps, up to and
+    /// including `discarded`, were issued before the rollback and are no longer valid. If a block
+    /// has several versions, this keeps the newest one that has a valid stamp. If a crash
+    /// interrupts this call, the next call finishes the work.
     pub async fn bring_back(
         &self,
         upgrade: TxId,
@@ -289,8 +296,8 @@ impl<D: Disk> ReplicaStore<D> {
     }
 }
 
-/// Moves a replica that is no longer being written to the trash. Returns `false` if it has no data
-/// on disk.
+/// Moves a replica to the trash. Its writer must already have been stopped. Returns `false` if the
+/// replica has no data on disk.
 async fn move_to_trash<D: Disk>(
     replica: &Replica<D>,
     body: Option<&mut Body<D>>,
@@ -385,8 +392,8 @@ async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), 
     let (data, meta) = match copies.await {
         Ok(lengths) => lengths,
         Err(error) => {
-            // Free the space in case the disk is full. Any other failure is already reported by
-            // `error`.
+            // Remove the partial copy, in case the disk is full. If the removal fails too, it is
+            // enough to return the original error.
             let _ = names::remove(volume, &unfinished).await;
             return Err(error);
         }

@@ -9,13 +9,13 @@ use hadal_env::Disk;
 use hadal_types::{Block, ReplicaState};
 use std::rc::Rc;
 
-/// The exclusive writer of an open replica. A recovery, a deletion or a takeover by another
-/// pipeline stops the writer, and its next call returns [`StoreError::Fenced`].
+/// The exclusive writer of an open replica. The writer is stopped if the replica is recovered,
+/// deleted or taken over by another pipeline. Its next call then returns [`StoreError::Fenced`].
 ///
-/// While gathering data, the writer holds one aligned buffer of at most `group_bytes` (until
-/// [`ReplicaWriter::rest`]), plus up to `writes_in_flight` more. Dropping the writer leaves the
-/// replica and its buffer as they are, so call [`ReplicaWriter::keep_for_recovery`] when the
-/// connection is lost.
+/// While gathering data, the writer holds one aligned buffer of at most `group_bytes`, which
+/// [`ReplicaWriter::rest`] releases. In-flight writes hold up to `writes_in_flight` more buffers.
+/// Dropping the writer leaves the replica and its buffer as they are, so call
+/// [`ReplicaWriter::keep_for_recovery`] when the connection is lost.
 pub struct ReplicaWriter<D: Disk> {
     store: ReplicaStore<D>,
     replica: Rc<Replica<D>>,
@@ -67,7 +67,8 @@ impl<D: Disk> ReplicaWriter<D> {
     /// packet starts mid-chunk, as in an append, its first checksum covers only the packet's own
     /// bytes.
     ///
-    /// Waits only for a buffer, or for the oldest write if the maximum number is already in flight.
+    /// This normally returns without waiting for the disk. It waits only if no buffer is free, or
+    /// if the maximum number of writes is already in flight.
     pub async fn write(
         &mut self,
         offset: u64,
@@ -76,7 +77,7 @@ impl<D: Disk> ReplicaWriter<D> {
     ) -> Result<(), StoreError> {
         let mut held = self.hold().await?;
         held.as_mut()
-            .expect("held")
+            .expect("hold() checked that the replica has a body")
             .write(&self.replica, offset, data, checksums)
             .await
     }
@@ -86,7 +87,9 @@ impl<D: Disk> ReplicaWriter<D> {
     /// offers no such guarantee and stays in memory.
     pub async fn flush(&mut self) -> Result<u64, StoreError> {
         let mut held = self.hold().await?;
-        let body = held.as_mut().expect("held");
+        let body = held
+            .as_mut()
+            .expect("hold() checked that the replica has a body");
         body.flush(&self.replica).await?;
         Ok(body.received())
     }
@@ -95,7 +98,9 @@ impl<D: Disk> ReplicaWriter<D> {
     /// device.
     pub async fn sync(&mut self) -> Result<u64, StoreError> {
         let mut held = self.hold().await?;
-        let body = held.as_mut().expect("held");
+        let body = held
+            .as_mut()
+            .expect("hold() checked that the replica has a body");
         body.sync(&self.replica).await?;
         Ok(body.received())
     }
@@ -104,12 +109,15 @@ impl<D: Disk> ReplicaWriter<D> {
     /// new buffers.
     pub async fn rest(&mut self) -> Result<(), StoreError> {
         let mut held = self.hold().await?;
-        held.as_mut().expect("held").rest(&self.replica).await
+        held.as_mut()
+            .expect("hold() checked that the replica has a body")
+            .rest(&self.replica)
+            .await
     }
 
-    /// Records that every downstream node has acknowledged `length` bytes. On the last node of a
-    /// pipeline, this is the number of bytes received. These bytes become visible to readers once
-    /// they are on disk, and pipeline recovery preserves them. The value never decreases.
+    /// Records that every downstream node has acknowledged `length` bytes. The last node of a
+    /// pipeline passes the number of bytes it has received. These bytes become visible to readers
+    /// once they are on disk, and pipeline recovery preserves them. The value never decreases.
     pub fn set_visible_length(&self, length: u64) {
         let mut meta = self.replica.meta.borrow_mut();
         if meta.writer == self.token {
@@ -123,7 +131,9 @@ impl<D: Disk> ReplicaWriter<D> {
     pub async fn finish(self, durable: bool) -> Result<Block, StoreError> {
         let mut held = self.hold().await?;
         let stamp = self.replica.stamp();
-        let body = held.as_mut().expect("held");
+        let body = held
+            .as_mut()
+            .expect("hold() checked that the replica has a body");
         if let Err(error) = body.finish(&self.replica, stamp, durable).await {
             abandon_writer(&self.replica, &mut held).await;
             self.replica.take_over();
@@ -143,7 +153,11 @@ impl<D: Disk> ReplicaWriter<D> {
             let deleted = self.store.delete_replica(&self.replica).await?;
             return self.store.collect(deleted).await;
         }
-        let flushed = held.as_mut().expect("held").flush(&self.replica).await;
+        let flushed = held
+            .as_mut()
+            .expect("hold() checked that the replica has a body")
+            .flush(&self.replica)
+            .await;
         match flushed {
             Ok(()) => *held = None,
             Err(_) => abandon_writer(&self.replica, &mut held).await,

@@ -1,4 +1,4 @@
-//! Tests which I/O goes through the page cache and which goes directly to the device.
+//! Tests for which I/O goes through the page cache and which goes directly to the device.
 
 use super::*;
 use crate::CachePolicy;

@@ -33,7 +33,8 @@ fn note(ledger: &Ledger, n: u64, change: impl FnOnce(&mut Guarantee)) {
     change(ledger.borrow_mut().entry(n).or_default());
 }
 
-/// Writes `data[from..to]` and records what the acknowledgments guarantee.
+/// Writes block `n` up to offset `to`, flushes or syncs it as requested, and records the resulting
+/// guarantees.
 async fn write_on(
     ledger: &Ledger,
     writer: &mut Writer,
@@ -375,7 +376,10 @@ fn run(
 fn guarantees_hold_after_power_failure_at_any_operation() {
     for (course, options) in courses() {
         let (_, _, completed, operations) = run(course, options, None);
-        assert!(completed && operations > 100, "{operations} operations");
+        assert!(
+            completed && operations > 100,
+            "the scenario should complete with over 100 disk operations, but ran {operations}"
+        );
         let mut cases = 0;
         for k in 0..operations {
             let (disk, guarantees, completed, _) = run(course, options, Some((k, Fault::Crash)));
@@ -437,9 +441,10 @@ fn flushed_bytes_survive_process_crash() {
 }
 
 /// Kills the process or cuts the power at every operation. A second process then writes and closes
-/// a block, and is stopped in one of the same two ways. Anything that the first process left in the
-/// page cache, including the directory entries of extents, must be durable before the second
-/// depends on it. A third process must verify again anything that the first left torn.
+/// a block, and is also killed or loses power. Anything that the first process left in the page
+/// cache, including the directory entries of extents, must be made durable before the second
+/// process depends on it. If the first crash tore a replica, the third process to open the store
+/// must still verify it.
 #[test]
 fn guarantees_hold_after_second_crash() {
     for (course, options) in courses() {
@@ -474,8 +479,8 @@ fn guarantees_hold_after_second_crash() {
 }
 
 /// A process is killed while deleting a replica. The next process writes another replica to the
-/// freed slot, and then the power fails. The slot was freed only in the page cache, and it must not
-/// come back with the old header and the new data.
+/// freed slot, and then the power fails. The slot had been freed only in the page cache, so it
+/// could end up with the old header and the new data. That must not happen.
 #[test]
 fn slot_freed_by_killed_process_is_synced_before_reuse() {
     let (one, other) = (content(1, 9000), content(2, 9000));
@@ -484,7 +489,8 @@ fn slot_freed_by_killed_process_is_synced_before_reuse() {
         let deleted = block_on(async {
             let (store, _) = open(&disk, small()).await;
             put(&store, 1, 1, &one, chunk(512)).await;
-            // This replica is in a different extent, and its header vouches for the first one.
+            // This replica goes in a different extent, and its header records that the first
+            // replica is durable.
             put(&store, 3, 1, &content(3, 900), chunk(512)).await;
             disk.inject(k, Fault::Crash);
             match store.delete(id(1), gs(1)).await {
@@ -592,7 +598,10 @@ fn failed_startup_loses_no_data() {
             ));
             k += 1;
         }
-        assert!(k > 15, "{k} operations");
+        assert!(
+            k > 15,
+            "startup should take more than 15 disk operations, but took {k}"
+        );
     }
 }
 
@@ -705,7 +714,7 @@ async fn cut(
     let info = store
         .init_recovery(id(n), gs(stamp), gs(stamp + 1))
         .await?
-        .expect("here");
+        .expect("the replica should exist");
     let length = info.block.length;
     let to = rng.below(length + 1);
     let before = ledger.borrow()[&n].content.clone();

@@ -14,7 +14,7 @@ async fn compare(store: &Store) -> DirectoryFindings {
     store
         .compare_directories(StorageUuid(1), async |_| {})
         .await
-        .expect("compares")
+        .expect("the directory scan should succeed")
 }
 
 /// Builds a store with three FINALIZED replicas, one open replica and one deleted replica, and
@@ -25,22 +25,28 @@ async fn filled(options: StoreOptions) -> (TestDisk, Store) {
     for n in 1..=4 {
         put(&store, n, 10, &content(n, 9_000), chunk(512)).await;
     }
-    let deleted = store.delete(id(4), gs(10)).await.expect("deletes");
+    let deleted = store
+        .delete(id(4), gs(10))
+        .await
+        .expect("delete the replica");
     let mut open = store
         .create_rbw(id(5), gs(10), chunk(512))
         .await
-        .expect("creates");
+        .expect("create the replica");
     send(&mut open, &content(5, 9_000), 0, 9_000)
         .await
-        .expect("sends");
-    open.sync().await.expect("syncs");
+        .expect("send the data");
+    open.sync().await.expect("sync the replica");
     let found = compare(&store).await;
     let nothing = DirectoryFindings {
         compared: 3,
         ..DirectoryFindings::default()
     };
     assert_eq!(found, nothing);
-    store.collect(deleted).await.expect("collects");
+    store
+        .collect(deleted)
+        .await
+        .expect("reclaim the deleted replica's space");
     let disk = disk.after_crash(Keep::All);
     let (store, _) = super::open(&disk, options).await;
     assert_eq!(compare(&store).await, nothing);
@@ -73,7 +79,10 @@ fn truncated_file_or_extent_is_reported_and_fails_verification() {
     for options in [small(), files_only()] {
         block_on(async {
             let (disk, store) = filled(options).await;
-            let path = store.locate(id(1)).expect("on disk").0;
+            let path = store
+                .locate(id(1))
+                .expect("the replica should be on disk")
+                .0;
             disk.edit(&path, |bytes| {
                 bytes.truncate(if options.small_bytes == 0 {
                     5_000
@@ -102,7 +111,7 @@ fn test_disk_put_does_not_replace_other_files() {
     block_on(async {
         let disk = TestDisk::default();
         let made = disk.open(Path::new("/made"), OpenOptions::create()).await;
-        let made = made.expect("opens");
+        let made = made.expect("create the file");
         disk.put(Path::new("/put"), vec![1]);
         assert_eq!(made.length().await.expect("the file exists"), 0);
     });
@@ -122,7 +131,10 @@ fn extra_file_and_lost_extent_are_reported() {
     });
     block_on(async {
         let (disk, store) = filled(small()).await;
-        let path = store.locate(id(1)).expect("on disk").0;
+        let path = store
+            .locate(id(1))
+            .expect("the replica should be on disk")
+            .0;
         disk.remove(&path);
         let found = compare(&store).await;
         assert_eq!(
@@ -141,7 +153,9 @@ fn replica_with_missing_file_fails_verification() {
         let verified = store.verify(id(3)).await.expect("the volume is healthy");
         assert_eq!(verified, VerifyOutcome::Corrupt { chunk: 0 });
         assert!(store.is_usable(StorageUuid(1)) && !store.is_usable(StorageUuid(2)));
-        let next = store.next_finalized(StorageUuid(1), None).expect("some");
+        let next = store
+            .next_finalized(StorageUuid(1), None)
+            .expect("there should be a finalized replica");
         let key = hadal_types::mix(next.block.id);
         assert!((1..=3).all(|n| hadal_types::mix(id(n)) >= key));
     });

@@ -1,4 +1,4 @@
-//! Tests writing, reading and deleting in the absence of crashes.
+//! Tests for writes, reads and deletions in the absence of crashes.
 
 use super::*;
 use crate::VerifyOutcome;
@@ -127,8 +127,8 @@ fn small_replicas_share_a_file_and_its_flushes() {
     });
 }
 
-/// Each stored byte is copied once, and a file takes two flushes: one for its data and one for its
-/// directory entry.
+/// Each stored byte is copied in memory only once. A replica with its own file needs two flushes:
+/// one for the data and one for the directory entry.
 #[test]
 fn a_large_replica_is_copied_once_and_flushed_once() {
     block_on(async {
@@ -224,9 +224,9 @@ fn resent_bytes_are_checked_and_skipped() {
     }
 }
 
-/// A reader of an open replica sees the data that is on disk and acknowledged downstream, even if
-/// it ends mid-chunk. A replica copied from that reader can join the pipeline and ends up identical
-/// to the block.
+/// A reader of an open replica sees the data that is both on disk and acknowledged downstream, even
+/// if that data ends mid-chunk. A copy made through such a reader can join the pipeline, receive
+/// the rest of the block, and end up with the correct contents.
 #[test]
 fn open_replica_is_readable_up_to_acked_length() {
     for options in [small(), files_only()] {
@@ -424,7 +424,7 @@ fn acked_bytes_are_flushed_for_transfer() {
     }
 }
 
-/// A reader fails if the bytes it has yet to read are truncated away.
+/// A reader fails if a concurrent truncation removes bytes that it has not read yet.
 #[test]
 fn reader_fails_after_concurrent_truncation() {
     for left in [1, 512, 20_000, 32_768, 33_000, 49_151] {
@@ -471,7 +471,7 @@ fn concurrent_deletion_is_not_reported_as_corruption() {
     });
 }
 
-/// A writer frees its buffers even if it cannot be finished or kept for recovery.
+/// A writer frees its buffers even if `finish` or `keep_for_recovery` fails.
 #[test]
 fn failed_writer_frees_its_buffers() {
     block_on(async {
@@ -498,8 +498,8 @@ fn failed_writer_frees_its_buffers() {
     });
 }
 
-/// An idle writer releases its buffer and later resumes correctly, regardless of what it has
-/// written and flushed, where its data is stored, and which operation comes next.
+/// An idle writer releases its buffers and later resumes correctly. The test varies the amount of
+/// data written and flushed, the storage layout, and the operation that follows.
 #[test]
 fn idle_writer_frees_its_buffers_and_can_resume() {
     for options in [small(), files_only()] {
@@ -611,7 +611,8 @@ fn slot_is_not_reused_while_reader_is_open() {
     });
 }
 
-/// A call can be canceled at any point. The next call waits for any writes that it left in flight.
+/// A writer call can be canceled at any point. The next call waits for any writes that the canceled
+/// call left in flight.
 #[test]
 fn writer_calls_are_cancel_safe() {
     for seed in 0..300 {
@@ -699,7 +700,7 @@ fn locate_finds_replica_data() {
             assert_eq!(store.locate(id(3)), None, "the replica does not exist");
             let data = content(1, length);
             put(&store, 1, 1, &data, chunk(512)).await;
-            let (path, offset) = store.locate(id(1)).expect("on disk");
+            let (path, offset) = store.locate(id(1)).expect("the replica should be on disk");
             let file = disk
                 .open(&path, OpenOptions::write().direct())
                 .await
@@ -725,7 +726,7 @@ fn volume_can_be_taken_out_of_service() {
             small(),
         )
         .await
-        .expect("opens");
+        .expect("the store should open");
         for n in 1..=4 {
             put(&store, n, 1, &content(n, 5000), chunk(512)).await;
         }

@@ -1,4 +1,4 @@
-//! Tests lending replicas to programs on the same host.
+//! Tests for lending replicas to programs on the same host.
 
 use super::*;
 use crate::testing::{Keep, block_on};
@@ -97,7 +97,8 @@ fn data_file_holds_raw_block_and_lending_repairs_its_tail() {
     });
 }
 
-/// Checksums recomputed from the data would hide corruption from the borrower.
+/// A loan must carry the stored checksums. If they were recomputed from the data, the borrower
+/// could not detect corruption.
 #[test]
 fn a_loan_has_the_stored_checksums() {
     block_on(async {

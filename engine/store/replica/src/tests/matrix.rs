@@ -1,4 +1,4 @@
-//! Tests which operations are allowed in each replica state, and tests block recovery.
+//! Tests for block recovery and for the operations allowed in each replica state.
 
 use super::*;
 use crate::RecoveryInfo;
@@ -143,8 +143,8 @@ fn operations_are_allowed_only_in_valid_states() {
     }
 }
 
-/// A transfer replaces an older TEMPORARY or RBW replica, but never one that could be the last good
-/// replica.
+/// A transfer replaces an older TEMPORARY or RBW replica. It never replaces a replica that could be
+/// the block's last good copy.
 #[test]
 fn temporary_replica_is_replaced_only_by_newer_stamp() {
     block_on(async {
@@ -249,8 +249,8 @@ fn wrong_stamps_and_lengths_are_rejected() {
     });
 }
 
-/// A recovery with a higher ID takes over, and one with a lower or equal ID is rejected. The result
-/// includes the original state.
+/// A recovery with a higher ID preempts the running recovery, and one with a lower or equal ID is
+/// rejected. The result reports the state that the replica had before the first recovery.
 #[test]
 fn only_a_newer_recovery_preempts_a_running_one() {
     block_on(async {
@@ -312,9 +312,9 @@ fn ineligible_replicas_are_excluded_from_recovery() {
     });
 }
 
-/// Completing a recovery requires the current recovery ID and the replica's previous length. The
-/// replica then becomes FINALIZED with the new generation stamp and length, whatever its original
-/// state, even after a restart.
+/// Completing a recovery requires the current recovery ID and the replica's previous length.
+/// Whatever its original state, the replica then becomes FINALIZED with the new generation stamp
+/// and length. This also holds for a replica that was loaded after a restart.
 #[test]
 fn completing_recovery_requires_matching_id_and_length() {
     for options in [
@@ -360,7 +360,8 @@ fn completing_recovery_requires_matching_id_and_length() {
     }
 }
 
-/// Recovery, takeover and deletion all stop the writer. Recovery keeps the data received so far.
+/// Block recovery, takeover by a new writer, and deletion each stop the current writer. Block
+/// recovery keeps the data received so far.
 #[test]
 fn recovery_takeover_and_deletion_stop_the_writer() {
     for options in [

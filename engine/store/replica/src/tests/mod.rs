@@ -71,7 +71,7 @@ fn volume(number: u128) -> VolumeSpec {
 async fn open(disk: &TestDisk, options: StoreOptions) -> (Store, StartupReport) {
     ReplicaStore::open(disk.clone(), vec![volume(1)], identity(), options)
         .await
-        .expect("opens")
+        .expect("the store should open")
 }
 
 fn id(n: u64) -> BlockId {
@@ -187,9 +187,11 @@ async fn put(store: &Store, n: u64, stamp: u64, data: &[u8], spec: CreateSpec) -
     let mut writer = store
         .create_rbw(id(n), gs(stamp), spec)
         .await
-        .expect("creates");
-    send(&mut writer, data, 0, data.len()).await.expect("sends");
-    writer.finish(true).await.expect("finishes")
+        .expect("create the replica");
+    send(&mut writer, data, 0, data.len())
+        .await
+        .expect("write the data");
+    writer.finish(true).await.expect("finalize the replica")
 }
 
 fn state(store: &Store, n: u64) -> Option<ReplicaState> {
@@ -206,7 +208,7 @@ async fn read_recovered(store: &Store, n: u64) -> Result<Vec<u8>, String> {
             .init_recovery(id(n), gs(0), recovery)
             .await
             .map_err(|e| e.to_string())?
-            .expect("here");
+            .expect("the replica should exist");
         let length = found.block.length;
         store
             .update_recovered(id(n), recovery, length, length)

@@ -1,4 +1,4 @@
-//! Tests verifying replicas directly from their files, without a store.
+//! Tests for offline verification, which reads replica files directly without opening a store.
 
 use super::rot::file_with;
 use super::*;
@@ -30,19 +30,23 @@ fn corruption_is_detected_without_a_store() {
         block_on(async {
             let data = content(1, length);
             let (disk, path, first) = stored(options, &data).await;
-            let found = verify_file(&disk, &path).await.expect("readable");
+            let found = verify_file(&disk, &path)
+                .await
+                .expect("the file should be readable");
             assert_eq!(found.len(), 1);
             assert_eq!(found[0].block, Some(block(1, 10, length as u64)));
             let bytes = length as u64;
             assert_eq!(found[0].outcome, VerifyOutcome::Ok { bytes });
             disk.flip(&path, first + 3 * 512 + 7, 1);
-            let found = verify_file(&disk, &path).await.expect("readable");
+            let found = verify_file(&disk, &path)
+                .await
+                .expect("the file should be readable");
             assert_eq!(found[0].outcome, VerifyOutcome::Corrupt { chunk: 3 });
         });
     }
 }
 
-/// With the new meta file, the data passes verification as it is.
+/// Once the meta file has been recomputed, the modified data passes verification.
 #[test]
 fn checksums_are_recomputed_from_current_data() {
     block_on(async {
@@ -51,13 +55,19 @@ fn checksums_are_recomputed_from_current_data() {
         disk.flip(&path, first + 100, 1);
         data[100] ^= 1;
         let out = Path::new("/d1/replicas/copy");
-        let copied = compute_checksums(&disk, &path, out).await.expect("copied");
+        let copied = compute_checksums(&disk, &path, out)
+            .await
+            .expect("recompute the checksums");
         assert_eq!(copied, Some(block(1, 10, 50_000)));
         let again = compute_checksums(&disk, &path, out).await;
         assert!(again.is_err(), "the output file already exists");
         let meta = meta_path(&path);
-        disk.rename(out, &meta).await.expect("renamed");
-        let found = verify_file(&disk, &meta).await.expect("readable");
+        disk.rename(out, &meta)
+            .await
+            .expect("replace the meta file");
+        let found = verify_file(&disk, &meta)
+            .await
+            .expect("the file should be readable");
         assert_eq!(found[0].outcome, VerifyOutcome::Ok { bytes: 50_000 });
         let (store, _) = open(&disk, files_only()).await;
         assert_eq!(read_all(&store, 1).await, Ok(data));

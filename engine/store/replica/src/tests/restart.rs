@@ -1,4 +1,4 @@
-//! Tests which replicas a restart finds, keeps, removes and reports.
+//! Tests for how startup loads, removes and reports replicas after a restart.
 
 use super::*;
 use crate::testing::{Keep, block_on};
@@ -10,10 +10,13 @@ fn file_of(disk: &TestDisk, prefix: &str) -> PathBuf {
         path.file_name()
             .is_some_and(|name| name.to_str().unwrap().starts_with(prefix))
     };
-    disk.files().into_iter().find(named).expect("file")
+    disk.files()
+        .into_iter()
+        .find(named)
+        .expect("a file with this prefix should exist")
 }
 
-/// Returns the disk left by a process that was killed after flushing `data` to an RBW replica.
+/// Returns the disk state after a process flushes `data` to an RBW replica and is then killed.
 async fn killed(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> TestDisk {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
@@ -52,7 +55,7 @@ fn rbw_becomes_rwr_with_flushed_length_after_restart() {
     }
 }
 
-/// HDFS file checksums depend on the writer's CRC settings.
+/// The writer's CRC settings must survive a restart, because HDFS file checksums depend on them.
 #[test]
 fn writer_crc_survives_restart() {
     for options in [small(), files_only()] {
@@ -84,9 +87,9 @@ fn writer_crc_survives_restart() {
     }
 }
 
-/// A replica is synced in a slot and then grows into a file, which is still only in the page cache
-/// when the process is killed. The next startup must sync that file before freeing the slot, or a
-/// power failure would lose both.
+/// A replica is synced in a slot and then outgrows the slot and moves to its own file. The process
+/// is killed while that file is still only in the page cache. The next startup must sync the file
+/// before freeing the slot, or a power failure would lose both copies.
 #[test]
 fn synced_bytes_survive_a_kill_and_then_a_power_failure() {
     for keep in [Keep::Mask(0), Keep::Torn(1), Keep::Torn(2), Keep::Torn(3)] {
@@ -105,14 +108,17 @@ fn synced_bytes_survive_a_kill_and_then_a_power_failure() {
                 let (store, report) = open(&disk.after_crash(keep), small()).await;
                 assert!(report.corrupt.is_empty(), "{:?}", report.corrupt);
                 let length = store.get(id(1)).expect("the replica exists").block.length;
-                assert!(length >= 1531, "{length} of {grown} with {keep:?}");
+                assert!(
+                    length >= 1531,
+                    "only {length} of {grown} bytes survived with {keep:?}"
+                );
             });
         }
     }
 }
 
-/// A slot's header vouches for all earlier slots. Startup must therefore sync any slots that a
-/// killed process left in the page cache before it writes a new one.
+/// A slot's header asserts that earlier slot writes are durable. Before writing a new slot, startup
+/// must therefore sync any slots that a killed process left in the page cache.
 #[test]
 fn startup_syncs_cached_slots_before_writing_new_ones() {
     for keep in (0..24)
@@ -144,8 +150,8 @@ fn startup_syncs_cached_slots_before_writing_new_ones() {
     }
 }
 
-/// If the last of 515 bytes is corrupt, the replica keeps 512 bytes, up to the end of the last
-/// valid chunk.
+/// If the last byte of a 515-byte replica is corrupt, the replica is truncated to 512 bytes, the
+/// end of its last valid chunk.
 #[test]
 fn rbw_with_corrupt_tail_is_truncated_to_last_valid_chunk() {
     block_on(async {
@@ -272,8 +278,8 @@ fn synced_bytes_survive_loss_of_unsynced_writes() {
     }
 }
 
-/// An RBW replica with corruption below its synced length is reported as corrupt rather than
-/// shortened. Otherwise, block recovery would truncate the other replicas to match it.
+/// If an RBW replica is corrupt within its synced length, startup reports it as corrupt. If it were
+/// shortened instead, block recovery would truncate the other replicas to match it.
 #[test]
 fn rbw_shorter_than_synced_length_is_corrupt() {
     block_on(async {
@@ -302,7 +308,7 @@ fn rbw_shorter_than_synced_length_is_corrupt() {
     });
 }
 
-/// Truncated bytes never reappear, no matter how the following append ends.
+/// Truncated bytes never reappear, even if a later append is interrupted by a crash.
 #[test]
 fn truncated_bytes_never_reappear() {
     for options in [small(), files_only()] {

@@ -22,7 +22,7 @@ fn files_of(disk: &TestDisk, options: StoreOptions) -> Vec<PathBuf> {
     meta.into_iter().chain([path]).collect()
 }
 
-/// Returns the file and offset of every byte in those files.
+/// Returns the path and offset of every byte in the files that hold block 1.
 fn bytes_of(disk: &TestDisk, options: StoreOptions) -> Vec<(PathBuf, usize)> {
     let of_file = |path: PathBuf| (0..disk.content(&path).len()).map(move |at| (path.clone(), at));
     files_of(disk, options)
@@ -82,8 +82,8 @@ fn every_bit_flip_is_detected_on_read() {
     }
 }
 
-/// Bit flips are detected at the next startup or when the replica is read, by both readers and the
-/// scanner. A replica is never FINALIZED with the wrong length.
+/// A bit flip is detected either at the next startup or when a reader or the scanner reads the
+/// replica. A replica is never loaded as FINALIZED with the wrong length.
 #[test]
 fn every_bit_flip_is_detected_after_restart() {
     for options in [small(), files_only()] {
@@ -102,7 +102,10 @@ fn every_bit_flip_is_detected_after_restart() {
                     if state(&store, 1) == Some(ReplicaState::Finalized) {
                         assert_eq!(store.get(id(1)).unwrap().block, block(1, 10, 9000));
                         let got = read_all(&store, 1).await;
-                        assert!(got.is_err() || got.as_ref() == Ok(&data), "byte {byte}");
+                        assert!(
+                            got.is_err() || got.as_ref() == Ok(&data),
+                            "a flip in byte {byte} returned wrong data"
+                        );
                         let verified = store.verify(id(1)).await.unwrap();
                         assert_eq!(
                             got.is_ok(),
@@ -192,7 +195,10 @@ fn lost_and_misdirected_sectors_are_detected() {
                         } else {
                             got == data
                         };
-                        assert!(right, "sector {sector}, kind {kind}");
+                        assert!(
+                            right,
+                            "wrong data after corrupting sector {sector} (kind {kind})"
+                        );
                     }
                 }
             }
@@ -200,8 +206,8 @@ fn lost_and_misdirected_sectors_are_detected() {
     }
 }
 
-/// If a misdirected write puts a whole group into another block, the group fails verification even
-/// though its checksums came with it.
+/// If a misdirected write puts a whole group into another block's files, the group fails
+/// verification even though its checksums were copied along with the data.
 #[test]
 fn misdirected_group_fails_verification() {
     block_on(async {
@@ -241,8 +247,8 @@ fn misdirected_group_fails_verification() {
     });
 }
 
-/// A corrupt replica is excluded from block recovery regardless of its state. Otherwise, it could
-/// win over intact replicas that are in a worse state.
+/// A corrupt replica is excluded from block recovery regardless of its state. If it took part,
+/// recovery could prefer it over intact replicas in a lower-priority state.
 #[test]
 fn corrupt_replica_is_excluded_from_recovery() {
     for options in [small(), files_only()] {

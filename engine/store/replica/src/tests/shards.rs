@@ -22,7 +22,7 @@ impl Shards {
     }
 
     fn of(&self, n: u64) -> &Store {
-        let shards = u16::try_from(self.0.len()).expect("few");
+        let shards = u16::try_from(self.0.len()).expect("the shard count fits in a u16");
         &self.0[usize::from(shard_of(id(n), shards))]
     }
 
@@ -45,14 +45,15 @@ impl Shards {
     }
 }
 
-/// A part must be `Send`, so that it can move to another thread.
+/// `StorePart` must be `Send`, so that it can move to another thread.
 const _: fn() = || {
     fn is_send<T: Send>() {}
     is_send::<StorePart>();
 };
 
-/// Restarts with a different number of shards each time. No replica moves, space accounting is
-/// unchanged, and the shards' reports add up to the report of a single shard.
+/// Restarts with a different number of shards each time. The replicas stay in place, space
+/// accounting is unchanged, and the combined shard reports match the report from an unsharded
+/// store.
 #[test]
 fn changing_shard_count_moves_no_data() {
     for options in [small(), files_only()] {
@@ -90,8 +91,8 @@ fn changing_shard_count_moves_no_data() {
     }
 }
 
-/// Several shards write, append and delete, and then the machine crashes, over many rounds. Each
-/// restart must find all acknowledged data, whatever the new number of shards.
+/// In each round, several shards write, append to and delete replicas, and then the machine
+/// crashes. Each restart must find all acknowledged data, regardless of the new shard count.
 #[test]
 fn acked_data_survives_crashes_and_shard_count_changes() {
     for seed in 0..60_u64 {
@@ -117,14 +118,17 @@ fn acked_data_survives_crashes_and_shard_count_changes() {
                     match rng.below(4) {
                         0 if !known.is_empty() => {
                             let at = rng.below(known.len() as u64) as usize;
-                            let n = *known.keys().nth(at).expect("inside");
-                            let (stamp, _) = known.remove(&n).expect("known");
+                            let n = *known.keys().nth(at).expect("the index is in range");
+                            let (stamp, _) = known
+                                .remove(&n)
+                                .expect("the key was just read from the map");
                             let deleted = store.of(n).delete(id(n), gs(stamp)).await;
                             store.of(n).collect(deleted.unwrap()).await.unwrap();
                         }
                         1 if !known.is_empty() => {
                             let at = rng.below(known.len() as u64) as usize;
-                            let (n, (stamp, data)) = known.iter_mut().nth(at).expect("inside");
+                            let (n, (stamp, data)) =
+                                known.iter_mut().nth(at).expect("the index is in range");
                             let old = block(*n, *stamp, data.len() as u64);
                             let from = data.len();
                             data.extend(content(seed + next, rng.below(9_000) as usize));

@@ -1,4 +1,4 @@
-//! Tests the trash, which keeps replicas while an upgrade is in progress.
+//! Tests for the trash, which retains replicas while an upgrade is in progress.
 
 use super::*;
 use crate::testing::{Fault, Keep, block_on};
@@ -16,7 +16,7 @@ async fn set_aside(store: &Store, n: u64, upgrade: TxId) {
     store.collect(deleted).await.unwrap();
 }
 
-/// Truncates replica 1 the way a truncate does during an upgrade.
+/// Truncates replica 1 as a DataNode does during an upgrade, first copying it to the trash.
 async fn cut(store: &Store, length: u64, new_length: u64) -> Result<(), StoreError> {
     store.init_recovery(id(1), gs(10), gs(20)).await?;
     store.set_copy_aside(id(1), UPGRADE).await?;
@@ -55,7 +55,7 @@ fn trashed_replica_is_restored_unchanged() {
     }
 }
 
-/// The file was open when the upgrade started, and was deleted before it was closed.
+/// Covers a file that was open when the upgrade started and was deleted before it was closed.
 #[test]
 fn open_replica_is_restored_with_all_its_data() {
     for options in [small(), files_only()] {
@@ -104,8 +104,8 @@ fn rolling_back_truncation_restores_bytes() {
     }
 }
 
-/// Copying a replica can outlast the NameNode's recovery timeout. The NameNode then starts another
-/// recovery, which reuses the existing copy.
+/// Copying a replica to the trash can take longer than the NameNode's recovery timeout. The
+/// NameNode then starts another recovery, which reuses the existing copy.
 #[test]
 fn retried_truncation_copies_replica_only_once() {
     for options in [small(), files_only()] {

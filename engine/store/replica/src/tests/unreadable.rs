@@ -9,7 +9,7 @@ fn file_of(n: u64) -> PathBuf {
     format!("/d1/replicas/blk_{n}.meta").into()
 }
 
-/// Returns a disk with `count` FINALIZED replicas, as left by a process that has exited.
+/// Returns the disk state after a process stores `count` FINALIZED replicas and exits.
 async fn with_replicas(options: StoreOptions, count: u64, length: usize) -> TestDisk {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
@@ -19,8 +19,9 @@ async fn with_replicas(options: StoreOptions, count: u64, length: usize) -> Test
     disk.after_crash(Keep::All)
 }
 
-/// If a replica file's header or tail is unreadable, that replica is reported and its file is
-/// quarantined, while the other replicas are still served. The next startup no longer sees it.
+/// If a replica file's header or tail is unreadable, the replica is reported and its file is
+/// quarantined. The other replicas are still served, and the next startup ignores the quarantined
+/// file.
 #[test]
 fn unreadable_sector_affects_only_one_file() {
     for bytes in [0..512, 4096..4608, 4 * 4096..4 * 4096 + 1] {
@@ -36,7 +37,7 @@ fn unreadable_sector_affects_only_one_file() {
             for n in [1, 3, 4] {
                 assert_eq!(read_all(&store, n).await, Ok(content(n, 20_001)));
             }
-            // The block can be copied here again.
+            // The block can be replicated to this store again.
             put(&store, 2, 10, &content(2, 20_001), chunk(512)).await;
             drop(store);
             let (store, report) = open(&disk.after_crash(Keep::All), files_only()).await;
@@ -46,8 +47,8 @@ fn unreadable_sector_affects_only_one_file() {
     }
 }
 
-/// If one slot's header is unreadable, the other slots in the same read are still found, and the
-/// bad slot is not reused.
+/// If one slot's header is unreadable, startup still finds the other slots covered by the same disk
+/// read. The bad slot is not reused.
 #[test]
 fn unreadable_sector_affects_only_one_slot() {
     block_on(async {
@@ -97,8 +98,8 @@ fn open_replica_with_unreadable_slot_data_is_corrupt() {
     });
 }
 
-/// More than a few unreadable replicas indicate a failing disk. The volume is marked as failed, and
-/// its files are not renamed.
+/// If more than a few replicas are unreadable, the disk is assumed to be failing. The volume is
+/// marked as failed, and its files are not quarantined.
 #[test]
 fn many_unreadable_sectors_fail_the_volume() {
     block_on(async {

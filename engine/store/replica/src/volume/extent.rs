@@ -6,8 +6,8 @@ use hadal_env::Disk;
 use std::cell::RefCell;
 
 /// An extent file, named `x<class>_<number>`, with `slots` slots of one class. The file has no
-/// header of its own, because each slot's header identifies its class, extent and slot. If a crash
-/// leaves the file too short, it is extended at the next startup.
+/// header of its own, because each slot's header records the class, extent number and slot index.
+/// If a crash leaves the file too short, it is extended at the next startup.
 pub(crate) struct Extent<D: Disk> {
     pub(crate) class: SlotClass,
     pub(crate) number: u32,

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::task::{Poll, Waker};
 
-/// Shares flushes among callers. A caller is satisfied only by a flush that *starts* after its
+/// Lets concurrent callers share a flush. Each caller waits for a flush that *starts* after its
 /// call, because a flush already in progress may miss its writes. The first caller runs the flush.
 /// If that caller is canceled, another one takes over.
 #[derive(Debug, Default)]

@@ -33,8 +33,8 @@ pub(crate) const EXTENTS: &str = "extents";
 /// Lock file, held while a process is using the volume.
 const LOCK: &str = "in_use.lock";
 
-/// The state that a shard needs to open a volume that another shard has already opened. It is plain
-/// data, so it can be sent to another thread.
+/// The state needed to open a volume on an additional shard. It is plain data, so it can be sent to
+/// another thread.
 #[derive(Clone, Debug)]
 pub(crate) struct VolumeParts {
     pub(crate) dir: PathBuf,
@@ -46,8 +46,8 @@ pub(crate) struct VolumeParts {
 /// Open extents, by class and number.
 type Extents<D> = BTreeMap<(SlotClass, u32), Rc<Extent<D>>>;
 
-/// An open data directory. A shard opens an extent if it has replicas there or allocates the
-/// extent's slots.
+/// An open data directory. A shard opens an extent only if it has replicas in that extent or
+/// allocates slots from it.
 pub(crate) struct Volume<D: Disk> {
     pub(crate) disk: D,
     pub(crate) dir: PathBuf,
@@ -140,8 +140,8 @@ impl<D: Disk> Volume<D> {
         })
     }
 
-    /// Records the namespace's format version in the directory. The version never decreases,
-    /// because an older version can only come from a lagging standby.
+    /// Records the namespace's format version in the directory. An older version than the recorded
+    /// one is ignored, because it can only come from a lagging standby.
     pub(crate) async fn set_format(&self, format: FormatVersion) -> Result<(), StoreError> {
         let found = identity::read(&self.disk, &self.dir).await?;
         if let Some(found) = found.filter(|found| found.format < format) {
@@ -163,8 +163,9 @@ impl<D: Disk> Volume<D> {
 
     // ---- extents
 
-    /// Adds an open extent. If another task has opened the same extent in the meantime, keeps and
-    /// returns that one, because all writers of an extent must share one [`GroupSync`].
+    /// Adds an open extent. If another task has opened the same extent in the meantime, the
+    /// existing handle is kept and returned, because all writers of an extent must share one
+    /// [`GroupSync`].
     pub(crate) fn add_extent(&self, extent: Extent<D>) -> Rc<Extent<D>> {
         let (class, number) = (extent.class, extent.number);
         self.shared.register_extent(class, number);
@@ -178,8 +179,8 @@ impl<D: Disk> Volume<D> {
         self.extents.borrow().values().cloned().collect()
     }
 
-    /// Closes the extents that hold none of this shard's replicas and whose slots are allocated by
-    /// another shard.
+    /// Closes each extent that belongs to another shard, unless it holds one of this shard's
+    /// replicas.
     pub(crate) fn close_idle_extents(&self) {
         self.extents.borrow_mut().retain(|(_, number), extent| {
             Rc::strong_count(extent) > 1 || self.shared.home(*number) == self.shard
@@ -214,10 +215,11 @@ impl<D: Disk> Volume<D> {
         }
     }
 
-    /// Converts a disk result, and fails the volume if the error casts doubt on its contents. Only
-    /// three errors leave the volume in service: a failed read, a full disk while requesting space,
-    /// and running out of file descriptors. A *flush* that hits a full disk (because of delayed
-    /// allocation or a quota) does fail the volume, because it has lost data.
+    /// Converts the result of a disk operation, and fails the volume if the error means that its
+    /// contents may be damaged. Only three errors leave the volume in service: a failed read, a
+    /// full disk during allocation, and running out of file descriptors. A *flush* that hits a full
+    /// disk (because of delayed allocation or a quota) does fail the volume, because data has been
+    /// lost.
     pub(crate) fn check<T>(&self, result: Result<T, DiskError>) -> Result<T, StoreError> {
         result.map_err(|error| {
             let asks = matches!(error.op, DiskOp::Write | DiskOp::Allocate | DiskOp::Open);

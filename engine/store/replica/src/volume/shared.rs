@@ -42,7 +42,7 @@ struct Slots {
 }
 
 /// A number reserved for a new extent. Unless [`Self::keep`] is called, the number is released on
-/// drop, so that the next attempt reuses any file that this attempt left behind.
+/// drop, so that a retry reuses any file left behind by the failed attempt.
 pub(crate) struct ExtentNumber<'a> {
     shared: &'a SharedVolumeState,
     class: SlotClass,
@@ -106,12 +106,12 @@ impl SharedVolumeState {
         self.sequence.fetch_max(seen, Relaxed);
     }
 
-    /// Starts a slot write. Returns its sequence number and the sequence number up to which all
-    /// slot writes are durable.
+    /// Starts a slot write. Returns the write's sequence number and a watermark: all slot writes up
+    /// to the watermark are durable.
     pub(crate) fn begin_slot_write(&self) -> (u64, u64) {
-        // Assign the number under the lock. Otherwise, another shard could register a later write
-        // before this one is in the set, and that write's header would claim that this one is
-        // durable.
+        // Assign the number under the lock. Without the lock, another shard could register a later
+        // write before this write is added to the set. The later write's header would then wrongly
+        // claim that this write is durable.
         let mut slots = self.slots();
         let sequence = self.next_sequence();
         slots.unsynced.insert(sequence);
@@ -120,8 +120,8 @@ impl SharedVolumeState {
     }
 
     /// Marks a write as not durable until its sequence number is passed to [`Self::slots_durable`].
-    /// Until then, no new header vouches for this write or any later one, so the next startup
-    /// verifies those slots.
+    /// In the meantime, new headers do not claim durability for this write or any later one, so the
+    /// next startup verifies the affected slots.
     pub(crate) fn mark_unsynced(&self, sequence: u64) {
         self.slots().unsynced.insert(sequence);
     }
@@ -246,7 +246,7 @@ impl SharedVolumeState {
         trash.entry(trashed.upgrade).or_default().push(trashed);
     }
 
-    /// Removes and returns an upgrade's trash entries for the blocks that `chosen` accepts.
+    /// Removes and returns the trash entries of `upgrade` whose block IDs satisfy `chosen`.
     pub(crate) fn take_trash(
         &self,
         upgrade: TxId,

@@ -48,8 +48,8 @@ impl<D: Disk> Extent<D> {
         let bytes = u64::from(slots) * class.slot();
         if length < bytes {
             if let Err(error) = file.allocate(length, bytes - length).await {
-                // Remove a new extent that could not be allocated, or its slots would look like
-                // free space.
+                // If allocation fails for a new extent, remove the file. If it were kept, its slots
+                // would be counted as free space.
                 if error.is_full() && length == 0 {
                     volume.check(volume.disk.remove_file(&path).await)?;
                 }
@@ -104,16 +104,17 @@ pub(crate) fn extent_path<D: Disk>(volume: &Volume<D>, class: SlotClass, number:
         .join(format!("x{}_{number}", class.0))
 }
 
-/// A slot that is in use by a replica and its readers. The slot returns to the free list once the
-/// last of them is gone **and** it has been detached. A canceled write may still land in its slot
-/// later, so such a slot is not reused until the next startup.
+/// A slot that is in use by a replica and its readers. The slot returns to the free list once it
+/// has been detached **and** all of those users have dropped it. If a write to the slot was
+/// canceled, the slot is not reused until the next startup, because the write may still reach the
+/// disk.
 pub(crate) struct SlotLease<D: Disk> {
     pub(crate) volume: Rc<Volume<D>>,
     pub(crate) extent: Rc<Extent<D>>,
     pub(crate) slot: u32,
     detached: Cell<bool>,
-    /// Set if the slot was found torn at startup, meaning that its header claims more bytes than
-    /// pass verification. Holds that header's sequence number.
+    /// The sequence number in the slot's header, if startup found the slot torn. A slot is torn if
+    /// its header claims more bytes than can be verified.
     pub(crate) overstated: Option<u64>,
 }
 
@@ -172,8 +173,8 @@ impl<D: Disk> SlotLease<D> {
         self.extent.sync(&self.volume).await
     }
 
-    /// Records in the slot's header which upgrade the slot is set aside for, or `None` if it holds
-    /// a live replica. Call [`Self::sync`] to make the change durable.
+    /// Records in the slot's header the upgrade for which the slot is kept in the trash. `None`
+    /// marks it as a live replica. Call [`Self::sync`] to make the change durable.
     pub(crate) async fn mark(&self, id: BlockId, upgrade: Option<TxId>) -> Result<(), StoreError> {
         self.volume.alive()?;
         let page = self.volume.disk.buf(PAGE).await;
