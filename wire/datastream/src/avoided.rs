@@ -10,8 +10,9 @@ pub const AVOIDED_FOR_MS: u64 = 600_000;
 /// The maximum number of nodes to remember. The oldest are forgotten first.
 const AVOIDED_MAX: usize = 64;
 
-/// The nodes that recently failed while writing a file's blocks. Without this list, every new block
-/// could be assigned the same dead node and have to wait for it again.
+/// The nodes that recently failed while a file was being written. Without this list, every new
+/// block could be placed on the same dead node, and the writer would have to wait for another
+/// timeout.
 #[derive(Clone, Debug, Default)]
 pub struct AvoidedNodes {
     nodes: Vec<(DatanodeUuid, Tick)>,

@@ -17,11 +17,11 @@ use hadal_types::{Block, DatanodeUuid, GenerationStamp, Tick};
 use phase::{End, Phase, Restart};
 use thiserror::Error;
 
-/// The maximum number of recoveries without any newly acknowledged data before the write fails
-/// (`dfs.client.pipeline.recovery.max-retries` in HDFS).
+/// The maximum number of consecutive recoveries during which no new data is acknowledged. Beyond
+/// this limit, the write fails (`dfs.client.pipeline.recovery.max-retries` in HDFS).
 pub const RECOVERIES_MAX: u32 = 5;
-/// The maximum number of failures, without any newly acknowledged data, that are attributed to
-/// nodes changing their address. After that, the nodes are treated as failed.
+/// The maximum number of failures that may be attributed to node address changes while no new data
+/// is acknowledged. Beyond this limit, the nodes are treated as failed.
 const MOVES_MAX: u32 = 10;
 
 /// An unrecoverable failure of a block's write pipeline.
@@ -147,8 +147,8 @@ impl BlockStream {
         Self { options, ..self }
     }
 
-    /// Creates the stream for a finalized block that is reopened for append on the nodes that hold
-    /// it. The driver must start by performing [`Recovery::Continue`].
+    /// Creates the stream for appending to a finalized block. The pipeline consists of the nodes
+    /// that hold the block. The driver must start by performing [`Recovery::Continue`].
     #[must_use]
     pub fn reopen(block: Block, nodes: Vec<ReplicaTarget>) -> Self {
         Self {
@@ -311,8 +311,9 @@ impl BlockStream {
         self.relied_on |= self.acked() > 0;
     }
 
-    /// Processes an acknowledgment's bitmask of nodes that reported themselves as slow. If a node
-    /// has done so too often, returns its index, and the caller must treat it as failed.
+    /// Processes an acknowledgment's bitmask of nodes that reported themselves as slow. Returns the
+    /// index of a node that has been slow too often, if there is one. The caller must treat that
+    /// node as failed.
     pub fn handle_slow(&mut self, slow_nodes: u64) -> Option<usize> {
         let threshold = self.options.slow_acks_max?;
         let pipeline = self.nodes.iter().map(|node| node.datanode);
@@ -433,8 +434,8 @@ impl BlockStream {
     /// pipeline and the stream waits for it (`shouldWaitForRestart` in HDFS). Otherwise the
     /// remaining nodes continue without it. Neither case counts as a recovery.
     ///
-    /// Returns `None` if the node has nothing worth waiting for, in which case it must be treated
-    /// as failed.
+    /// Returns `None` if the node is unknown or the block is not in the streaming phase. The caller
+    /// must then treat the node as failed.
     pub fn handle_restarting(
         &mut self,
         bad_node: Option<usize>,
@@ -520,9 +521,9 @@ impl BlockStream {
                 .wants(replication, self.nodes.len(), self.relied_on)
     }
 
-    /// Makes the nodes that failed before the stream last made progress eligible again, since they
-    /// may have recovered. Call this when no other node is available. Returns whether there were
-    /// any such nodes.
+    /// Allows nodes to be chosen again if the stream has made progress since they failed, because
+    /// they may have recovered by now. Call this when no other node is available. Returns whether
+    /// there were any such nodes.
     pub fn readmit_failed(&mut self) -> bool {
         let readmitted = core::mem::take(&mut self.failures.before_progress);
         self.failures.nodes.drain(..readmitted);

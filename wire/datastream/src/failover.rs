@@ -17,7 +17,8 @@ pub struct FailoverOptions {
     /// Such a call can be retried safely only while the NameNodes' retry cache still holds its
     /// outcome (`namenode.retry_cache`, 600 s as in HDFS).
     pub mutation_window_ms: u64,
-    /// The initial backoff after every NameNode has been tried without success. Defaults to 50 ms.
+    /// The initial backoff, which applies once every NameNode has been tried without success.
+    /// Defaults to 50 ms.
     pub base_ms: u64,
     /// The maximum backoff between rounds of attempts. Defaults to 500 ms.
     pub max_ms: u64,
@@ -75,8 +76,9 @@ enum Outcome {
 /// The error to return to the caller after giving up on a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FinalError {
-    /// A fault returned by a NameNode. A fault from a NameNode that cannot serve takes precedence
-    /// over one from a standby, and both take precedence over a timeout.
+    /// A fault returned by a NameNode. If the NameNodes failed in different ways, a fault saying
+    /// that the NameNode cannot serve the call is preferred, then a standby fault, and then a
+    /// timeout.
     Fault(Fault),
     /// The index of each NameNode that was tried, with the reason it gave no useful response.
     Unreachable(Vec<(usize, String)>),
@@ -93,8 +95,8 @@ pub struct Failover {
     started: Tick,
     deadline: Tick,
     attempts: u32,
-    /// The number of times the other NameNodes were probed during this attempt, and the earliest
-    /// time for the next probe.
+    /// `probes` counts how often the other NameNodes were probed during this attempt. `next_probe`
+    /// is the earliest time for the next probe.
     probes: u32,
     next_probe: Tick,
     outcomes: Vec<Option<Outcome>>,
@@ -405,8 +407,8 @@ mod tests {
         call.handle_active(1);
         let standby = Fault::new(FaultClass::Standby, "nn2 is standby");
         call.handle_fault(Tick(0), &standby, None, 0);
-        // The first NameNode's fault would normally be reported, but its later silence has replaced
-        // that fault.
+        // The first NameNode's fault would normally be reported, but that NameNode has since
+        // stopped responding, which supersedes the fault.
         assert_eq!(
             call.final_error(),
             FinalError::Unreachable(alloc::vec![

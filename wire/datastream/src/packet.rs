@@ -35,7 +35,7 @@ pub struct Packetizer {
     offset: u64,
     pieces: Vec<Bytes>,
     length: usize,
-    /// The number of collected bytes that were already sent by a flush in the middle of a chunk.
+    /// The number of buffered bytes that a mid-chunk flush has already sent once.
     resent: usize,
 }
 

@@ -54,8 +54,8 @@ impl ReadAhead {
         if self.cached { PARTS_FIRST } else { self.parts }
     }
 
-    /// Records a seek to block offset `at`, which no in-flight part covers. The reader may seek
-    /// again soon, so read-ahead restarts small.
+    /// Records a seek to block offset `at`, which is outside all in-flight parts. Read-ahead is
+    /// reset to its minimum, because the reader may seek again soon.
     pub fn handle_seek(&mut self, at: u64) {
         self.cached |= self
             .read

@@ -12,9 +12,9 @@ pub const REPLACEMENT_TRIES_MAX: u32 = 3;
 pub enum ReplacePolicy {
     /// Never replace a failed node. The pipeline continues with the remaining nodes.
     Never,
-    /// Replace a failed node if the replication factor is at least three, and either half or fewer
-    /// of the nodes remain or readers may rely on the block's data (because it was flushed or
-    /// appended to).
+    /// Replace a failed node if the replication factor is at least three and one of these
+    /// conditions holds: at most half of the nodes remain, or the block was flushed or appended to,
+    /// so readers may rely on its data.
     #[default]
     Default,
     /// Always replace a failed node.
@@ -73,9 +73,9 @@ pub struct SlowNodes {
 }
 
 impl SlowNodes {
-    /// Processes one acknowledgment, in which bit k of `slow` is set if node k of the pipeline
-    /// reported itself as slow. Returns the index of the first node that has done so `threshold`
-    /// times in a row, unless it is the only node left.
+    /// Processes one acknowledgment. Bit k of `slow` is set if node k of the pipeline reported
+    /// itself as slow. Returns the index of the first node that has been slow `threshold` times in
+    /// a row, unless it is the only node left.
     ///
     /// A synced record is acknowledged twice: quickly once its bytes are in memory, and again after
     /// the disk sync. A fast acknowledgment therefore cancels out only half of a slow one.
@@ -153,8 +153,8 @@ mod tests {
         assert_eq!(slow.handle_ack(alone.into_iter(), 1, 3), None);
     }
 
-    /// Acknowledgments alternate between fast and slow, because data is acknowledged from memory
-    /// and the following sync from disk.
+    /// Acknowledgments alternate between fast and slow, because data is acknowledged as soon as it
+    /// is in memory, while the sync that follows has to wait for the disk.
     #[test]
     fn slow_syncs_are_detected_but_occasional_slow_acks_are_not() {
         let nodes = [DatanodeUuid(1), DatanodeUuid(2)];

@@ -3,12 +3,12 @@
 use alloc::vec::Vec;
 use hadal_types::DatanodeUuid;
 
-/// The number of rounds over all replicas before a read fails
+/// The number of times a reader tries all replicas of a block before the read fails
 /// (`dfs.client.max.block.acquire.failures` in HDFS). Locations are refreshed between rounds.
 pub const ACQUIRE_ROUNDS_MAX: u32 = 4;
 
-/// Tracks the DataNodes that have failed for a reader. They get another chance once every location
-/// of a block has failed.
+/// Tracks the DataNodes that a reader has failed to read from. They get another chance once every
+/// location of a block has failed.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaChoice {
     dead: Vec<DatanodeUuid>,

@@ -1,9 +1,9 @@
-//! Tracks replicas that failed checksum verification on a reader, and decides when to report them
-//! as corrupt.
+//! Tracks replicas that failed a reader's checksum verification, and decides when to report them as
+//! corrupt.
 //!
 //! To a reader with faulty memory, every replica looks corrupt. A mismatch is therefore reported
-//! only after the same reader has verified the same bytes from another replica (HDFS's
-//! `reportCheckSumFailure`: a client to which all replicas look corrupt "might be handicapped").
+//! only after the same reader has verified the same bytes from another replica. HDFS does the same
+//! in `reportCheckSumFailure`, noting that such a client "might be handicapped".
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(reported, vec![replica(7, 1), replica(7, 2)]);
         assert!(
             suspects.handle_verified(BlockId(7), third, &ALL).is_empty(),
-            "once"
+            "each replica should be reported only once"
         );
     }
 

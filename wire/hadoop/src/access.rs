@@ -84,8 +84,9 @@ pub struct Access {
 }
 
 impl Access {
-    /// Checks a client and returns the user that its calls run as. `real_user` is the service
-    /// impersonating `user`, if any. The NameNode decides whether to allow the impersonation.
+    /// Checks whether a client is allowed in, and returns the user that its calls run as.
+    /// `real_user` is the service impersonating `user`, if any. The NameNode decides whether to
+    /// allow the impersonation.
     ///
     /// # Errors
     /// Returns a [`Refusal`] if the client is rejected.

@@ -80,7 +80,7 @@ fn default_class(fault: &Fault) -> &'static str {
         FaultClass::ParentNotDirectory => "org.apache.hadoop.fs.ParentNotDirectoryException",
         FaultClass::NotEmpty => "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException",
         FaultClass::InvalidArgument | FaultClass::BadRequest => ILLEGAL_ARGUMENT,
-        // Startup safe mode ends automatically.
+        // Startup safe mode ends automatically, so the client should retry.
         FaultClass::SafeMode if fault.is_retriable() => RETRIABLE,
         FaultClass::SafeMode => SAFE_MODE,
         FaultClass::Standby => STANDBY,

@@ -27,11 +27,11 @@ pub struct ExtendedBlockProto {
     pub num_bytes: Option<u64>,
 }
 
-/// A token that a client receives and sends back.
+/// A token that is issued to a client, which presents it in later requests.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TokenProto {
-    /// Always empty, because Java clients decode it for their logs, and hdfs-native starts a SASL
-    /// handshake if it is set.
+    /// The token identifier. Hadal always leaves it empty, because Java clients would try to decode
+    /// it for their logs, and hdfs-native would start a SASL handshake.
     #[prost(bytes = "bytes", required, tag = "1")]
     pub identifier: Bytes,
     /// Hadal's own token, which is opaque to clients.

@@ -25,8 +25,8 @@ impl Protocol for AdminProtocol {
     type Response = Response;
 }
 
-/// Appears in the safe mode message when the metadata has been restored from an old backup. `fsck`
-/// searches for this text.
+/// The text that the safe mode message contains if the metadata has been restored from an old
+/// backup. `fsck` searches for this text.
 pub const STALE_METADATA: &str = "The metadata is stale";
 
 wire_enum! {
@@ -51,9 +51,9 @@ wire_enum! {
         7 => NamespaceDigest,
         /// JournalNode: report segments and epochs.
         8 => JournalStats,
-        /// DataNode: list one page of the replicas in a block pool, starting after the key `after`
-        /// (the `hadal_types::mix` of a block ID). The pool defaults to that of the first
-        /// nameservice.
+        /// DataNode: list one page of the replicas in a block pool. The page starts after the key
+        /// `after`, which is the `hadal_types::mix` of a block ID. The pool defaults to the first
+        /// nameservice's pool.
         9 => Replicas { pool: Option<BlockPoolId>, after: u64, limit: u32 },
         /// DataNode: send a full block report to all NameNodes now.
         10 => TriggerBlockReport,
@@ -84,14 +84,13 @@ wire_enum! {
             limit: u32,
         },
         /// DataNode: shut down. With `for_upgrade`, the DataNode tells writers that it is
-        /// restarting. If it comes back quickly, they keep using its replicas of their open blocks.
+        /// restarting. If it comes back quickly, the writers keep it in their pipelines.
         19 => ShutdownDatanode { for_upgrade: bool },
         /// DataNode: force all writers to drop this node from their pipelines.
         20 => EvictWriters,
         /// NameNode: reload the user-to-group mappings.
         21 => RefreshUserToGroupsMappings,
-        /// Active NameNode: dump the state of blocks and DataNodes to this file in the log
-        /// directory.
+        /// Active NameNode: dump the state of blocks and DataNodes to `file` in the log directory.
         22 => MetaSave { file: String },
         /// Active NameNode: find the file that a block belongs to.
         23 => FindBlock { block: BlockId },
@@ -143,7 +142,7 @@ wire_enum! {
         1 => Enter,
         /// Leave safe mode. Rejected while the metadata is known to be stale.
         2 => Leave,
-        /// Leave safe mode and continue with stale metadata, abandoning the newer metadata.
+        /// Leave safe mode even though the metadata is stale. Any newer metadata is abandoned.
         13 => ForceExit,
     }
 }
@@ -208,7 +207,7 @@ wire_struct! {
     /// neither under- nor over-replicated.
     #[derive(Default)]
     pub struct BlocksPage {
-        /// Every location of the blocks in this page.
+        /// All replica locations that the blocks in this page refer to.
         pub holders: Vec<ReplicaTarget>,
         /// The blocks, each with its locations.
         pub blocks: Vec<BlockHolders>,
@@ -350,16 +349,16 @@ wire_struct! {
         pub storages: Vec<StorageReport>,
         /// The version of the running binary.
         pub software: String,
-        /// For a DataNode that is leaving service, a sample of the blocks that are holding it up,
-        /// one per line. For a rejected DataNode, the reason.
+        /// Why the DataNode is blocked. If it is leaving service, this lists some of the blocks
+        /// that it is waiting for, one per line. If it was rejected, this is the reason.
         pub held_up: Vec<String>,
         /// The number of shards.
         pub shards: u16,
         /// The reasons this DataNode is considered much slower than its peers. Empty if it is not
         /// slow.
         pub slow: Vec<String>,
-        /// The number of its replicas in the block map. The counts in `storages` can lag by up to
-        /// one heartbeat.
+        /// The number of replicas that the block map records for this DataNode. The counts in
+        /// `storages` can lag by up to one heartbeat.
         pub replicas: u64,
     }
 }
@@ -440,8 +439,8 @@ wire_struct! {
         /// DataNodes whose registration was rejected in the last few minutes. `dfsadmin -report`
         /// shows the reasons.
         pub refused_datanodes: u64,
-        /// Replicas that are newer than this namespace, or that belong to newer metadata that was
-        /// abandoned. They are neither accepted nor deleted.
+        /// Replicas that are newer than this namespace, or that belong to a newer version of the
+        /// namespace that was abandoned. They are neither accepted nor deleted.
         pub newer_replicas: u64,
         /// How far behind each JournalNode is.
         pub journal_lag: Vec<JournalLag>,
@@ -450,8 +449,8 @@ wire_struct! {
         /// How long the NameNode has lagged behind the edits it knows to be committed, in
         /// milliseconds. Zero if it is caught up.
         pub behind_ms: u64,
-        /// Checkpoints and uploads that this process canceled on becoming active, because a
-        /// promotion must not wait for them.
+        /// The number of checkpoints and image uploads that this NameNode canceled so that they
+        /// would not delay its promotion to active.
         pub checkpoints_cancelled: u64,
         /// The time left on the active lease, in milliseconds. Zero if the NameNode does not hold
         /// the lease, and `None` if it does not need one.
@@ -489,13 +488,13 @@ wire_struct! {
         pub epoch: Epoch,
         /// When the NameNode started serving, in milliseconds since the Unix epoch.
         pub at_ms: u64,
-        /// Milliseconds from another NameNode's last lease renewal until this one acquired the
-        /// lease. `None` if no previous holder was known.
+        /// Milliseconds from the previous holder's last lease renewal until this NameNode acquired
+        /// the lease. `None` if no previous holder was known.
         pub lease_ms: Option<u64>,
         /// Milliseconds from acquiring the lease until a majority of JournalNodes accepted the new
         /// epoch.
         pub claim_ms: u64,
-        /// Milliseconds spent afterward applying the rest of the journal.
+        /// Milliseconds spent applying the rest of the journal after the new epoch was accepted.
         pub catch_up_ms: u64,
     }
 }

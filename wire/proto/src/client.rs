@@ -58,8 +58,8 @@ wire_struct! {
         /// The highest txid that this client has seen. A standby responds only after applying that
         /// edit, so the client's reads never go back in time.
         pub seen: TxId,
-        /// Allows a standby or observer to serve the call if it is a [`Request::is_standby_read`].
-        /// Otherwise only the active NameNode serves it.
+        /// Whether a standby or observer may serve the call. This applies only to requests for
+        /// which [`Request::is_standby_read`] is true. The active NameNode serves all other calls.
         pub from_standby: bool,
         /// The user on whose behalf a node is calling. Nodes must set this, and clients must not.
         pub proxied: Option<ProxiedUser>,
@@ -102,9 +102,10 @@ wire_enum! {
         6 => NewStamp {
             generation_stamp: GenerationStamp,
             token: BlockToken,
-            /// The DataNodes on which the token may still create a replica. This is the block's
-            /// pipeline, provided that no bytes have been recorded for the block. The Java client
-            /// retries a failed pipeline setup with a new generation stamp.
+            /// The DataNodes on which the token may still create a replica. These are the nodes in
+            /// the block's pipeline, provided that no bytes have been recorded for the block. This
+            /// is needed because the Java client retries a failed pipeline setup with a new
+            /// generation stamp.
             creates_on: Vec<ReplicaTarget>,
         },
         /// Response to `GetBlockLocations`.
@@ -121,7 +122,7 @@ wire_enum! {
         },
         /// Response to `ListOpenFiles` and `ListFilesBlockingDecommission`.
         11 => OpenFiles {
-            /// May be empty even if more pages follow.
+            /// The open files on this page. May be empty even if more pages follow.
             files: Vec<OpenFile>,
             /// The inode to resume after, or `None` if this is the last page.
             next: Option<InodeId>,
@@ -137,8 +138,8 @@ wire_enum! {
             /// `AddBlock`.
             reopened: Option<LocatedBlock>,
             /// The file's last block, whether or not it was reopened. Until the client has written
-            /// a block of its own, it passes this as `previous` to `AddBlock` and as `last` to
-            /// `Complete`. `None` for an empty file.
+            /// a block of its own, it passes this block as `previous` to `AddBlock` and as `last`
+            /// to `Complete`. `None` for an empty file.
             last: Option<Block>,
             /// The current status of the file, which is now open.
             status: Box<FileStatus>,
@@ -147,11 +148,13 @@ wire_enum! {
         14 => Created {
             /// The status of the new file, which is open and empty.
             status: Box<FileStatus>,
-            /// The first block, if the client requested one and DataNodes are available. If this is
-            /// `None`, the client starts with `AddBlock`, which reports why no block could be
-            /// allocated. A retry can return a block with no locations if the new active NameNode
-            /// does not know any DataNodes yet. The client starts with `AddBlock` in that case too.
-            /// A client with nothing to write gives the block back with `AbandonBlock`.
+            /// The first block, if the client requested one and DataNodes are available.
+            ///
+            /// If this is `None`, the client starts with `AddBlock`, which reports why no block
+            /// could be allocated. It also starts with `AddBlock` if the block has no locations.
+            /// That can happen when a retry reaches a new active NameNode that does not know any
+            /// DataNodes yet. A client with nothing to write releases the block with
+            /// `AbandonBlock`.
             block: Option<LocatedBlock>,
         },
         /// Response to `GetBatchedListing`.
@@ -165,7 +168,7 @@ wire_enum! {
 }
 
 impl Response {
-    /// Returns the files for which this response gives a reader block locations.
+    /// Returns the block locations of every file that this response locates for a reader.
     pub fn located_files(&self) -> impl Iterator<Item = &LocatedBlocks> {
         let (mut file, mut statuses, mut batch) = (None, &[][..], &[][..]);
         match self {
@@ -228,8 +231,7 @@ wire_struct! {
         pub is_default: bool,
         /// Who the entry applies to.
         pub kind: AclKind,
-        /// The user or group name. Empty in the entries for the owner, the owning group, the mask
-        /// and others.
+        /// The user or group name. Empty for the owner, owning group, mask and "other" entries.
         pub name: String,
         /// A bit mask of 4 (read), 2 (write) and 1 (execute).
         pub access: u8,
@@ -259,7 +261,8 @@ wire_enum! {
         0 => Keep,
         /// Removes the quota.
         1 => Clear,
-        /// Sets the quota, in names or in bytes.
+        /// Sets the quota to `limit`, which is a number of files and directories or a number of
+        /// bytes.
         2 => Set { limit: u64 },
     }
 }
@@ -360,8 +363,9 @@ wire_struct! {
         /// Whether this is the last block of an open file, in which case its length is only a lower
         /// bound.
         pub under_construction: bool,
-        /// Whether the block is open and `locations` may be missing a pipeline member. If so, and
-        /// none of the locations has a replica, the block's length is unknown rather than zero.
+        /// Whether the block is open and `locations` may be missing a pipeline member. If this is
+        /// set and none of the locations has a replica, the block's length is unknown rather than
+        /// zero.
         pub lacks_members: bool,
         /// The number of replicas known to be corrupt.
         pub corrupt_replicas: u16,
@@ -371,8 +375,8 @@ wire_struct! {
 }
 
 impl LocatedBlock {
-    /// Returns whether this open block can be treated as empty when none of its locations has a
-    /// replica. That happens between allocating the block and setting up its pipeline.
+    /// Returns whether a reader may treat this open block as empty if none of its locations has a
+    /// replica. A block has no replicas from its allocation until its pipeline is set up.
     #[must_use]
     pub fn may_be_unwritten(&self) -> bool {
         self.block.length == 0 && !self.locations.is_empty() && !self.lacks_members && !self.corrupt
@@ -393,7 +397,7 @@ wire_struct! {
         /// Whether the caller may read the file, in which case the blocks include tokens.
         pub is_readable: bool,
         /// The blocks that overlap the range, in order. The last block of an open file may be
-        /// longer than recorded, so it is treated as unbounded.
+        /// longer than recorded, so the overlap check treats it as unbounded.
         pub blocks: Vec<LocatedBlock>,
         /// The file's last block, if it is not in `blocks`.
         pub tail: Option<LocatedBlock>,

@@ -4,11 +4,11 @@
 //! variant's fields.
 //!
 //! Every value is encoded at a specific [`FormatVersion`]: either the version negotiated for a
-//! connection or the version that a namespace is stored in. Additions in later versions are
-//! annotated in [`wire_struct`](crate::wire_struct) and [`wire_enum`](crate::wire_enum):
+//! connection or the version that a namespace is stored in. Fields and variants added in later
+//! versions are annotated in [`wire_struct`](crate::wire_struct) and
+//! [`wire_enum`](crate::wire_enum):
 //!
-//! * `@since(3, DEFAULT)` on a field: older versions omit the field, and decoding them yields
-//!   DEFAULT.
+//! * `@since(3, DEFAULT)` on a field: older versions omit the field, and it decodes as DEFAULT.
 //! * `@since(3)` on a variant: older versions treat its tag as unknown and cannot encode it (see
 //!   [`Output::check`]).
 //!

@@ -64,7 +64,7 @@ wire_enum! {
         },
         /// Reports that a transfer requested by [`Action::Transfer`] failed and will not be
         /// retried. This lets the NameNode pick another source or other targets immediately instead
-        /// of waiting for a timeout. If the source's own replica is corrupt, it sends
+        /// of waiting for a timeout. If the source's own replica is corrupt, the source sends
         /// `ReportBadBlocks` first.
         8 => TransferFailed {
             /// The source DataNode.
@@ -133,7 +133,8 @@ wire_enum! {
         /// Response to `Heartbeat`.
         2 => Heartbeat {
             claim: Claim,
-            /// A command runs only if its epoch matches the one that the DataNode has acknowledged.
+            /// The commands for the DataNode. It runs only those whose epoch matches the one that
+            /// it has acknowledged.
             commands: Vec<Command>,
             /// The storage for which the DataNode may now send a full report.
             report_slot: Option<StorageUuid>,
@@ -348,11 +349,11 @@ wire_struct! {
         /// The sequence number of the last incremental report that this report reflects.
         pub includes: u64,
         /// The epoch that the DataNode had acknowledged when it built the report. A new active
-        /// NameNode trusts the report for deletions only if this is its own epoch, because until
-        /// then the DataNode may have been executing commands from the previous one.
+        /// NameNode bases deletions on the report only if this matches its own epoch. A DataNode in
+        /// an older epoch may still have been executing the previous NameNode's commands.
         pub acknowledged: Epoch,
-        /// FINALIZED replicas: 24 bytes each, little-endian
-        /// `{id u64, generation stamp u64, length u64}`, read in place ([`ReportEntries`]).
+        /// The FINALIZED replicas, packed into 24 bytes each as little-endian
+        /// `{id u64, generation stamp u64, length u64}`. [`ReportEntries`] reads them in place.
         pub finalized: Bytes,
         /// RBW and RWR replicas. Sent only in the last part.
         pub open: Vec<OpenReplica>,
@@ -360,9 +361,9 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// One round of a digest report, containing what the NameNode requested. The DataNode builds it
-    /// once all earlier changes have been sent, and sends it after them on the same stream. The
-    /// digests come from [`hadal_types::DigestTree`].
+    /// One round of a digest report, containing what the NameNode requested. The DataNode builds
+    /// the round only after it has sent all earlier changes, and sends it on the same stream so
+    /// that it arrives after them. The digests come from [`hadal_types::DigestTree`].
     pub struct DigestReport {
         /// The DataNode that sent the report.
         pub uuid: DatanodeUuid,
@@ -408,8 +409,8 @@ wire_enum! {
         1 => Leaves { of: Vec<u16> },
         /// The replicas in these leaves, which are listed in ascending order.
         2 => Replicas { leaves: Vec<u16> },
-        /// A full report, using the same report slot. Requested when too much differs or the
-        /// NameNode knows nothing about the storage.
+        /// A full report, using the same report slot. The NameNode requests this if there are too
+        /// many differences, or if it knows nothing about the storage.
         3 => Full,
     }
 }
@@ -429,7 +430,8 @@ wire_struct! {
     pub struct IncrementalReport {
         /// The DataNode that sent the report.
         pub uuid: DatanodeUuid,
-        /// Starts at 1 after each registration. Acknowledgments are cumulative.
+        /// The report's sequence number, which restarts at 1 after each registration.
+        /// Acknowledgments are cumulative.
         pub sequence: u64,
         /// The changes, in the order they happened.
         pub changes: Vec<ReplicaChange>,
@@ -493,15 +495,15 @@ wire_enum! {
         4 => ReportNow,
         /// Set the bandwidth limit for balancing, in bytes per second.
         6 => BalancerBandwidth { bytes_per_s: u64 },
-        /// Unsupported, as in HDFS.
+        /// Shut down. This command is not supported, as in HDFS.
         7 => Shutdown,
         /// Verify these replicas immediately because they were reported as corrupt, and report the
         /// ones that really are.
         8 => Verify { blocks: Vec<Block> },
-        /// Like `Invalidate`, but keep the data until this upgrade is finalized (HDFS: the
-        /// DataNode's trash).
+        /// Like `Invalidate`, but move the replicas to the DataNode's trash, as HDFS does. They are
+        /// kept there until this upgrade is finalized.
         9 => SetAside { blocks: Vec<Block>, upgrade: TxId },
-        /// Delete the replicas that were set aside for this upgrade.
+        /// Delete the replicas that were moved to the trash during this upgrade.
         10 => EmptyTrash { upgrade: TxId },
     }
 }
@@ -524,8 +526,8 @@ wire_struct! {
         /// The block as the NameNode knows it. Replicas with an older generation stamp do not take
         /// part. The length is a lower bound or, for a truncate, the target length.
         pub block: Block,
-        /// The new generation stamp. A replica that is already under recovery joins this recovery
-        /// if its current ID is lower, and rejects it if that ID is higher.
+        /// The new generation stamp. If a replica is already under recovery with a lower recovery
+        /// ID, it switches to this recovery. If it has a higher one, it rejects this recovery.
         pub recovery_id: GenerationStamp,
         /// The DataNodes that may have a replica, including the primary.
         pub locations: Vec<ReplicaTarget>,
@@ -535,8 +537,8 @@ wire_struct! {
         /// For a truncate, the length to which every participant is truncated in place. Shorter
         /// replicas do not take part. `CommitBlockSynchronization` must report exactly this length.
         pub truncate_to: Option<u64>,
-        /// If recovery shortens a FINALIZED replica, a copy of the original is set aside for this
-        /// upgrade.
+        /// The upgrade in progress, if any. If recovery shortens a FINALIZED replica during an
+        /// upgrade, a copy of the original is kept in the trash.
         pub upgrade: Option<TxId>,
     }
 }

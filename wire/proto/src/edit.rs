@@ -1,6 +1,7 @@
 //! Namespace edits. Every mutation is a single [`Edit`], and applying edits is the only way to
 //! change the tree. A journal record holds the format version followed by the `Edit`
-//! (`encode_versioned`). `CONTRIBUTING.md` explains how to change an edit without breaking upgrades.
+//! (`encode_versioned`). `CONTRIBUTING.md` explains how to change an edit without breaking
+//! upgrades.
 //!
 //! Edits record outcomes (resolved inode IDs, absolute times, allocated IDs) rather than requests,
 //! so replay needs no clock, randomness or permission checks.
@@ -43,8 +44,8 @@ wire_struct! {
 wire_enum! {
     /// The operation that an edit performs.
     pub enum EditOp {
-        /// The first edit in a segment. The namespace records the writer's epoch, so that a new
-        /// journal starts at a higher one.
+        /// The first edit in a segment. The namespace records the writer's epoch, so that a newly
+        /// formatted journal starts at a higher epoch.
         0 => StartSegment { epoch: Epoch },
         /// The last edit before a roll. It changes nothing.
         1 => EndSegment,
@@ -112,8 +113,9 @@ wire_enum! {
         19 => Concat { target: InodeId, sources: Vec<InodeId> },
         /// Records the outcome of a call that changed nothing but must not run again.
         20 => Outcome,
-        /// Allocates a generation stamp to a DataNode for an append whose writer keeps using the
-        /// old one. The lease records the current generation stamp of the file's last block.
+        /// Allocates a generation stamp for an append whose writer keeps using the old one. A
+        /// DataNode requests the new stamp on the writer's behalf. The lease records the current
+        /// generation stamp of the file's last block.
         30 => BeginAppend { inode: InodeId, generation_stamp: GenerationStamp },
         /// Unlinks a large directory from the tree. Later [`Self::Reclaim`] edits remove the inodes
         /// and blocks under it.
@@ -121,9 +123,9 @@ wire_enum! {
         /// Removes inodes and blocks under detached directories, up to a combined total of `most`.
         41 => Reclaim { most: u64 },
         /// Marks the metadata as stale because DataNodes have seen newer state than this namespace
-        /// has. Until [`EditOp::KeepOlder`], the namespace is read-only and no replicas are
-        /// deleted. If only the epoch is newer, the sole effect is that the next epoch will be
-        /// higher than it. The fields match [`crate::datanode::Newest`].
+        /// has. Until [`EditOp::KeepOlder`] is applied, the namespace is read-only and no replicas
+        /// are deleted. If only the epoch is newer, the edit just ensures that the next epoch
+        /// exceeds `epoch`. The fields match [`crate::datanode::Newest`].
         45 => StaleMetadata {
             epoch: Epoch,
             txid: TxId,

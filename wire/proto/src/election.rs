@@ -36,9 +36,9 @@ wire_struct! {
 }
 
 wire_enum! {
-    /// An election call. Only NameNodes may send calls other than [`Call::Ask`]. A message has no
-    /// effect unless its (term, seq) is higher than any previously seen from the same caller, so
-    /// duplicated and delayed messages are harmless.
+    /// An election call. Only NameNodes may send calls other than [`Call::Ask`]. A message takes
+    /// effect only if its (term, seq) pair is higher than in all earlier messages from the same
+    /// caller, so duplicated and delayed messages are harmless.
     #[derive(Hash)]
     pub enum Call {
         /// Acquires or renews the lease. Returns [`Response::Granted`] or [`Response::Refused`].
@@ -60,18 +60,18 @@ wire_struct! {
     /// A NameNode's request to acquire or renew the lease.
     #[derive(Copy, Hash)]
     pub struct LeaseRequest {
-        /// Increases with each attempt by this NameNode, even across restarts. An expired lease is
-        /// never resumed, because another NameNode may have been active in the meantime. It must be
-        /// requested again with a higher term.
+        /// The attempt number, which increases with each attempt by this NameNode, even across
+        /// restarts. An expired lease is never resumed, because another NameNode may have been
+        /// active in the meantime. The lease must be requested again with a higher term.
         pub term: u64,
-        /// Increases with each message within a term.
+        /// The sequence number, which increases with each message within a term.
         pub seq: u64,
         /// The lease duration in the caller's configuration, in milliseconds. A JournalNode
         /// configured with a shorter duration rejects the request with a fault. Otherwise, it could
         /// grant the lease to another NameNode while the caller still relied on it.
         pub ttl_ms: u32,
         /// The epoch that the caller is proposing or writing in, or 0 before its first claim
-        /// message. A JournalNode rejects a renewal whose epoch is below its promise, since that
+        /// message. A JournalNode rejects a renewal if it has promised a higher epoch, since that
         /// means there is a newer claimant.
         pub epoch: Epoch,
         /// The last epoch in which this process served, or 0 if it has never served. If this equals
@@ -109,8 +109,8 @@ wire_enum! {
         1 => Held,
         /// The lease is reserved for another NameNode.
         2 => Reserved,
-        /// After its startup silence, the JournalNode waits one more TTL for the owner of the last
-        /// epoch.
+        /// The JournalNode is giving priority to the owner of the last epoch. This lasts for one
+        /// TTL after the startup period in which it grants no leases.
         3 => OwnerFirst,
         /// The renewal's epoch is below the promised epoch ([`ActiveView::promised`]), so there is
         /// a newer claimant.
@@ -136,9 +136,9 @@ wire_struct! {
         pub left_ms: u32,
         /// The NameNode that the lease is reserved for. Empty if there is no reservation.
         pub reserved_for: String,
-        /// Milliseconds until this JournalNode would grant the lease to the caller if nothing
-        /// changes, or 0 if it would do so now. For a caller that is not a NameNode, this is the
-        /// time until it would grant the lease to any NameNode. Does not include `owner_first_ms`.
+        /// Milliseconds until this JournalNode could grant the lease to the caller, assuming that
+        /// nothing changes, or 0 if it could do so now. If the caller is not a NameNode, this is
+        /// the time until any NameNode could get the lease. Does not include `owner_first_ms`.
         pub free_in_ms: u32,
         /// The remaining time, in milliseconds, during which only the owner of the last epoch can
         /// acquire the lease.

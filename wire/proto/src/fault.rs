@@ -90,8 +90,9 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// The exception that HDFS throws when the fault class alone does not determine it. Hadoop
-    /// clients match on these exceptions, whereas Hadal's own client needs only the class.
+    /// The exception that HDFS throws, for cases in which the fault class alone does not determine
+    /// it. Hadoop clients match on these exceptions, whereas Hadal's own client needs only the
+    /// class.
     #[derive(Copy)]
     pub enum JavaException {
         /// A plain `IOException`.

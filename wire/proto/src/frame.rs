@@ -342,7 +342,8 @@ fn put_prefixed(
     let mut out = Output::new(bytes, version);
     put(&mut out);
     out.check()?;
-    // Saturating is fine, because the caller rejects frames over a cap that is far below 4 GiB.
+    // Saturating is safe here, because the caller enforces a frame size limit that is far below 4
+    // GiB.
     let length = u32::try_from(bytes.len() - start - 4).unwrap_or(u32::MAX);
     bytes[start..start + 4].copy_from_slice(&length.to_le_bytes());
     Ok(())

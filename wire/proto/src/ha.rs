@@ -1,5 +1,5 @@
-//! HaProtocol: the calls that NameNodes and operators use to check on and hand over the active
-//! role.
+//! HaProtocol: the calls that NameNodes and operators use to check a NameNode's health and to hand
+//! over the active role.
 
 use crate::protocol::{Protocol, ProtocolId};
 use crate::{wire_enum, wire_struct};

@@ -82,7 +82,7 @@ wire_struct! {
 }
 
 wire_enum! {
-    /// Small calls that complement the image streams.
+    /// Control calls that are used alongside the image streams.
     pub enum Request {
         /// Queries the NameNode's identity, role and progress.
         0 => Describe,
@@ -100,7 +100,7 @@ wire_enum! {
             committed: TxId,
             /// The format version in which the namespace is stored.
             format: FormatVersion,
-            /// The upgrade for which the NameNode has a rollback image.
+            /// The upgrade for which the NameNode has a rollback image, if any.
             rollback_image: Option<TxId>,
         },
     }

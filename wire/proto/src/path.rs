@@ -25,7 +25,7 @@ pub fn inode_path(inode: InodeId) -> String {
 /// `.`, `..` or empty. Trailing slashes are allowed, and so is `..` after an inode ID.
 pub fn check_new_path(path: &str) -> Result<(), Fault> {
     let invalid = |why: &str| {
-        // Do not echo a hostile path at full length.
+        // Truncate the path, so that a malicious client cannot cause a huge error message.
         let shown: String = path.chars().take(256).collect();
         let message = format!("Invalid path name {shown} ({why})");
         Err(Fault::new(FaultClass::InvalidArgument, message).thrown_as(JavaException::InvalidPath))

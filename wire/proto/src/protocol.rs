@@ -15,8 +15,8 @@ pub enum ProtocolId {
     Datanode = 2,
     /// From NameNodes and peer JournalNodes to JournalNodes.
     Qjournal = 3,
-    /// From clients, DataNodes and NameNodes to DataNodes. Covers the small calls that complement
-    /// block streams.
+    /// From clients, DataNodes and NameNodes to DataNodes. Covers the control calls that are used
+    /// alongside block streams.
     Transfer = 4,
     /// From operators to any node.
     Admin = 5,
@@ -60,7 +60,8 @@ impl ProtocolId {
                 caller,
                 Role::Client | Role::Admin | Role::Datanode | Role::Namenode
             ),
-            // Requests from Hadoop's admin tools arrive at a NameNode, which then calls itself.
+            // NameNodes are allowed because a NameNode serves requests from Hadoop's admin tools by
+            // calling itself.
             Self::Admin => matches!(caller, Role::Admin | Role::Namenode),
             Self::Election => caller != Role::Journalnode,
             Self::Ha => matches!(caller, Role::Namenode | Role::Admin),

@@ -10,7 +10,8 @@ wire_struct! {
     pub struct ProxiedUser {
         /// The user name that the client sent.
         pub name: String,
-        /// Whether the user may use superuser privileges, if the user has them.
+        /// Whether superuser privileges apply to this call. This has no effect unless the user is a
+        /// superuser.
         pub may_be_superuser: bool,
         /// The user's client. `None` if the node is making the call for its own purposes, in which
         /// case the call is not audited.

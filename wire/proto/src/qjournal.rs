@@ -81,9 +81,10 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Reveals whether a JournalNode may have lost state since its peers last heard from it. For a
-    /// given node name, `count` only increases, even across disk wipes, so an old copy of a disk
-    /// has a lower count. A wiped node gets a new `uuid`.
+    /// Identifies a version of a JournalNode's state, so that peers can detect whether the node may
+    /// have lost state since they last heard from it. For a given node name, `count` only
+    /// increases, even across disk wipes, so an old copy of a disk has a lower count. A wiped node
+    /// gets a new `uuid`.
     #[derive(Copy, Default, PartialOrd, Ord, Hash)]
     pub struct Incarnation {
         /// Incremented at startup, before each promise and each new segment, and while
@@ -145,10 +146,11 @@ wire_struct! {
         /// contiguous, so identical logs have the same size, and each record starts at the same
         /// offset in all of them.
         pub bytes: u64,
-        /// Bounds the damage when `doubtful_from` is set. Every record that this node ever made
-        /// durable starts below this offset, measured from the first record. A node whose log
-        /// matches up to that offset therefore has everything that this node could have
-        /// acknowledged. `None` if the number of affected records is unknown.
+        /// An upper bound on the extent of the corruption when `doubtful_from` is set. Every record
+        /// that this node ever made durable starts below this offset, measured from the first
+        /// record. If another node's log matches up to this offset, it therefore has everything
+        /// that this node could have acknowledged. `None` if the number of affected records is
+        /// unknown.
         pub doubtful_bytes: Option<u64>,
     }
 }
@@ -227,7 +229,7 @@ wire_struct! {
     pub struct Request {
         /// The value of `NamespaceInfo::namespace_id`. JournalNodes send each other
         /// `NamespaceInfo::history` instead, because they copy edits from one another and must not
-        /// copy an abandoned history.
+        /// copy edits from an abandoned history.
         pub namespace_id: u64,
         /// The operation and its arguments.
         pub call: Call,
@@ -273,16 +275,20 @@ wire_enum! {
         /// other nodes. The receiver records them durably before responding.
         12 => ExchangeCounts { name: String, incarnation: Incarnation, standing: Standing, known: Vec<PeerCount> },
         /// Returns the committed records after `after` as soon as there are any, or an empty
-        /// response after `wait_ms` (at most [`AWAIT_CAP_MS`]). A node that is missing such records
-        /// and will not get them by waiting fails with `NotFound`. The caller must then try another
-        /// node, since an empty response would look like "no new edits".
+        /// response after `wait_ms` (at most [`AWAIT_CAP_MS`]).
+        ///
+        /// If the node is missing those records and will not get them by waiting, the call fails
+        /// with `NotFound`, and the caller must try another node. An empty response would be
+        /// mistaken for "no new edits".
         13 => AwaitCommitted { after: TxId, wait_ms: u32, max_bytes: u32 },
-        /// Tells a learner that it has caught up. Sent by the writer of `epoch`, whose stream the
-        /// learner is receiving. The learner has the segment that starts at `segment` up to `upto`,
-        /// which covers everything sent before the writer first saw the learner. If the rest of its
-        /// log is complete, it becomes a voter again and returns `Done` once that change is
-        /// durable. An existing voter also returns `Done`. Otherwise, the call fails with a
-        /// `Learner` fault that describes what is missing.
+        /// Tells a learner that it has caught up. The caller is the writer of `epoch`, which is
+        /// streaming edits to the learner. The learner has received the segment that starts at
+        /// `segment` up to txid `upto`. That range includes everything the writer had sent before
+        /// it first saw the learner.
+        ///
+        /// If the rest of the learner's log is complete, it becomes a voter again and returns
+        /// `Done` once that change is durable. A node that is already a voter also returns `Done`.
+        /// Otherwise, the call fails with a `Learner` fault that describes what is missing.
         14 => EndLearning { epoch: Epoch, segment: TxId, upto: TxId },
     }
 }
@@ -374,8 +380,8 @@ wire_struct! {
         pub accepted_in: Epoch,
         /// The highest known commit mark.
         pub committed: CommitMark,
-        /// The last finalized txid before `first`, with its digest. This is where the node's log
-        /// ends ahead of the segment.
+        /// The last finalized txid before `first`, with its digest. This marks the end of the
+        /// node's log, not counting the requested segment.
         pub before: Option<CommitMark>,
         /// The incarnation of the responding node.
         pub incarnation: Incarnation,
@@ -397,17 +403,17 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// A run of consecutive records.
+    /// A sequence of consecutive records.
     pub struct Edits {
-        /// The first txid in the run, as requested.
+        /// The txid of the first record, as requested.
         pub first: TxId,
         /// The number of records. Zero only if the node has nothing newer that it may serve.
         pub count: u32,
         /// The [`Record`]s, concatenated.
         pub records: Bytes,
-        /// The running digest before the run.
+        /// The running digest before the first record.
         pub digest_before: LogDigest,
-        /// The running digest at the end of the run.
+        /// The running digest after the last record.
         pub digest_end: LogDigest,
         /// The highest commit mark that matches this node's own log.
         pub committed: CommitMark,
@@ -450,7 +456,8 @@ pub struct Record {
     pub op: Bytes,
 }
 
-/// The record header is the same in all versions.
+/// The version used to decode record headers. Any version would do, because the header never
+/// changes.
 const RECORD_VERSION: FormatVersion = FormatVersion::OLDEST;
 
 /// Iterates over the records in a batch without copying them. Stops after the first error.
@@ -548,7 +555,10 @@ mod tests {
         }
         let payload = Bytes::from(payload);
         let mut walk = Records::new(payload.clone());
-        let first = walk.next().expect("three").expect("whole");
+        let first = walk
+            .next()
+            .expect("the payload should contain a record")
+            .expect("the first record should decode");
         assert_eq!(
             (first.txid, first.epoch, first.crc),
             (TxId(5), Epoch(2), 0xabcd)

@@ -1,4 +1,4 @@
-//! The DataNode protocol: block stream headers and the small calls that complement them.
+//! The DataNode protocol: block stream headers and the control calls that are used alongside them.
 
 use crate::client::{BlockToken, ReplicaTarget};
 use crate::datanode::StorageReport;
@@ -23,9 +23,9 @@ impl Protocol for TransferProtocol {
     type Response = Response;
 }
 
-/// How long an open connection is trusted after it last received anything. The peer may have been
-/// killed and restarted, which only becomes apparent when the connection is used. After this long,
-/// the peer must respond before a pipeline is set up over the connection.
+/// How long an open connection is assumed to be alive after it last received anything. If the peer
+/// is killed and restarted, that goes unnoticed until the connection is used. So after this much
+/// idle time, the peer must respond before a pipeline is set up over the connection.
 pub const CONNECTION_TRUSTED_MS: u64 = 1_000;
 
 /// Returns how long a pipeline node with `nodes_behind` downstream nodes waits for the next
@@ -54,8 +54,8 @@ wire_struct! {
     pub struct WriteBlock {
         /// The block pool that the block belongs to.
         pub pool: BlockPoolId,
-        /// The block ID and generation stamp. `length` is the number of bytes that the replica
-        /// already holds in the recovery stages, and 0 otherwise.
+        /// The block ID and generation stamp. In the recovery stages, `length` is the number of
+        /// bytes that the replica already holds. Otherwise it is 0.
         pub block: Block,
         /// The reason for setting up the pipeline.
         pub stage: WriteStage,
@@ -74,8 +74,8 @@ wire_struct! {
         /// whereas HDFS's `synconclose` defaults to false.
         pub sync_on_close: bool,
         /// Whether nodes wait the full stream timeout for a silent neighbor, as in HDFS, rather
-        /// than just the connection timeout. If so, the writer must detect killed nodes itself, and
-        /// must not send any frames until the pipeline is set up.
+        /// than just the connection timeout. If this is set, the writer must detect killed nodes
+        /// itself, and must not send any frames until the pipeline is set up.
         pub tolerates_pauses: bool,
         /// The file's block size, which determines how much space to reserve.
         pub expected_length: u64,
@@ -94,10 +94,11 @@ wire_enum! {
         0 => Create,
         /// Reopens a finalized block for append. The header's block has the new generation stamp
         /// and the on-disk length, and `old` is the on-disk stamp. Frames continue from that
-        /// length, although the first may resend bytes from the start of a chunk.
+        /// length, although the first frame may resend bytes from the start of a chunk.
         ///
-        /// If the header's stamp equals `old`, here or in `AppendRecovery`, the first DataNode gets
-        /// a new one from the NameNode. The writer may keep referring to the block by `old`.
+        /// If the header's stamp equals `old`, the first DataNode gets a new stamp from the
+        /// NameNode, and the writer may keep referring to the block by `old`. The same applies to
+        /// `AppendRecovery`.
         1 => Append { old: GenerationStamp },
         /// Resumes a pipeline that failed while streaming. The replicas are RBW with generation
         /// stamp `old`. They all hold at least `acked` bytes and are truncated to that length.
@@ -158,7 +159,7 @@ wire_struct! {
 }
 
 wire_enum! {
-    /// A small call to a DataNode.
+    /// A control call to a DataNode.
     pub enum Request {
         /// Returns how many bytes of a replica are visible to readers.
         0 => GetVisibleLength { pool: BlockPoolId, block: Block, token: BlockToken },
@@ -342,8 +343,8 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Tells a reader on the DataNode's own host how to open a finalized replica that is stored in
-    /// its own files, and how those files are laid out.
+    /// Describes how a reader on the DataNode's host can open a finalized replica's files, and how
+    /// those files are laid out. This applies only to replicas that have files of their own.
     ///
     /// The reader connects to the Unix socket `socket` (a name in Linux's abstract namespace) and
     /// writes `ticket` as 16 little-endian bytes. It receives one byte that carries read-only
@@ -353,8 +354,9 @@ wire_struct! {
     /// The data file holds the first `whole` bytes of the block, divided into groups of `group`
     /// bytes. The header for group `g` is at `first_head + g * head` in the meta file and starts
     /// with one little-endian CRC32C per chunk. The rest of the block is in a tail record at offset
-    /// `tail` in the meta file. That record is a 4096-byte page, with checksums starting at byte
-    /// 64, followed by the data. Stored checksums are XORed with [`hadal_types::chunk_salt`].
+    /// `tail` in the meta file. That record consists of a 4096-byte page followed by the data. The
+    /// checksums start at byte 64 of the page. Stored checksums are XORed with
+    /// [`hadal_types::chunk_salt`].
     pub struct LocalReplica {
         /// The name of the Unix socket.
         pub socket: String,

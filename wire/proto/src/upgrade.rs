@@ -19,8 +19,8 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An upgrade that an operator rolled back. DataNodes restore the replicas that they set aside
-    /// for it.
+    /// An upgrade that an operator rolled back. DataNodes restore the replicas that they moved to
+    /// the trash during that upgrade.
     #[derive(Copy)]
     pub struct RolledBack {
         /// The txid of the edit that started the upgrade.
@@ -28,8 +28,8 @@ wire_struct! {
         /// The last generation stamp allocated as of the rollback point. A replica with a newer
         /// stamp has been modified since then.
         pub last_stamp: GenerationStamp,
-        /// The last generation stamp that may have been allocated before the rollback. Newer stamps
-        /// belong to data written after it.
+        /// The highest generation stamp that may have been allocated before the rollback was
+        /// performed. Newer stamps belong to data written after the rollback.
         pub given_up_stamp: GenerationStamp,
     }
 }

@@ -9,7 +9,7 @@ use hadal_proto::{
 };
 use hadal_types::FormatVersion;
 
-/// The newest version is a superset of all older ones.
+/// The version under test. The newest version is a superset of all older ones.
 const VERSION: FormatVersion = FormatVersion::NEWEST;
 
 /// A small seeded generator, so that every run uses the same inputs.
@@ -64,8 +64,8 @@ fn feed<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u32) -> u32 {
 /// These variants contain textual addresses, which random bytes never produce.
 const WITH_ADDRESSES: [&str; 3] = ["Register", "ReplaceBlock", "TriggerBlockReportTo"];
 
-/// Decodes random values of every variant, then flips each bit of their encodings and truncates
-/// them at each byte.
+/// Decodes random values of every variant. Then corrupts each value's encoding by flipping every
+/// bit in turn, and by truncating it at every length.
 fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)]) {
     let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
     for (tag, name) in variants {

@@ -14,7 +14,8 @@ use std::fmt::Debug;
 const FIRST: FormatVersion = FormatVersion(1);
 
 fn bytes_of(hex: &str) -> Bytes {
-    let digit = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("two hex digits");
+    let digit =
+        |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("each byte should be two hex digits");
     (0..hex.len()).step_by(2).map(digit).collect()
 }
 
@@ -95,7 +96,7 @@ fn version_1_encoding_is_stable() {
     );
 }
 
-/// Release builds do not include the next version.
+/// Runs only in debug builds, because release builds do not include the next format version.
 #[cfg(debug_assertions)]
 #[test]
 fn older_versions_omit_new_fields_and_variants() {

@@ -1,5 +1,6 @@
-//! The token encoding: the key ID, block, access level, age, DataNodes for new replicas and user,
-//! followed by an HMAC over all of them. Numbers are little-endian.
+//! The token encoding. A token consists of the key ID, the block, the access level, the key's
+//! remaining validity, the DataNodes on which it may create replicas, and the user. An HMAC over
+//! all of these fields follows. Numbers are little-endian.
 
 use alloc::vec::Vec;
 use hadal_proto::client::BlockToken;
@@ -16,8 +17,9 @@ pub enum Access {
     /// Write the block with any generation stamp up to this one. This includes read access, because
     /// a writer that resumes a block needs its last chunk.
     ///
-    /// Without the limit, a writer could invent generation stamps. A NameNode that sees a stamp it
-    /// never issued must assume that its metadata is stale, and it stops accepting changes.
+    /// Without the limit on the stamp, a writer could make up generation stamps. If a NameNode sees
+    /// a stamp that it never issued, it must assume that its metadata is stale, and it stops
+    /// accepting changes.
     Write(GenerationStamp),
 }
 

@@ -3,10 +3,11 @@
 use alloc::collections::BTreeSet;
 use hadal_types::{BlockId, Tick};
 
-/// How long after signing a token can be used to create replicas, in milliseconds. Writers normally
-/// do so immediately.
+/// How long a token can be used to create replicas after it is signed, in milliseconds. Writers
+/// normally create them immediately.
 pub(crate) const CREATE_MS: u64 = 120_000;
-/// The maximum number of blocks in each of the two sets, which takes about 20 MB.
+/// The maximum number of blocks in each of the two sets in `Created`. This takes about 20 MB of
+/// memory.
 const BLOCKS_MAX: usize = 1 << 20;
 /// The margin of error in a token's age, in milliseconds. Ages are rounded, and keys take varying
 /// amounts of time to arrive.
@@ -62,10 +63,13 @@ mod tests {
         for ms in (0..10 * CREATE_MS).step_by(7_000) {
             assert!(created.insert(at(ms), BlockId(ms)));
             for age in (0..=CREATE_MS.min(ms)).step_by(7_000) {
-                assert!(!created.is_too_old(at(ms), age), "{age} ms at {ms}");
+                assert!(
+                    !created.is_too_old(at(ms), age),
+                    "a token that is {age} ms old should be usable at {ms} ms"
+                );
                 assert!(
                     !created.insert(at(ms), BlockId(ms - age)),
-                    "{age} ms at {ms}"
+                    "a block created {age} ms ago should be remembered at {ms} ms"
                 );
             }
         }

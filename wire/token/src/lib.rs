@@ -33,7 +33,8 @@ pub use verifier::{Refusal, Verifier};
 use hadal_proto::datanode::KeySecret;
 use hmac::{Hmac, Mac};
 
-/// A keyed HMAC-SHA256. Clones start with the key already mixed in, which saves half the work.
+/// A keyed HMAC-SHA256. A clone reuses the state computed from the key, which halves the work per
+/// token.
 type Keyed = Hmac<sha2::Sha256>;
 
 fn keyed(secret: &KeySecret) -> Keyed {

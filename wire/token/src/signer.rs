@@ -9,8 +9,8 @@ use hadal_proto::datanode::{BlockKey, KeySecret};
 use hadal_types::{BlockId, GenerationStamp, Tick};
 use hmac::Mac;
 
-/// Signs tokens with rotating keys. Each key signs for `life_ms`, and its tokens remain valid for
-/// another `life_ms` after that.
+/// Signs tokens with rotating keys. Each key is used for signing for `life_ms`, and its tokens
+/// remain valid for another `life_ms` after that.
 pub struct Signer {
     life_ms: u64,
     /// The keys, newest first: the next key, the current key, and older keys whose tokens are still
@@ -60,9 +60,9 @@ impl Signer {
         signer
     }
 
-    /// Activates the next key when its time comes, and generates its successor. DataNodes thus have
-    /// each key for a full `life_ms` before it signs anything. Call this before any other use of
-    /// the signer.
+    /// Activates the next key at its scheduled time, and generates its successor. DataNodes thus
+    /// have each key for a full `life_ms` before it signs anything. Call this before any other use
+    /// of the signer.
     pub fn rotate(&mut self, now: Tick, mut random: impl FnMut() -> u64) {
         while let Some(newest) = self.keys.front().filter(|newest| newest.since <= now) {
             let since = newest.since.after_ms(self.life_ms);

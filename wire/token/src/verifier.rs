@@ -11,14 +11,14 @@ use hadal_types::{BlockId, GenerationStamp, Tick};
 use hmac::Mac;
 use thiserror::Error;
 
-/// The maximum number of keys to keep. A NameNode has only three at a time, but keys from earlier
-/// processes accumulate.
+/// The maximum number of keys to keep. A NameNode has only three at a time, but keys accumulate as
+/// NameNodes restart.
 const KEYS_MAX: usize = 1_024;
 /// How long an expired key is kept, so that its tokens are reported as expired rather than unknown.
 const EXPIRED_KEPT_MS: u64 = 24 * 3_600_000;
 
-/// The reason a token does not allow an operation. Each message completes a sentence whose subject
-/// is the block token.
+/// The reason a token does not allow an operation. Each message is meant to follow the words "the
+/// block token", as in "the block token is missing".
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refusal {
     /// No token was sent.
@@ -138,9 +138,9 @@ impl Verifier {
     /// Checks that the token allows creating a replica on this DataNode, and marks it as used. The
     /// token must already have passed [`Self::verify`].
     ///
-    /// Writers still have their tokens after closing a file. Without this check, they could store
-    /// different data with the same generation stamp on a DataNode that has no replica, and the
-    /// NameNode could not tell which replica was correct.
+    /// Writers still have their tokens after closing a file. Without this check, a writer could
+    /// create another replica with the same generation stamp but different data. The NameNode could
+    /// then not tell which replica was correct.
     ///
     /// # Errors
     /// Returns a [`Refusal`] if the token cannot create a replica here.
@@ -251,7 +251,10 @@ mod tests {
                 _ => Refusal::Forged,
             };
             assert_eq!(verify(wrong), Err(refusal), "byte {at}");
-            assert!(verify(token[..at].to_vec()).is_err(), "{at} bytes");
+            assert!(
+                verify(token[..at].to_vec()).is_err(),
+                "a token truncated to {at} bytes should be rejected"
+            );
         }
     }
 
@@ -278,8 +281,9 @@ mod tests {
         );
     }
 
-    /// A token's age does not depend on when the DataNode received the key. After a restart, the
-    /// DataNode has no record of which replicas were created.
+    /// A token's age does not depend on when the DataNode received the key. Tokens signed before
+    /// the DataNode started are also rejected, because it has no record of the replicas that they
+    /// created.
     #[test]
     fn old_token_cannot_create_replicas() {
         const LONG_MS: u64 = 3_600_000;
@@ -315,7 +319,8 @@ mod tests {
         assert_eq!(verify(&verifier, &one), Ok(()));
     }
 
-    /// A DataNode whose keys are up to one full lifetime old still knows the current signing key.
+    /// A DataNode knows the current signing key even if it last received keys a full key lifetime
+    /// ago.
     #[test]
     fn tokens_stay_valid_across_key_rotation() {
         let (mut signer, mut verifier) = pair(1);

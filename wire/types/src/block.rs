@@ -47,7 +47,7 @@ pub const fn mix(id: BlockId) -> u64 {
 
 /// Returns the salt that is XORed into the stored checksum of chunk number `chunk` in a block. If a
 /// disk writes a chunk to the wrong location, the checksum will not match there. This function must
-/// never change, because replica files depend on it, as do readers on the DataNode's host.
+/// never change, because replica files and short-circuit readers depend on it.
 #[must_use]
 pub const fn chunk_salt(id: BlockId, chunk: u64) -> u32 {
     let spread = chunk.wrapping_mul(0xd6e8_feb8_6659_fd93);
@@ -97,6 +97,9 @@ mod tests {
             counts[partition_of(BlockId(id))] += 1;
         }
         let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
-        assert!(*least > 300 && *most < 480, "uneven: {least}..{most}");
+        assert!(
+            *least > 300 && *most < 480,
+            "partition sizes are uneven: {least}..{most}"
+        );
     }
 }

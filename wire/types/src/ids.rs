@@ -49,8 +49,8 @@ id!(
 );
 id!(
     /// The version of a block. It increases on create, append, truncate, pipeline failure and block
-    /// recovery. A replica whose generation stamp is lower than its block's missed one of these
-    /// events and is stale.
+    /// recovery. If a replica's generation stamp is lower than its block's, the replica missed one
+    /// of these events and is stale.
     GenerationStamp, u64, ""
 );
 id!(
@@ -59,8 +59,8 @@ id!(
     TxId, u64, ""
 );
 id!(
-    /// Identifies one term of an active NameNode. JournalNodes and DataNodes follow only the
-    /// highest epoch they have seen. `Epoch(0)` means "no writer yet".
+    /// Identifies the period during which one NameNode is active. JournalNodes and DataNodes follow
+    /// only the highest epoch they have seen. `Epoch(0)` means "no writer yet".
     Epoch, u64, ""
 );
 id!(

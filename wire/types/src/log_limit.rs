@@ -14,8 +14,8 @@ const PERIOD: u64 = 1_000_000_000;
 /// always logged. It can be shared between threads.
 #[derive(Debug, Default)]
 pub struct LogLimit {
-    /// When the last line's period ends. Each line uses up one period, and this time can run up to
-    /// a full burst ahead of the clock.
+    /// The time up to which the rate limit has been used. Each logged line advances it by one
+    /// period, and it can run ahead of the clock by up to a full burst.
     taken_until: AtomicU64,
     left_out: AtomicU64,
 }

@@ -35,8 +35,8 @@ faults! {
     CompareLengths,
     /// An unreadable record is treated as absent.
     DropDoubtful,
-    /// Only an unreadable record itself is treated as doubtful, and not the records that may have
-    /// followed it.
+    /// An unreadable record is treated as doubtful, but the records that may have followed it are
+    /// not.
     BoundDoubtEarly,
     /// Records are served as committed without checking the commit mark's digest.
     TrustMarks,
@@ -59,8 +59,8 @@ faults! {
     CountFromReceive,
     /// A NameNode relies on its lease for the full TTL.
     WholeTtl,
-    /// A NameNode measures its lease from the newest granted request instead of from the oldest
-    /// request in the newest majority.
+    /// A NameNode measures its lease from the newest request that any JournalNode granted. It
+    /// should use the oldest request among the most recent majority of grants.
     NewestAckCounts,
     /// A restarted JournalNode grants leases immediately.
     NoSilence,
@@ -96,7 +96,7 @@ faults! {
     /// The simulated NameNodes skip permission checks.
     SkipPermissions,
     /// DataNode messages that arrive on other shards are not forwarded to the first shard, which
-    /// has the block map.
+    /// owns the block map.
     LoseArrivals,
     /// A network shard's mailbox drops client calls.
     LoseCalls,
@@ -107,7 +107,7 @@ faults! {
     /// A reported replica of a closed block is accepted regardless of its generation stamp, length
     /// and state.
     AcceptStaleReplicas,
-    /// Every digest report after a storage's first is treated as a match.
+    /// After a storage's first report, every digest report is treated as a match.
     TrustAnyDigest,
     /// Locations loaded from an image are used as soon as their DataNode registers.
     TrustRememberedLocations,
@@ -119,7 +119,8 @@ faults! {
     // DataNodes.
     /// New replicas are not reported until the next full report.
     ForgetReceived,
-    /// Replica changes on other shards are not forwarded to the first shard, which reports them.
+    /// Replica changes on other shards are not forwarded to the first shard, which reports them to
+    /// the NameNodes.
     LoseNotices,
     /// A DataNode takes block token keys only at registration and ignores those in heartbeat
     /// responses.

@@ -45,7 +45,8 @@ pub enum HaState {
     Active,
     /// Follows the journal and is ready to take over.
     Standby,
-    /// Follows the journal and serves opt-in reads. An observer is never elected directly.
+    /// Follows the journal and serves reads to clients that opt in. An observer is never elected
+    /// directly.
     Observer,
 }
 

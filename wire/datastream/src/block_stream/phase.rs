@@ -11,8 +11,9 @@ use hadal_types::{DatanodeUuid, Tick};
 pub(super) enum Phase {
     /// No node has accepted the block yet, so it can be abandoned.
     SettingUp { end: Option<End> },
-    /// A finished block is being reopened for append. Its replicas are FINALIZED, but some may be
-    /// open once a setup has been `tried` or a node has joined.
+    /// A finished block is being reopened for append. Its replicas start out FINALIZED. If `tried`
+    /// is set, a setup has been attempted or a node has joined, so some replicas may already be
+    /// open.
     Reopening { tried: bool },
     /// A pipeline has accepted the block. After any later failure, the block continues on the
     /// remaining nodes.

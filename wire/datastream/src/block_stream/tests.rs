@@ -228,7 +228,10 @@ fn replacement_follows_policy_except_when_closing() {
     assert!(!stream.wants_replacement(3));
     assert_eq!(stream.handle_failure(Some(0)), Ok(Recovery::Continue));
     stream.finish(4);
-    assert!(!stream.wants_replacement(3), "closing");
+    assert!(
+        !stream.wants_replacement(3),
+        "a closing block needs no replacement"
+    );
 }
 
 #[test]
@@ -273,7 +276,7 @@ fn nodes_that_failed_before_the_last_progress_may_be_tried_again() {
     assert!(!stream.readmit_failed(), "no new bytes were acknowledged");
 }
 
-/// No node is blamed, no matter how often the caller cancels.
+/// A cancellation is never blamed on a node, no matter how often it happens.
 #[test]
 fn interrupted_stream_resumes_with_same_nodes() {
     let mut stream = stream();
@@ -337,7 +340,8 @@ fn restarting_nodes_are_awaited_or_removed_without_counting_a_recovery() {
     ));
 }
 
-/// The deadline counts from the node's first restart announcement, even if it makes more.
+/// The deadline is measured from the node's first restart announcement. Later announcements do not
+/// extend it.
 #[test]
 fn repeated_restart_announcements_keep_first_deadline() {
     let mut stream = BlockStream::new(Block::default(), vec![node(1)]);

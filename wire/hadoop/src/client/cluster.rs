@@ -328,7 +328,7 @@ pub struct RollingUpgradeInfoProto {
 /// The response to `rollingUpgrade`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RollingUpgradeResponseProto {
-    /// Absent if there is no rolling upgrade.
+    /// The upgrade status. Absent if there is no rolling upgrade.
     #[prost(message, optional, tag = "1")]
     pub rolling_upgrade_info: Option<RollingUpgradeInfoProto>,
 }

@@ -37,17 +37,16 @@ pub struct AclRequestProto {
 /// One entry of an ACL.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AclEntryProto {
-    /// 0: user, 1: group, 2: mask, 3: other.
+    /// The entry type: 0 is user, 1 is group, 2 is mask and 3 is other.
     #[prost(uint32, required, tag = "1")]
     pub kind: u32,
-    /// 0: access, 1: default.
+    /// The entry scope: 0 is access and 1 is default.
     #[prost(uint32, required, tag = "2")]
     pub scope: u32,
     /// A bit mask of 4 (read), 2 (write) and 1 (execute).
     #[prost(uint32, required, tag = "3")]
     pub permissions: u32,
-    /// The user or group name. Absent in the entries for the owner, the owning group, the mask and
-    /// others.
+    /// The user or group name. Absent for the owner, owning group, mask and "other" entries.
     #[prost(string, optional, tag = "4")]
     pub name: Option<String>,
 }
@@ -113,7 +112,7 @@ pub struct GetXAttrsRequestProto {
 /// The name of an extended attribute.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct XAttrProto {
-    /// 0: user, 1: trusted, 2: security, 3: system, 4: raw.
+    /// The namespace: 0 is user, 1 is trusted, 2 is security, 3 is system and 4 is raw.
     #[prost(uint32, required, tag = "1")]
     pub namespace: u32,
     /// The name without its namespace.

@@ -87,7 +87,7 @@ pub struct RenameRequestProto {
     /// Whether to replace an existing destination (`rename2` only).
     #[prost(bool, optional, tag = "3")]
     pub overwrite_dest: Option<bool>,
-    /// Whether this is a move to the trash in place of a delete (`rename2` only).
+    /// Whether the rename moves the path to the trash (`rename2` only).
     #[prost(bool, optional, tag = "4")]
     pub move_to_trash: Option<bool>,
 }
@@ -216,7 +216,7 @@ pub struct GetBatchedListingResponseProto {
     /// Whether another page follows.
     #[prost(bool, required, tag = "2")]
     pub has_more: bool,
-    /// An encoded [`ListingCursorProto`] if another page follows.
+    /// The cursor for the next page, if there is one, as an encoded [`ListingCursorProto`].
     #[prost(bytes = "bytes", required, tag = "3")]
     pub start_after: Bytes,
 }
@@ -256,7 +256,7 @@ pub struct ListingCursorProto {
     /// Index into the request's paths.
     #[prost(uint32, required, tag = "2")]
     pub path_index: u32,
-    /// The last name returned for that path, if any.
+    /// The last name returned for the path at `path_index`, if any.
     #[prost(string, required, tag = "3")]
     pub start_after: String,
 }

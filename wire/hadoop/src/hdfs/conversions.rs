@@ -1,8 +1,8 @@
 //! Converts Hadal's types to Hadoop's messages and back.
 //!
-//! Clients echo the DataNodes and blocks they receive: to the NameNode when they set up a new
-//! pipeline, and to a DataNode as its downstream targets. Anything that Hadal needs to get back
-//! must therefore be stored in a field that clients preserve.
+//! Clients send back the DataNode and block descriptions that they receive. They send them to the
+//! NameNode when setting up a new pipeline, and to a DataNode to name its downstream targets.
+//! Anything that Hadal needs to get back must therefore be stored in a field that clients preserve.
 
 use super::{
     BlockStoragePolicyProto, ChecksumTypeProto, ContentSummaryProto, DatanodeIdProto,
@@ -23,8 +23,8 @@ use std::net::IpAddr;
 
 /// The token kind that Hadoop uses for block tokens.
 const BLOCK_TOKEN_KIND: &str = "HDFS_BLOCK_TOKEN";
-/// HDFS's default, which differs from Hadal's. File checksums depend on this value, and users
-/// compare them with the checksums of files in HDFS.
+/// HDFS's default number of bytes per checksum, which differs from Hadal's. File checksums depend
+/// on this value, and users compare them with the checksums of files in HDFS.
 pub const BYTES_PER_CHECKSUM: u32 = 512;
 /// HDFS's ID for the `HOT` storage policy.
 pub const HOT_POLICY_ID: u32 = 7;
@@ -97,9 +97,9 @@ impl TokenProto {
 impl DatanodeIdProto {
     /// Describes a DataNode to clients.
     ///
-    /// * The DataNode's first shard has a UDP address. The same address serves both
-    ///   DataTransferProtocol and ClientDatanodeProtocol over TCP. The first bytes distinguish the
-    ///   two: Hadoop RPC starts with `hrpc`.
+    /// * Both DataTransferProtocol and ClientDatanodeProtocol are served over TCP, at the same IP
+    ///   address and port that the DataNode's first shard uses for UDP. The first bytes of a
+    ///   connection identify the protocol: Hadoop RPC starts with `hrpc`.
     /// * `datanodeUuid` is opaque to clients. It holds Hadal's ID, followed by the shard count if
     ///   that is not 1 (`dn-0123...cdef/4`). A server that receives it from a client can then dial
     ///   the shard that owns a block.
@@ -207,9 +207,9 @@ impl LocatedBlocksProto {
         if let Some(last) = &mut last_block
             && open.is_some_and(|open| !open.may_be_unwritten())
         {
-            // `DFSInputStream` must throw if no DataNode can report the length. Given a length of
-            // zero, it would treat the block as empty instead, even though not every writer records
-            // a length.
+            // Report at least one byte, so that `DFSInputStream` throws if no DataNode can provide
+            // the real length. It would treat a zero-length block as empty, but zero may only mean
+            // that the writer never recorded a length.
             last.b.num_bytes = last.b.num_bytes.max(Some(1));
         }
         Self {
@@ -286,7 +286,7 @@ impl DirectoryListingProto {
             remaining_entries: u32::try_from(listing.remaining).unwrap_or(u32::MAX),
         };
         for entry in Self::entries(listing) {
-            // The tag of `partial_listing`.
+            // 1 is the field number of `partial_listing`.
             prost::encoding::message::encode(1, &entry, &mut out);
         }
         out.extend(prost::Message::encode_to_vec(&rest));

@@ -9,7 +9,7 @@ pub struct RpcRequestHeaderProto {
     /// How the body is encoded.
     #[prost(int32, optional, tag = "1")]
     pub rpc_kind: Option<i32>,
-    /// Set to 0 for a complete message.
+    /// The RPC operation, which is 0 for a complete message.
     #[prost(int32, optional, tag = "2")]
     pub rpc_op: Option<i32>,
     /// Identifies the call among those from the same client. Negative IDs are reserved for
@@ -22,7 +22,7 @@ pub struct RpcRequestHeaderProto {
     /// The attempt number, starting at 0. Defaults to -1 if the client omits it.
     #[prost(sint32, optional, tag = "5")]
     pub retry_count: Option<i32>,
-    /// The latest state ID that the client has seen. Set only if it reads from standbys.
+    /// The latest state ID that the client has seen. Set only by clients that read from standbys.
     #[prost(int64, optional, tag = "8")]
     pub state_id: Option<i64>,
 }
@@ -113,7 +113,7 @@ pub struct UserInformationProto {
     /// The user on whose behalf the client makes its calls.
     #[prost(string, optional, tag = "1")]
     pub effective_user: Option<String>,
-    /// The authenticated user, if different.
+    /// The authenticated user, if different from the effective user.
     #[prost(string, optional, tag = "2")]
     pub real_user: Option<String>,
 }

@@ -262,16 +262,17 @@ pub struct BlockOpResponseProto {
     /// A human-readable error message.
     #[prost(string, optional, tag = "5")]
     pub message: Option<String>,
-    /// The file format version, in the response to `REQUEST_SHORT_CIRCUIT_FDS`. If a rejection
-    /// omits it, the Java client stops requesting short-circuit reads from this DataNode.
+    /// The file format version, set in the response to `REQUEST_SHORT_CIRCUIT_FDS`. If an error
+    /// response omits this field, the Java client stops requesting short-circuit reads from this
+    /// DataNode.
     #[prost(uint32, optional, tag = "6")]
     pub short_circuit_access_version: Option<u32>,
 }
 
 impl BlockOpResponseProto {
-    /// Creates a response with the given status. As in HDFS, it carries either a message or an
-    /// empty `firstBadLink`. Without one of them, it would be shorter than the Go client's initial
-    /// read.
+    /// Creates a response with the given status. As in HDFS, the response carries either a message
+    /// or an empty `firstBadLink`. Without one of these, it would be shorter than the 5 bytes that
+    /// the Go client reads first.
     #[must_use]
     pub fn new(status: Status, message: impl Into<String>) -> Self {
         let message = Some(message.into()).filter(|message| !message.is_empty());
@@ -338,7 +339,8 @@ impl PipelineAckProto {
         Self {
             seqno,
             reply: vec![Status::Success.into(); nodes],
-            // Without this field, the response would be shorter than the Go client's initial read.
+            // Without this field, the response would be shorter than the 5 bytes that the Go client
+            // reads first.
             downstream_ack_time_nanos: Some(0),
             flag: vec![Status::Success as u32; nodes],
         }

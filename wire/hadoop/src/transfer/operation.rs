@@ -17,7 +17,8 @@ pub const VERSION: u16 = 28;
 /// 500 bytes.
 pub const OPERATION_LEN_MAX: usize = 64 << 10;
 
-/// The first two bytes of a SASL handshake (0xDEADBEEF), when parsed as a version.
+/// The first two bytes of the SASL handshake magic (0xDEADBEEF). They arrive where the version is
+/// expected.
 const SASL_MAGIC: u16 = 0xdead;
 
 /// A request from a client to a DataNode.

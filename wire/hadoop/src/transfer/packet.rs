@@ -41,7 +41,9 @@ impl Packet {
 
 pub(super) fn be_u16(bytes: &[u8], at: usize) -> Option<u16> {
     let bytes = bytes.get(at..at + 2)?;
-    Some(u16::from_be_bytes(bytes.try_into().expect("two bytes")))
+    Some(u16::from_be_bytes(
+        bytes.try_into().expect("the slice is two bytes long"),
+    ))
 }
 
 /// Returns the length of the first packet in the buffer, or `None` if its length fields have not
@@ -53,7 +55,8 @@ pub fn packet_length(buffer: &[u8]) -> Result<Option<usize>, TransferError> {
     let (Some(payload), Some(header)) = (buffer.get(..4), be_u16(buffer, 4)) else {
         return Ok(None);
     };
-    let payload = u32::from_be_bytes(payload.try_into().expect("four bytes")) as usize;
+    let payload =
+        u32::from_be_bytes(payload.try_into().expect("the slice is four bytes long")) as usize;
     let header = usize::from(header);
     if !(4..=PACKET_LEN_MAX).contains(&payload) {
         return Err(TransferError::Length {

@@ -10,9 +10,10 @@ use crate::hdfs::ChecksumTypeProto;
 
 /// The format version of HDFS's block and checksum files.
 pub const BLOCK_FORMAT_VERSION: u32 = 1;
-/// The size of a segment.
+/// The size of a shared memory segment, in bytes.
 pub const SEGMENT_BYTES: u64 = 8192;
-/// The size of a slot. Its first eight bytes are flags, and zero means invalid.
+/// The size of a slot, in bytes. The first eight bytes hold flags, and the slot is invalid if they
+/// are all zero.
 pub const SLOT_BYTES: u64 = 64;
 /// The size of a checksum file's header.
 pub const CHECKSUM_HEADER_BYTES: u64 = 7;

@@ -47,8 +47,8 @@ fn from_hex(text: &str) -> BytesMut {
     digits.chunks(2).map(byte).collect()
 }
 
-/// Decodes an operation, checking that every proper prefix is incomplete and that trailing bytes
-/// are left in the buffer.
+/// Decodes an operation. Also checks that any truncated version of it is reported as incomplete,
+/// and that trailing bytes are left in the buffer.
 fn take_slowly(text: &str) -> Operation {
     let mut bytes = from_hex(text);
     for cut in 0..bytes.len() {
@@ -183,8 +183,8 @@ fn packet_layout_matches_java() {
     put_packet_head(&mut out, &packet.header, &packet.checksums);
     out.put_slice(&packet.data);
     assert_eq!(&out[..], bytes);
-    // The output of `new PacketHeader(9, 512, 7, false, 5, true)`, which is only the lengths and
-    // the header.
+    // The expected bytes are the output of Java's `new PacketHeader(9, 512, 7, false, 5, true)`.
+    // They contain only the length fields and the header.
     let mut synced = BytesMut::new();
     let header = PacketHeaderProto {
         sync_block: Some(true),

@@ -26,7 +26,7 @@ calls! {
     /// Like `GetFileInfo`, but also returns all of a file's blocks.
     36 => GetLocatedFileInfo {
         path: String,
-        /// Also requests block tokens, which requires permission to read the file.
+        /// Whether to also return block tokens, which requires permission to read the file.
         for_reading: bool,
         /// See `GetBlockLocations`.
         reader_host: Option<IpAddr>,
@@ -43,7 +43,7 @@ calls! {
         start_after: String,
         /// The maximum number of entries to return, or 0 for as many as the NameNode allows.
         limit: u32,
-        /// Includes the blocks of each file, without block tokens.
+        /// Whether to include the blocks of each file. They come without block tokens.
         locations: bool,
     }
     where kind = Read, paths = [path], audit = Audit::always("listStatus"), cost = Listing;
@@ -52,8 +52,8 @@ calls! {
     /// each path.
     37 => GetBatchedListing {
         paths: Vec<String>,
-        /// Where the page starts. Use the default for the first page, and then the cursor from the
-        /// previous response.
+        /// Where the page starts. Pass the default cursor for the first page, and the cursor from
+        /// the previous response for each later page.
         from: ListingCursor,
         /// See `GetListing`.
         locations: bool,
@@ -78,7 +78,7 @@ calls! {
         /// Whether the caller is opening the file, which may update its access time. Tools such as
         /// `fsck` leave this unset.
         opens: bool,
-        /// Replicas are sorted by their distance from this host.
+        /// The reader's host, if known. Replicas are sorted by their distance from this host.
         reader_host: Option<IpAddr>,
     }
     where kind = Read, paths = [path], audit = Audit::always("open"), cost = LongResponse;
@@ -109,9 +109,9 @@ calls! {
     13 => Rename {
         from: String,
         to: String,
-        /// Replaces an existing file or empty directory.
+        /// Whether to replace an existing file or empty directory.
         overwrite: bool,
-        /// Marks a move to the trash, which requires permission to delete `from`.
+        /// Whether this is a move to the trash, which requires permission to delete `from`.
         to_trash: bool,
     }
     where kind = mutation("Cannot rename ", Retry::Done), paths = [from, to],
@@ -175,17 +175,17 @@ calls! {
     4 => Create {
         path: String,
         permission: u16,
-        /// Replaces an existing file.
+        /// Whether to replace an existing file.
         overwrite: bool,
-        /// Fails if there is no file to replace (HDFS: no `CreateFlag.CREATE`).
+        /// Whether to fail if there is no file to replace (HDFS: no `CreateFlag.CREATE`).
         must_exist: bool,
         create_parent: bool,
         replication: u16,
         /// The block size, in bytes.
         block_size: u64,
-        /// Also allocates the first block, which saves an `AddBlock` call. Set this only when data
-        /// will follow immediately: if the writer dies, a block that was allocated but never
-        /// written has to be recovered.
+        /// Whether to also allocate the first block, which saves an `AddBlock` call. Set this only
+        /// when data will follow immediately: if the writer dies, a block that was allocated but
+        /// never written has to be recovered.
         first_block: bool,
         /// See `AddBlock`.
         writer_host: Option<IpAddr>,
@@ -196,7 +196,8 @@ calls! {
     /// Reopens a closed file for appending and acquires its lease.
     25 => Append {
         path: String,
-        /// Starts a new block even if the last one is not full (HDFS's `CreateFlag.NEW_BLOCK`).
+        /// Whether to start a new block even if the last one is not full (HDFS's
+        /// `CreateFlag.NEW_BLOCK`).
         new_block: bool,
         /// See `AddBlock`.
         writer_host: Option<IpAddr>,
@@ -284,11 +285,11 @@ calls! {
 
     // Leases.
 
-    /// Renews this client's leases on the given files. Clients list only files that still have a
-    /// writer. Otherwise, a file whose writer was dropped would stay open for as long as the
-    /// process kept writing other files.
+    /// Renews this client's leases on the given files. Clients list only the files that still have
+    /// a writer. If every lease were renewed, a file whose writer was dropped would stay open for
+    /// as long as the process kept writing other files.
     19 => RenewLease {
-        /// At most [`RENEWED_FILES_MAX`](super::RENEWED_FILES_MAX) files.
+        /// The files to renew, at most [`RENEWED_FILES_MAX`](super::RENEWED_FILES_MAX).
         files: Vec<InodeId>,
     }
     where kind = ActiveOnly, paths = [], audit = Audit::denials("renewLease"), cost = Small;
@@ -341,7 +342,7 @@ calls! {
         audit = Audit::always("removeAcl").with_ownership(), cost = Small;
 
     /// Returns the named extended attributes, such as `user.color`, or all of them if `names` is
-    /// empty. Paths in Hadal never have any.
+    /// empty. In Hadal, paths never have extended attributes.
     48 => GetXAttrs { path: String, names: Vec<String> }
     where kind = Read, paths = [path], audit = Audit::always("getXAttrs"), cost = Small;
 

@@ -17,8 +17,8 @@ pub enum Kind {
     /// May change the namespace. Such a call is journaled, executed at most once, and rejected in
     /// safe mode.
     Mutation {
-        /// The prefix of HDFS's safe mode error, up to the call's first path. Some of HDFS's
-        /// messages omit the space before the path, and applications match on the exact text.
+        /// The text of HDFS's safe mode error that precedes the call's first path. Some prefixes
+        /// have no trailing space because HDFS omits it, and applications match on the exact text.
         refusal: &'static str,
         /// How to respond to a retry.
         retry: Retry,
@@ -100,7 +100,8 @@ impl<'a> From<&'a Vec<String>> for Paths<'a> {
 pub struct Audit {
     /// HDFS's name for the operation (`cmd=`).
     pub name: &'static str,
-    /// Whether the line includes the owner and permissions of the call's last path (`perm=`).
+    /// Whether the audit line includes a `perm=` field with the owner and permissions of the call's
+    /// last path argument.
     pub shows_ownership: bool,
     logged: Logged,
 }
@@ -156,7 +157,7 @@ impl Audit {
         }
     }
 
-    /// Whether a successful call can be logged.
+    /// Whether the audit log ever records a successful call.
     #[must_use]
     pub fn logs_success(&self) -> bool {
         self.logged != Logged::None
