@@ -8,13 +8,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::AsyncWrite;
 
-/// The maximum number of bytes that a single write accepts and copies.
+/// The maximum number of bytes that a single write call accepts. The stream copies these bytes.
 const WRITE_MAX: usize = 1 << 20;
 
 /// `flush` calls [`DfsOutputStream::hflush`], and `shutdown` calls [`DfsOutputStream::close`]. You
 /// must call `shutdown` to complete the file.
 ///
-/// A write may return before it has finished, in which case any error is returned by the next call.
+/// A write may report success while it is still in progress. If it then fails, the next call
+/// returns the error.
 impl AsyncWrite for DfsOutputStream<TokioRuntime> {
     fn poll_write(
         self: Pin<&mut Self>,

@@ -15,8 +15,8 @@ use hadal_types::InodeId;
 use std::pin::pin;
 use std::sync::Weak;
 
-/// The maximum number of queued requests to open a call stream. Further callers wait until there is
-/// room.
+/// The capacity of the queue of requests to open a call stream. When the queue is full, callers
+/// wait.
 pub(crate) const OPEN_QUEUE: usize = 256;
 
 /// A request to open a call stream on a connection.
@@ -94,8 +94,8 @@ async fn drive_streams<R: Runtime>(mut opens: mpsc::Receiver<Open<<R::Net as Net
     }
 }
 
-/// Renews the leases of files that have an open stream. The interval is half the lease soft limit,
-/// but at most 30 seconds.
+/// Periodically renews the leases of files that have an open stream. The interval is half the lease
+/// soft limit, capped at 30 seconds.
 async fn renew_leases<R: Runtime>(
     runtime: R,
     shared: Weak<ClientInner<R>>,

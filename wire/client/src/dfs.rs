@@ -28,7 +28,7 @@ const LISTING_PAGE: u32 = 1000;
 const LOCATIONS_PAGE: u32 = 250;
 /// The maximum interval between lease renewals while files are open.
 const RENEWAL_MAX_MS: u64 = 30_000;
-/// How often to check whether pending calls that may open a file have completed.
+/// The polling interval while waiting for in-flight calls that may open a file.
 const OPENING_WAIT_MS: u64 = 10;
 
 /// The state shared by all clones of a client.
@@ -175,8 +175,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         request: Request,
     ) -> Result<(Reply, Opening), ClientError> {
         let shared = &self.shared;
-        // Only one task may reclaim files at a time. Otherwise a second task could reclaim a file
-        // that the first has just reopened.
+        // Only one task may reclaim files at a time. Without the lock, a second task could reclaim
+        // a file that the first has just reopened.
         let mut reclaiming = None;
         loop {
             let opening = shared.writers.begin();
@@ -196,7 +196,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
                 reclaiming = Some(shared.reclaiming.lock().await);
                 continue;
             }
-            // Recovery may not have finished yet. The next attempt waits for it.
+            // Start lease recovery without waiting for it to finish. The next attempt waits for it.
             call!(self, Request::ReleaseLease { inode }, Response::Flag { .. } => ())?;
         }
     }
@@ -421,8 +421,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         .await
     }
 
-    /// Lists the files under `path` that are open for writing and have a block that is holding up a
-    /// DataNode's decommissioning.
+    /// Lists the open files under `path` that have a block that prevents a DataNode from being
+    /// decommissioned.
     pub async fn list_files_blocking_decommission(
         &self,
         path: &str,

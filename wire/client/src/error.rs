@@ -17,7 +17,8 @@ pub enum ClientError {
     /// handle it.
     #[error("{0}")]
     Fault(Fault),
-    /// No NameNode, or the specific node that was called, could be reached within the retry window.
+    /// The client could not reach any NameNode within the retry window. For calls to a specific
+    /// node, that node could not be reached.
     #[error(
         "no response from {namenodes}: {reason}; check that the cluster is up and that the addresses in the client configuration are correct"
     )]
@@ -37,7 +38,7 @@ pub enum ClientError {
         block: Block,
         /// The path of the file that contains the block.
         path: String,
-        /// Why the last replica that was tried failed.
+        /// The error from the last replica that was tried.
         reason: String,
     },
     /// The file was deleted or replaced while it was being read, and its remaining data is no
@@ -51,8 +52,8 @@ pub enum ClientError {
     },
     /// The file's last block is still being written, and no DataNode reported its length.
     ///
-    /// Opening the file fails so that it never appears shorter than what was flushed. Equivalent to
-    /// `CannotObtainBlockLengthException` in HDFS.
+    /// The open fails because the file could otherwise appear shorter than what was flushed.
+    /// Equivalent to `CannotObtainBlockLengthException` in HDFS.
     #[error(
         "could not obtain the length of the open block {block} of {path}: {reason}; if the writer has died, recover the file's lease"
     )]
@@ -61,7 +62,7 @@ pub enum ClientError {
         block: Block,
         /// The path of the file that contains the block.
         path: String,
-        /// Why the last DataNode that was queried did not report a length.
+        /// The error from the last DataNode that was queried.
         reason: String,
     },
     /// The file's last block did not reach minimal replication before the close timed out.
@@ -74,8 +75,8 @@ pub enum ClientError {
         /// How long the client waited, in milliseconds.
         waited_ms: u64,
     },
-    /// The stream was already closed, or failed earlier. If it failed, the first error gave the
-    /// reason.
+    /// The stream has already been closed or has failed. If it failed, the cause was reported by
+    /// the call that first returned an error.
     #[error("the stream for {path} is closed")]
     StreamClosed {
         /// The path of the stream's file.

@@ -1,4 +1,5 @@
-//! Append, truncate, concat, and lease recovery for abandoned files.
+//! Operations that modify existing files: append, truncate, concat, and lease recovery for
+//! abandoned files.
 
 use crate::dfs::{DistributedFileSystem, call, unexpected};
 use crate::error::ClientError;
@@ -29,11 +30,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         DfsOutputStream::append(self.clone(), path, options, None).await
     }
 
-    /// Like [`append`](Self::append), but leaves it to the DataNodes to obtain the new generation
-    /// stamp.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`append`](Self::append).
+    /// Like [`append`](Self::append), but the client keeps the old generation stamp, and the
+    /// DataNodes obtain the new one.
     #[doc(hidden)]
     pub async fn append_keeping_stamp(
         &self,
@@ -100,8 +98,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         Ok(self.recover_lease(file).await? || self.wait_until_closed(file, limit_ms).await?)
     }
 
-    /// Returns the inode path of the file that is currently at `path`. It keeps referring to that
-    /// file even if another file takes over `path`.
+    /// Returns the inode path of the file that is currently at `path`. The inode path keeps
+    /// referring to that file even if another file later replaces it at `path`.
     async fn resolve_inode_path(&self, path: &str) -> Result<String, ClientError> {
         Ok(inode_path(self.file_status(path).await?.inode))
     }

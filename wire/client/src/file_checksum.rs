@@ -17,8 +17,8 @@ const BUFFER_MIN: usize = 32;
 
 /// The checksum of a file, equivalent to `MD5MD5CRC32FileChecksum` in HDFS.
 ///
-/// It is the MD5 of the MD5s of the file's blocks, each of which covers the CRCs of that block's
-/// chunks. The `Display` output matches `hdfs dfs -checksum`.
+/// Each block has an MD5 that is computed over its chunk CRCs. The file checksum is the MD5 of
+/// those block MD5s. The `Display` output matches `hdfs dfs -checksum`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileChecksum {
     /// The algorithm name, which includes the sizes that the checksum depends on. For example,
@@ -41,7 +41,7 @@ impl FileChecksum {
             }
             Some(_) => return None,
         };
-        // HDFS reports 0 for a file with a single block.
+        // HDFS reports 0 CRCs per block for a file with a single block.
         let per_block = match blocks {
             [] | [_] => 0,
             [first, ..] => first.crcs_per_block,

@@ -7,7 +7,8 @@ use hadal_proto::FaultClass;
 use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response, ServerDefaults};
 use hadal_types::{Block, BlockPoolId, DatanodeUuid, InodeId};
 
-/// If more than this many nodes fail for one block, none of them is retried.
+/// The maximum number of nodes that can fail for one block and still be retried. If more nodes
+/// fail, none of them is retried.
 const BAD_NODES_FORGIVEN: usize = 3;
 
 /// The details of an open file that are needed to make calls about its blocks.
@@ -35,9 +36,9 @@ impl FileHandle {
 
     /// Allocates a new block and commits `previous`.
     ///
-    /// The nodes in `avoid` are used only if no others are available. As a last resort, the `bad`
-    /// nodes that failed for this block are used as well, except for the one that failed most
-    /// recently.
+    /// The nodes in `avoid` are used only if no others are available. `bad` lists the nodes that
+    /// have already failed for this block. As a last resort, those are used too, except for the one
+    /// that failed most recently.
     pub(crate) async fn allocate<R: Runtime>(
         &self,
         dfs: &DistributedFileSystem<R>,
@@ -65,8 +66,8 @@ impl FileHandle {
                 {
                     exclude = bad.to_vec();
                 }
-                // A rolling restart can make every node in a small cluster fail in turn. The ones
-                // that failed earlier should be back by now.
+                // A rolling restart can make every node in a small cluster fail in turn. Retry the
+                // nodes that failed earlier, since they should be back by now.
                 Err(ClientError::Fault(fault))
                     if fault.class == FaultClass::NoDatanodes
                         && exclude.len() > 1

@@ -19,8 +19,8 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
-/// A forward seek of up to this many bytes keeps the current stream, because reading past the
-/// skipped bytes is faster than opening a new stream.
+/// The longest forward seek, in bytes, that reuses the current stream. Up to this distance, reading
+/// and discarding the skipped bytes is faster than opening a new stream.
 const SKIP_MAX: u64 = 1 << 20;
 
 /// A file that is open for reading, returned by [`DistributedFileSystem::open`].
@@ -110,7 +110,7 @@ impl<R: Runtime> DfsInputStream<R> {
         }
     }
 
-    /// Returns the placeholder that the caller holds while a poll-based read owns the stream. The
+    /// Returns a placeholder that stands in for this stream while a poll-based read owns it. The
     /// placeholder supports the getters and records seeks.
     pub(crate) fn placeholder(&self) -> Self {
         let located = LocatedBlocks {
@@ -180,7 +180,7 @@ impl<R: Runtime> DfsInputStream<R> {
     pub fn limit(&mut self, end: u64) {
         if end < self.length {
             self.length = end;
-            // Drop the current stream, because it extends past the new end.
+            // Drop the current replica stream, because it extends past the new end.
             self.ready.clear();
             self.source = None;
         }
@@ -297,9 +297,8 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(all)
     }
 
-    /// Fetches more bytes, or at least makes progress toward doing so. If a replica fails, this
-    /// returns without data and must be called again, because the block's known locations may have
-    /// changed.
+    /// Tries to fetch more bytes. If a replica fails, the block's known locations may have changed,
+    /// so this returns without data and the caller must call it again.
     pub(crate) async fn fill(&mut self) -> Result<(), ClientError> {
         let block = self.block_at_position().await?;
         if self.source.is_none() {

@@ -1,11 +1,11 @@
 //! Short-circuit reads, which read finalized replicas directly from the files of a DataNode on the
 //! same host.
 //!
-//! A failure here never marks a replica as corrupt, not even a checksum mismatch. Instead, the same
-//! bytes are read over the network, starting with the same DataNode, and that result is
-//! authoritative.
+//! A failed short-circuit read never marks a replica as corrupt, even after a checksum mismatch.
+//! Instead, the same bytes are read over the network, starting with the same DataNode, and that
+//! result is authoritative.
 //!
-//! Files that no reader on this host has opened recently are read with direct I/O, at the full
+//! If no reader on this host has opened a file recently, it is read with direct I/O, at the full
 //! speed of the device. All other files are read through the page cache (see [`ReplicaFile`]).
 
 use crate::dfs::ClientInner;
@@ -26,8 +26,8 @@ use std::sync::{Mutex, PoisonError};
 const MIN_READ_BYTES: u64 = 1 << 20;
 /// How long to skip a DataNode that does not allow short-circuit reads.
 const REFUSED_MS: u64 = 600_000;
-/// The maximum number of such DataNodes to remember. At the limit, expired entries are evicted, and
-/// if there are none, new entries are dropped.
+/// The maximum number of DataNodes in the skip list. When the list is full, expired entries are
+/// evicted. If none have expired, the new entry is dropped.
 const REFUSED_MAX: usize = 1_024;
 
 /// Local DataNodes that do not allow short-circuit reads, each with the time until which it is
@@ -77,15 +77,16 @@ impl LocalReads {
         self.failed = None;
     }
 
-    /// Returns the index of the location whose file could not be read, and then forgets it.
+    /// Returns the index in `block.locations` of the DataNode whose file could not be read, and
+    /// clears the suspect.
     pub(crate) fn take_suspect(&mut self, block: &LocatedBlock) -> Option<usize> {
         let suspect = self.suspect.take()?;
         let mut nodes = block.locations.iter();
         nodes.position(|node| node.datanode == suspect)
     }
 
-    /// Reads from file offset `position` to the end of a part, and returns the bytes and the chunk
-    /// size. Returns `None` if the bytes must be read over the network.
+    /// Reads the next part of the replica, starting at file offset `position`. Returns the bytes
+    /// and the chunk size, or `None` if the bytes must be read over the network.
     pub(crate) async fn read<R: Runtime>(
         &mut self,
         shared: &ClientInner<R>,

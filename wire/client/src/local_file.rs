@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 /// How long a DataNode may take to respond to a ticket.
 const TICKET_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Presents the ticket and receives the file descriptors.
+/// Presents a ticket to the DataNode and receives the replica's file descriptors in return.
 pub(crate) fn open(socket: &str, ticket: u128, buffers: Buffers) -> Opening {
     let socket = socket.to_owned();
     let fetched = spawn_blocking(move || fetch(&socket, ticket));
@@ -123,7 +123,7 @@ mod tests {
     use std::cell::Cell;
     use std::fs::File;
 
-    /// Opens a file with direct I/O, in the same way as a DataNode's file.
+    /// Opens a file and tries to enable direct I/O, as the client does for a DataNode's file.
     fn open_direct(path: &std::path::Path) -> OwnedFd {
         let file = OwnedFd::from(File::open(path).unwrap());
         let is_direct = || fcntl_getfl(&file).unwrap().contains(OFlags::DIRECT);
@@ -153,7 +153,10 @@ mod tests {
                 let expected = content.get(from..end).unwrap_or_default();
                 for file in [&file, &cached] {
                     let found = read_at(file, &buffers, from as u64, wanted).unwrap();
-                    assert!(found == expected, "{wanted} bytes at {from}");
+                    assert!(
+                        found == expected,
+                        "wrong contents when reading {wanted} bytes at offset {from}"
+                    );
                 }
             }
         }

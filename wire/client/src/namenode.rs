@@ -26,15 +26,15 @@ pub(crate) const CLOSED: u64 = 0;
 const PROBE_SHARED_MS: u64 = 40;
 /// How long a probe waits for the other NameNodes to report whether they are active.
 const PROBE_MAX_MS: u64 = 1_000;
-/// If a node is still working on a call when the retry window ends, the client checks at this
-/// interval that the node is alive. This is also the timeout for each check.
+/// The interval between liveness checks on a node that is still working on a call after the retry
+/// window has ended. Also the timeout for each check.
 pub(crate) const LIVENESS_CHECK_MS: u64 = 1_000;
 
-/// The maximum number of times to retry a content summary after losing the active NameNode during
-/// the call. The call itself may be what is bringing the NameNodes down.
+/// The maximum number of retries for a content summary call that loses the active NameNode. Retries
+/// are limited because the call itself may be what is crashing the NameNodes.
 const SUMMARY_RETRIES_MAX: u32 = 1;
-/// The same limit for recursive deletes. It is higher because most deletes are short, and because
-/// giving up leaves the caller unsure of the outcome.
+/// Like `SUMMARY_RETRIES_MAX`, but for recursive deletes. This limit is higher because most deletes
+/// are short, and because giving up leaves the caller unsure of the outcome.
 const DELETE_RETRIES_MAX: u32 = 2;
 
 /// Returns an error if a call that may walk a large tree has lost the active NameNode too many
@@ -147,7 +147,8 @@ impl<R: Runtime> Namenodes<R> {
             let target = failover.current();
             let connected = OnceLock::new();
             // A single failover can take several attempts on NameNodes that are dead or not active.
-            // After the first loss, count only the NameNodes that reported being active.
+            // So after the first loss, a failed attempt counts as another loss only if its NameNode
+            // reported being active.
             let mut was_active = lost == 0;
             let outcome = {
                 let attempt = pin!(self.attempt_or_switch(&call, &mut failover, began, &connected));
@@ -176,7 +177,8 @@ impl<R: Runtime> Namenodes<R> {
                     return Err(error);
                 }
             }
-            // Each of these costs a system call, so evaluate them only for failed attempts.
+            // The time and the random number each cost a system call, so fetch them only after a
+            // failed attempt.
             let now_and_jitter = || (self.runtime.now(), self.runtime.random_u64());
             let verdict = match outcome {
                 Some(Either::Left(Ok(reply))) => {
@@ -302,12 +304,12 @@ impl<R: Runtime> Namenodes<R> {
         self.seen.fetch_max(txid.0, Ordering::Relaxed);
     }
 
-    /// Records the txid from the active NameNode's response to a call that was sent when this
-    /// client had seen `before`.
+    /// Records the txid from a response of the active NameNode. `before` is the highest txid that
+    /// this client had seen when it sent the call.
     ///
-    /// The active NameNode has everything that was committed by then, unless its metadata was
-    /// restored from an old backup. In that case the client forgets the higher txid, because
-    /// standby reads would wait for it forever.
+    /// `txid` can be lower than `before` only if the NameNode's metadata was restored from an old
+    /// backup. In that case the client forgets the higher txid, because standby reads would wait
+    /// for it forever.
     fn record_active_txid(&self, before: TxId, txid: TxId) {
         if txid < before {
             self.seen.store(txid.0, Ordering::Relaxed);

@@ -64,8 +64,8 @@ pub struct ClientOptions {
     /// Whether to use short-circuit reads, which read blocks directly from the files of local
     /// DataNodes that allow it. Defaults to `true`.
     pub local_reads: bool,
-    /// The number of bytes of a file for which a reader fetches block locations at once. Defaults
-    /// to 10 GiB.
+    /// The size in bytes of the file range that each block location request covers. Defaults to 10
+    /// GiB.
     pub locations_span: u64,
     /// The user on whose behalf the client acts. Needed when the client runs inside a node, because
     /// a node's certificate does not name a user.
@@ -150,8 +150,8 @@ pub struct AppendOptions {
     pub new_block: bool,
 }
 
-/// What an append that keeps the generation stamp does if its pipeline cannot be set up. Tests use
-/// this to imitate other HDFS clients.
+/// How to handle a pipeline setup failure in an append that keeps the block's generation stamp.
+/// Tests use this to imitate other HDFS clients.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeepStamp {

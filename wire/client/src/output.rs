@@ -122,8 +122,8 @@ impl<R: Runtime> DfsOutputStream<R> {
                     pipeline.send().await?;
                 }
             }
-            // If finishing a block does not sync it, leave a full block open until the next call.
-            // That call may be an hsync, which then covers this block too.
+            // If blocks are not synced when they end, leave a full block open until the next call.
+            // If that call is an hsync, it can then sync this block too.
             if self.block_is_full() && (self.syncing || self.dfs.shared.options.sync_on_close) {
                 self.end_block().await?;
             }
@@ -226,8 +226,8 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.push_rest().await?;
         match &mut self.cursor {
             BlockCursor::Inside(pipeline) => pipeline.flush(flush).await,
-            // Abandon the preallocated block, because readers cannot determine the file's length
-            // while it has a block that is on no DataNode.
+            // Abandon the preallocated block. Readers cannot determine the length of a file that
+            // has a block with no replicas.
             _ => self.return_first_block().await,
         }
     }
@@ -253,7 +253,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.file.report_length(&self.dfs, Some(length)).await
     }
 
-    /// Finishes a block that a canceled call had started to end.
+    /// Finishes ending the current block if an earlier call was canceled partway through doing so.
     async fn finish_ending_block(&mut self) -> Result<(), ClientError> {
         match &self.cursor {
             BlockCursor::Inside(pipeline) if pipeline.is_ending() => self.end_block().await,
@@ -303,9 +303,9 @@ impl<R: Runtime> DfsOutputStream<R> {
         Ok(())
     }
 
-    /// Abandons the preallocated first block of an empty file. The block is never written to after
-    /// this starts, because if the future is dropped, it is unknown whether the block still belongs
-    /// to the file.
+    /// Abandons the preallocated first block of an empty file. Once this starts, the stream never
+    /// writes to the block. If the future were dropped, the stream could not tell whether the block
+    /// still belongs to the file.
     async fn return_first_block(&mut self) -> Result<(), ClientError> {
         let block = match &self.cursor {
             BlockCursor::BeforeFirst(first) => first.block,

@@ -5,7 +5,8 @@ use hadal_env::ALIGN;
 use rustix::io::Errno;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The size of a pooled buffer, which fits one group of a replica and its header.
+/// The size of a pooled buffer, which is large enough for one group from a replica file plus its
+/// header.
 const POOLED_BYTES: usize = 1 << 20;
 /// Reads smaller than this get their own allocation, so that they do not tie up a whole pooled
 /// buffer.

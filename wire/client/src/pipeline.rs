@@ -60,16 +60,16 @@ pub(crate) struct Pipeline<R: Runtime> {
     /// Set while a call is running. If it is still set when the next call starts, the previous call
     /// was canceled.
     in_call: bool,
-    /// Whether the NameNode has confirmed that the writer still holds the lease, at a point when
-    /// the DataNodes already had part of the block.
+    /// Whether the writer has confirmed its lease with the NameNode since the DataNodes first
+    /// received data for this block.
     is_confirmed: bool,
 }
 
 impl<R: Runtime> Pipeline<R> {
     /// Allocates a block and commits `previous` in the same call.
     ///
-    /// If avoiding all recently failed nodes leaves too few, only the most recent one is avoided. A
-    /// short pipeline is worse than retrying a node that may be dead.
+    /// If excluding all recently failed nodes leaves too few for a full pipeline, excludes only the
+    /// node that failed last. A short pipeline is worse than retrying a node that may be dead.
     pub(crate) async fn create(
         dfs: DistributedFileSystem<R>,
         file: FileHandle,
@@ -176,7 +176,7 @@ impl<R: Runtime> Pipeline<R> {
         self.state.is_ending()
     }
 
-    /// Queues a packet, which the next call sends.
+    /// Queues a packet. The next call that drives the pipeline sends it.
     pub(crate) fn push(&mut self, packet: Packet) {
         self.state.push(packet);
     }
@@ -228,7 +228,7 @@ impl<R: Runtime> Pipeline<R> {
             self.recover(failure).await?;
         }
         self.in_call = false;
-        // The acknowledgments came from this node, so its connection is known to be alive for now.
+        // The first node has just sent acknowledgments, so record that its connection is alive.
         let first = self.state.nodes().first();
         if goal != Goal::Room
             && let Some(address) = first.and_then(|it| it.address_for(self.state.block().id))

@@ -14,8 +14,7 @@ type Operation<T> = Pin<Box<dyn Future<Output = (T, Result<(), ClientError>)> + 
 /// The operation therefore owns the stream, while the caller holds a placeholder that contains this
 /// value.
 pub(crate) struct Polled<T>(
-    /// Never locked. The mutex exists only so that this field does not stop the stream from being
-    /// `Sync`.
+    /// Never locked. The mutex exists only to keep the stream `Sync`.
     Mutex<Option<Operation<T>>>,
 );
 

@@ -7,7 +7,8 @@ use hadal_proto::transfer::LocalReplica;
 use hadal_types::{Block, chunk_salt};
 use std::collections::VecDeque;
 
-/// The offsets of the data and of the checksums within a tail record.
+/// `TAIL_PAGE` is the offset of the data within a tail record, and `TAIL_CHECKSUMS` is the offset
+/// of the checksums.
 const TAIL_PAGE: usize = 4096;
 const TAIL_CHECKSUMS: usize = 64;
 /// The maximum size of a group's data, a group's header, or a tail. This bounds the memory used by
@@ -50,7 +51,7 @@ pub(crate) struct ReplicaFile {
     /// The length of the block as visible to the reader.
     end: u64,
     read_ahead: ReadAhead,
-    /// The parts being read, in order and contiguous.
+    /// The parts that are being read. They are contiguous and sorted by offset.
     ahead: VecDeque<Part>,
 }
 
@@ -108,11 +109,11 @@ impl ReplicaFile {
         self.layout.block.id == block.id && self.end == block.length
     }
 
-    /// Returns the verified bytes from block offset `at` to the end of their part. This method is
-    /// cancel-safe.
+    /// Returns the verified bytes from block offset `at` to the end of the part that contains it.
+    /// This method is cancel-safe.
     ///
-    /// The error is only meant for logging. Whether the replica is really corrupt is determined by
-    /// reading it over the network.
+    /// The error is only meant for logging. The client determines whether the replica is really
+    /// corrupt by reading it over the network.
     pub(crate) async fn read(&mut self, at: u64) -> Result<Bytes, String> {
         let holds = |part: &Part| part.from <= at && at < part.to;
         while self.ahead.front().is_some_and(|part| !holds(part)) {
@@ -220,7 +221,8 @@ mod tests {
     const GROUP: usize = 8192;
     const FIRST_HEAD: usize = 32_768;
     const TAIL: usize = 8192;
-    /// Three and a half groups. They are followed by a tail with one full and one partial chunk.
+    /// The length of three and a half groups. The tail that follows has one full and one partial
+    /// chunk.
     const WHOLE: usize = 3 * GROUP + 4096;
     const LENGTH: usize = WHOLE + 700;
     const ID: BlockId = BlockId(77);
@@ -343,8 +345,8 @@ mod tests {
         assert_eq!(error, "chunk 18 does not match its checksum");
     }
 
-    /// Callers cancel reads when they time out. The bytes must not be read a second time, because
-    /// that would look like a reader revisiting the same range.
+    /// Callers cancel a read when it times out. The retry must not read the same bytes from the
+    /// file again, because read-ahead would mistake that for a reader revisiting the range.
     #[tokio::test]
     async fn canceled_read_keeps_in_flight_parts() {
         let (mut replica, file) = replica(block(), false);

@@ -14,7 +14,7 @@ impl<R: Runtime> Namenodes<R> {
     /// Fetches the txid of the active NameNode's last committed edit.
     pub(crate) async fn msync(&self) -> Result<(), ClientError> {
         let began = self.runtime.now();
-        // This records the reply's txid, as it does for any other call.
+        // Like any other call, this one records the txid from the reply.
         self.call_active(Request::Msync).await?;
         self.with_observers(|observers| observers.handle_synced(began));
         Ok(())

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// The requested socket buffer size in bytes. The operating system may grant less.
 const SOCKET_BUFFER: usize = 8 << 20;
 
-/// The maximum number of addresses in the cache of which addresses are local.
+/// The maximum number of entries in the cache that records whether an address is local.
 const LOCAL_ADDRESSES_MAX: usize = 4096;
 
 /// How long [`DistributedFileSystem::close`] waits for its last datagrams to be sent.

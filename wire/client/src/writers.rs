@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 struct WriterTable {
-    /// Maps each open file to the transaction that opened its newest stream.
+    /// Maps each open file to the txid at which its newest stream was opened.
     open: BTreeMap<InodeId, TxId>,
     /// The sequence numbers of pending calls that may open a file.
     opening: BTreeSet<u64>,
@@ -54,7 +54,8 @@ impl Writers {
         }
     }
 
-    /// Returns whether a stream is known to be writing the file. See also [`Writers::has_pending_before`].
+    /// Returns whether a stream is known to be writing the file. See also
+    /// [`Writers::has_pending_before`].
     pub(crate) fn is_open(&self, inode: InodeId) -> bool {
         self.state().open.contains_key(&inode)
     }

@@ -61,7 +61,7 @@ const DIRECTORY_PERMISSION: u16 = 0o755;
 #[derive(Clone)]
 pub struct HadalStore {
     dfs: Dfs,
-    /// The root path without a trailing slash, so `/` is the empty string.
+    /// The root path without a trailing slash. If the root is `/`, this is the empty string.
     root: String,
 }
 
@@ -229,7 +229,8 @@ impl ObjectStore for HadalStore {
             let store = store.clone();
             async move {
                 let location = location?;
-                // Without this check, an empty directory would be deleted as well.
+                // Check that the path is an object first. Otherwise, the call below would also
+                // delete an empty directory.
                 store.object(&location).await?;
                 let file = store.file(&location);
                 let deleted = store.dfs.delete(&file, false).await;

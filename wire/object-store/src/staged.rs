@@ -9,8 +9,8 @@ use object_store::PutResult;
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
-/// Hadoop applications skip files whose names start with a dot. The suffix is the one that
-/// `hdfs dfs -put` uses.
+/// The prefix and suffix of temporary file names. Hadoop applications skip files whose names start
+/// with a dot, and `hdfs dfs -put` uses the same suffix.
 const PREFIX: &str = ".";
 const SUFFIX: &str = "._COPYING_";
 
@@ -34,7 +34,7 @@ pub(crate) struct Staged {
     dfs: Dfs,
     target: String,
     name: String,
-    /// `None` once the file has its final name.
+    /// The stream that writes the file. `None` once the file has its final name.
     output: Option<DfsOutputStream<TokioRuntime>>,
 }
 

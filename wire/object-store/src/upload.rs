@@ -23,16 +23,16 @@ pub(crate) struct Upload {
 }
 
 struct Parts {
-    /// Parts that have been submitted but not yet written. Bounded by how many the caller has in
-    /// flight.
+    /// Parts that have been submitted but not yet written. The queue holds at most as many parts as
+    /// the caller has in flight.
     queue: Mutex<VecDeque<Bytes>>,
     file: AsyncMutex<File>,
 }
 
 struct File {
-    /// `None` once the upload has been completed or aborted.
+    /// The temporary file. `None` once the upload has been completed or aborted.
     staged: Option<Staged>,
-    /// The piece being written, and its offset in the file.
+    /// `piece` is the buffer that is being written, and `start` is its offset in the file.
     piece: Bytes,
     start: u64,
 }

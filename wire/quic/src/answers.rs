@@ -154,7 +154,7 @@ pub struct Responder<P: Protocol> {
 
 enum Caller<P: Protocol> {
     Stream(Arc<ResponseQueue>),
-    /// A task in this process, which receives the outcome without it being encoded.
+    /// A task in this process. It receives the outcome directly, with no encoding.
     Local(oneshot::Sender<Result<P::Response, Fault>>),
 }
 
@@ -239,8 +239,8 @@ impl<P: Protocol> Responder<P> {
 pub struct PendingWake([Option<Waker>; 2]);
 
 impl PendingWake {
-    /// Whether dropping this has no effect, either because the sender is already running or because
-    /// an earlier response will wake it.
+    /// Whether dropping this value has no effect. That is the case if the sender is already
+    /// running, or if an earlier response will wake it.
     #[must_use]
     pub fn is_noop(&self) -> bool {
         self.0.iter().all(Option::is_none)

@@ -293,8 +293,9 @@ impl<C: Conn> AppendReceiver<C> {
     }
 }
 
-/// A frame's header, `aux` and payload. The payload is in the pieces that the transport delivered.
-/// These are slices of larger receive buffers, so copy them promptly instead of holding on to them.
+/// A frame's header, `aux` and payload. The payload is kept as the pieces that the transport
+/// delivered. These are slices of larger receive buffers, so copy them promptly instead of holding
+/// on to them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Frame {
     /// The header, whose checksum has been verified.
@@ -307,8 +308,8 @@ pub struct Frame {
 
 impl Frame {
     /// Copies a payload that arrived in many datagrams into one piece. Call this before forwarding
-    /// a frame. For each datagram it sends, quinn scans all unacknowledged pieces, and with
-    /// thousands of pieces that costs ten times as much as the copy.
+    /// a frame. quinn scans all unacknowledged pieces for each datagram that it sends. With
+    /// thousands of pieces, the scan costs ten times as much as the copy.
     pub fn join_small_pieces(&mut self) {
         let (pieces, length) = (self.payload.len(), self.head.payload_length as usize);
         if pieces > 2 && length / pieces < SMALL_PIECE {
@@ -334,8 +335,8 @@ impl<C: Conn> FrameReceiver<C> {
     }
 
     /// Returns the next frame after verifying its size limits, checksum and sequence number.
-    /// Returns `None` at the end of the stream, which is a clean end only after a
-    /// [`FrameKind::Finish`]. This method is cancel safe.
+    /// Returns `None` at the end of the stream. The stream has ended cleanly only if the last frame
+    /// was a [`FrameKind::Finish`]. This method is cancel safe.
     ///
     /// # Errors
     /// After a [`StreamError`], the stream is unusable.

@@ -44,7 +44,7 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// Returns the peer's fault, if that is what this error is.
+    /// Returns the peer's fault if this error contains one.
     #[must_use]
     pub fn fault(&self) -> Option<&Fault> {
         match self {
@@ -104,9 +104,10 @@ impl<P: Protocol> CallClient<P> {
     /// client and a driver future that performs the I/O. Spawn the driver or poll it alongside the
     /// calls.
     ///
-    /// The driver completes with the reason when the stream or connection ends or the last client
-    /// is dropped. Pending calls then fail with [`CallError::Net`], or with [`CallError::Fault`] if
-    /// the peer rejected the stream. Dropping the driver also fails all pending calls.
+    /// The driver completes when the stream or connection ends, or when the last client is dropped,
+    /// and returns the reason. Pending calls then fail with [`CallError::Net`], or with
+    /// [`CallError::Fault`] if the peer rejected the stream. Dropping the driver also fails all
+    /// pending calls.
     ///
     /// # Errors
     /// Fails if the connection ends before a stream can be opened.
@@ -451,8 +452,8 @@ impl Admission<'_> {
         if let Some(ticket) = self.ticket.take() {
             state.waiting.remove(&ticket);
         }
-        // There may be room for the next call too, since each batch that the writer takes frees up
-        // space for many.
+        // There may be room for the next call too, because each batch that the writer takes frees
+        // up space for many calls.
         let next = state.next_admissible(self.shared.in_flight);
         let writer = state.writer.take();
         drop(state);

@@ -6,7 +6,8 @@
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{FormatRange, FormatVersion};
 
-/// The `H` in the high byte distinguishes Hadal's codes from those of other programs.
+/// The base value of all stream error codes. Its high byte is an ASCII `H`, which distinguishes
+/// Hadal's codes from those of other programs.
 pub const BASE: u64 = 0x4800;
 
 /// The stream was aborted without a reason because one of its halves was dropped.
@@ -19,8 +20,8 @@ pub const CLOSED: u64 = 0;
 /// expected node.
 pub const REFUSED: u64 = BASE + 0xfe;
 
-/// Marks a close code that means the two sides have no version in common. The low 32 bits hold the
-/// versions that the closing side supports.
+/// The prefix of the close code that is used when the two sides have no version in common. The low
+/// 32 bits hold the versions that the closing side supports.
 const NO_COMMON_VERSION: u64 = 0x4856_0000_0000;
 
 /// Returns the code for closing a connection when there is no common version.

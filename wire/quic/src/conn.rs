@@ -20,9 +20,9 @@ use std::time::{Duration, SystemTime};
 /// QUIC error codes in this range carry a TLS alert in their low byte (RFC 9001, 4.8).
 const CRYPTO_ERRORS: std::ops::Range<u64> = 0x100..0x200;
 
-/// The receive window for a connection to a node, which is larger than all of its streams can fill.
-/// Otherwise, a few unread streams could stall all the others, and pipelines that cross the same
-/// DataNodes in different orders could deadlock.
+/// The receive window for a connection to a node. It exceeds the combined windows of all of the
+/// connection's streams. With a smaller window, a few unread streams could stall all the others,
+/// and pipelines that cross the same DataNodes in different orders could deadlock.
 const NODE_WINDOW: u64 = 1 << 40;
 
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct ConnectionInner {
     refusal_limit: Arc<LogLimit>,
     /// The sent and lost packet counts as of the last [`Self::sample`].
     sampled: Mutex<(u64, u64)>,
-    /// Holds this connection's place in the per-user connection count.
+    /// Counts this connection toward the per-user connection limit until it is dropped.
     _counted: Option<CountedConnection<Principal>>,
 }
 
@@ -64,7 +64,8 @@ impl ConnectionInner {
     }
 
     /// Returns the peer and its path statistics, with packet counts since the previous call.
-    /// Returns `None` for closed connections and for users, whose number is unbounded.
+    /// Returns `None` for closed connections. Also returns `None` for user connections, because
+    /// there can be any number of users.
     pub(crate) fn sample(&self) -> Option<(&Principal, PathStats)> {
         if is_user(&self.principal) || self.connection.is_closed() {
             return None;

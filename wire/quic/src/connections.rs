@@ -11,8 +11,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
-/// The delay between closing one connection and the next, time permitting. A NameNode must not lose
-/// all of its JournalNodes at once.
+/// The preferred delay between closing one connection and the next, so that a NameNode does not
+/// lose all of its JournalNodes at once. It is shortened if necessary to stay within
+/// `MAX_TOTAL_PAUSE`.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The maximum total time to spend closing connections.
 const MAX_TOTAL_PAUSE: Duration = Duration::from_secs(60);
@@ -20,7 +21,7 @@ const MAX_TOTAL_PAUSE: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(crate) struct Connections {
     all: Mutex<Vec<Weak<ConnectionInner>>>,
-    /// The previous result of [`Self::paths`], from which the next call continues counting.
+    /// The previous result of [`Self::paths`]. The next call adds to its packet counts.
     paths: Mutex<BTreeMap<Principal, PathStats>>,
 }
 
@@ -29,7 +30,7 @@ impl Connections {
         let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() == all.capacity() {
             all.retain(|connection| connection.strong_count() > 0);
-            // Reserve room for the live count to double, so that this cleanup is rare.
+            // Reserve room for twice the number of live connections, so that this cleanup is rare.
             let alive = all.len();
             all.reserve(alive + 1);
         }

@@ -98,7 +98,7 @@ pub enum IdentityError {
     OtherHolder {
         /// The principal in the new certificate.
         found: Principal,
-        /// The principal that this identity has.
+        /// The principal that this identity belongs to.
         wanted: Principal,
     },
     /// The private key does not match the certificate.
@@ -250,7 +250,8 @@ impl Files {
         )
         .with_crls(revoked.iter().cloned())
         .only_check_end_entity_revocation()
-        // A CA that has not revoked anything has no revocation list.
+        // Allow an unknown status, because a CA that has not revoked anything has no revocation
+        // list.
         .allow_unknown_revocation_status()
         .build()
         .map_err(|error| IdentityError::Pem {

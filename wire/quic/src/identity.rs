@@ -28,8 +28,8 @@ pub const RENEW_DAYS: i64 = 30;
 
 const DAY_S: i64 = 24 * 3600;
 
-/// This process's certificates, verified against each other. They are shared by all clones and by
-/// the endpoints created with this identity.
+/// This process's certificate, key and trusted CAs, which have been verified against each other.
+/// They are shared by all clones and by the endpoints created with this identity.
 #[derive(Clone)]
 pub struct Identity {
     shared: Arc<IdentityState>,
@@ -39,7 +39,7 @@ pub struct Identity {
 
 pub(crate) struct IdentityState {
     principal: Principal,
-    /// `None` if the certificates did not come from files.
+    /// The files to reload from, or `None` if the certificates did not come from files.
     files: Option<Files>,
     credentials: RwLock<Arc<Credentials>>,
     connections: Connections,
@@ -164,9 +164,11 @@ impl Identity {
     }
 
     /// Reloads the files. If they have changed, new connections use the new contents. If they are
-    /// unusable, the current credentials stay in effect. This then closes any connection whose peer
-    /// would now be rejected because its certificate has expired or been revoked, or because its CA
-    /// is no longer trusted. Peers with a valid certificate reconnect.
+    /// unusable, the current credentials stay in effect.
+    ///
+    /// This method then closes any connection whose peer would now be rejected because its
+    /// certificate has expired or been revoked, or because its CA is no longer trusted. Peers that
+    /// have a valid certificate reconnect.
     ///
     /// `now` is the wall-clock time. This method uses blocking I/O and sleeps between closing
     /// connections. Returns whether the files changed.

@@ -15,8 +15,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The number of bytes that one direction of a stream buffers before the sender has to wait.
 const WINDOW: usize = 1 << 20;
-/// Longer chunks are split, so that the receiver can start reading while the sender is still
-/// writing.
+/// The maximum chunk size. Longer chunks are split, so that the receiver can start reading while
+/// the sender is still writing.
 const CHUNK_MAX: usize = WINDOW / 4;
 /// The maximum number of streams waiting to be accepted.
 const BACKLOG: usize = 1024;
@@ -242,8 +242,8 @@ impl SendStream for InProcessSend {
             let permit = link
                 .while_open(Arc::clone(&pipe.window).acquire_many_owned(part.len() as u32))
                 .await?;
-            // Copy the data, because the chunk may be part of a shard's disk buffer, which a slow
-            // HTTP client must not pin.
+            // Copy the data, because the chunk may be part of a shard's disk buffer. A slow HTTP
+            // client must not keep that buffer in use.
             let is_sent = permit.is_ok_and(|permit| {
                 chunks
                     .try_send((Bytes::copy_from_slice(part), permit))

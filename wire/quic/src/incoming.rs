@@ -64,8 +64,8 @@ impl<C: Conn> Incoming<C> {
 /// This function is not cancel safe: dropping the future may reset a stream whose first bytes were
 /// being read. Run it in a dedicated task.
 ///
-/// Later streams are not accepted until this one's header has arrived. If users may send on many
-/// streams at once, use [`admit`] instead.
+/// While this function waits for one stream's header, it accepts no other streams. If users may
+/// send on many streams at once, use [`admit`] instead.
 ///
 /// # Errors
 /// Fails only if the connection has ended.

@@ -18,9 +18,9 @@ use std::time::Duration;
 /// The length of the initial connection ID. As in quinn, this is the maximum that QUIC allows.
 const FIRST_ID_BYTES: usize = 20;
 
-/// The suffix that marks an initial connection ID as belonging to a long path. The ID has to carry
-/// this hint because a listener must announce its windows before it learns anything else from the
-/// peer.
+/// The suffix that marks an initial connection ID as belonging to a long (high-latency) path. The
+/// ID has to carry this hint because a listener must announce its flow control windows before it
+/// learns anything else from the peer.
 const LONG_PATH_MARK: &[u8] = b"long";
 
 /// One of the sockets on a port.
@@ -61,9 +61,10 @@ impl ConnectionIdGenerator for LaneIds {
         }
     }
 
-    /// Rejects IDs from other lanes, since only valid IDs trigger a stateless reset. A datagram can
-    /// reach the wrong lane if the kernel coalesces it with one from another connection between the
-    /// same two sockets. That must not kill its connection.
+    /// Treats IDs from other lanes as invalid, so that they do not trigger a stateless reset. A
+    /// datagram can reach the wrong lane if the kernel coalesces it with one from another
+    /// connection between the same two sockets. A reset in response would kill a healthy
+    /// connection.
     fn validate(&self, id: &ConnectionId) -> Result<(), InvalidCid> {
         if !self.lane.receives(id) {
             return Err(InvalidCid);
@@ -82,11 +83,12 @@ impl ConnectionIdGenerator for LaneIds {
 
 /// Returns the initial ID for a connection to `to`. The ID determines the lane at the other end.
 ///
-/// A process starts with a random lane and then assigns its connections to that address
-/// round-robin. This keeps a service with a few busy connections from landing them all on one
-/// thread by chance.
+/// A process picks a random lane for its first connection to an address, and assigns later
+/// connections round-robin. With purely random lanes, a service with a few busy connections could
+/// end up with all of them on one thread.
 pub(crate) fn first_id(to: SocketAddr, path: PathKind) -> ConnectionId {
-    /// Addresses with the same hash share a counter, which keeps the table small.
+    /// Dial counters, indexed by a hash of the address. Addresses with the same hash share a
+    /// counter, which keeps the table small.
     static DIALS: [AtomicU8; 1024] = [const { AtomicU8::new(0) }; 1024];
     static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     let [start, low, high, ..] = HASHER.hash_one(to).to_le_bytes();

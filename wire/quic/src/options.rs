@@ -29,8 +29,8 @@ pub(crate) const LONG_ROUND_TRIP: Duration = Duration::from_millis(4);
 /// losses could leave more than 1024 gaps in a stream, and quinn would close the connection.
 pub const LONG_PATH_FACTOR: u64 = 4;
 /// A packet is declared lost once this many later packets have arrived, or after 9/8 of a round
-/// trip. QUIC's default of 3 mistakes reordering on bonded links for congestion. quinn drops
-/// packets that arrive 128 packets late, so a higher threshold would not help.
+/// trip. With QUIC's default of 3, reordering on bonded links would be mistaken for congestion. A
+/// higher threshold would not help, because quinn drops any packet that arrives 128 packets late.
 const REORDERING_PACKETS: u32 = 128;
 /// How long a path stays at the minimum MTU after a burst of losses that looked like a black hole.
 const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(1);
@@ -89,27 +89,28 @@ pub struct TransportOptions {
     /// How long a connection may go without receiving anything before it is considered lost, in
     /// milliseconds.
     pub idle_timeout_ms: u32,
-    /// The idle timeout for connections dialed with [`hadal_env::Expect::may_pause`], if it is
-    /// longer than `idle_timeout_ms`. A listener offers it to every peer. QUIC uses the shorter of
-    /// the two sides' timeouts, so the dialer decides.
+    /// The idle timeout for connections dialed with [`hadal_env::Expect::may_pause`]. It applies
+    /// only if it is longer than `idle_timeout_ms`. A listener offers this timeout to every peer.
+    /// QUIC uses the shorter of the two sides' timeouts, so the dialer decides.
     pub pause_timeout_ms: u32,
     /// The keepalive interval for idle connections, in milliseconds. Zero disables keepalives.
     pub keep_alive_ms: u32,
     /// The handshake timeout, in milliseconds.
     pub handshake_timeout_ms: u32,
-    /// How many bytes a sender may be ahead of the reader on each stream.
+    /// The flow control window for each stream, which is how many bytes a sender may be ahead of
+    /// the reader.
     pub stream_window: u32,
-    /// How many bytes a user may be ahead of this side, across all streams on a connection. This
-    /// limit does not apply to nodes.
+    /// The flow control window for a user's connection, in bytes, shared by all of its streams.
+    /// This limit does not apply to nodes.
     pub user_window: u32,
     /// The maximum number of bytes sent but not yet acknowledged by the peer's transport, across
     /// all streams on a connection.
     pub send_window: u32,
     /// The maximum number of streams that a peer may have open on a connection.
     pub concurrent_streams: u32,
-    /// The stream limit for peers that are nodes, if it is higher than `concurrent_streams`. Each
-    /// stream can buffer part of a large request, so endpoints that only serve calls should keep
-    /// the limit for users low.
+    /// The stream limit for peers that are nodes. It applies only if it is higher than
+    /// `concurrent_streams`. Each stream can buffer part of a large request, so endpoints that only
+    /// serve calls should keep the limit for users low.
     pub node_streams: u32,
     /// The maximum number of connections that one user may have open to this endpoint. This limit
     /// does not apply to nodes.
@@ -119,8 +120,8 @@ pub struct TransportOptions {
     pub retry_above: usize,
     /// When this many incoming handshakes are in progress, new ones are refused.
     pub refuse_above: usize,
-    /// The maximum number of established connections waiting for [`hadal_env::Net::accept`]. Any
-    /// beyond that count as in-progress handshakes.
+    /// The maximum number of established connections waiting for [`hadal_env::Net::accept`].
+    /// Connections beyond this limit count as in-progress handshakes.
     pub backlog: usize,
 }
 
@@ -215,8 +216,8 @@ impl TransportOptions {
         } else {
             1
         };
-        // Scale the initial window with the MTU. With quinn's default, a 12,000-byte datagram would
-        // never be sent.
+        // Scale the initial window with the MTU. With quinn's default window, a 12,000-byte
+        // datagram would never be sent.
         let mut cubic = CubicConfig::default();
         cubic.initial_window(window_datagrams * u64::from(initial));
         let mut transport = TransportConfig::default();

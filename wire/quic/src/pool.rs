@@ -12,8 +12,9 @@ use std::net::SocketAddr;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Callers that request a connection within this long of the start of a dial share its failure. For
-/// later callers, the node may have come back in the meantime, so they share the next dial instead.
+/// If a dial fails, callers that requested a connection within this long of its start receive the
+/// same error. Later callers wait for the next dial instead, because the node may have come back in
+/// the meantime.
 const SHARED_DIAL_WINDOW_MS: u64 = 500;
 
 type ConnOf<R> = <<R as Runtime>::Net as Net>::Conn;
@@ -47,7 +48,8 @@ impl FailedDial {
     /// Returns whether this failure also applies to a caller that requested a connection at time
     /// `requested_at`.
     fn covers(&self, requested_at: Tick, expect: &Expect) -> bool {
-        // A rejection may be specific to the name that the other caller expected.
+        // An unreachable address affects every caller, but a rejection may be specific to the name
+        // that the dialing caller expected.
         let applies = self.error.kind == NetErrorKind::Unreachable || self.expect == *expect;
         applies
             && requested_at < self.ended
@@ -162,11 +164,11 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
 
     /// Opens a block write stream to the DataNode at `address`.
     ///
-    /// If a connection has been silent for a while, the process at the other end may have been
-    /// killed, in which case the node's new process will reset the connection. The node must not be
-    /// blamed for that. On such a connection, this method therefore waits for the first ack before
-    /// any frames are sent, and reconnects if the connection fails in the meantime. The caller is
-    /// responsible for applying a timeout.
+    /// If a connection has been silent for a while, the node may have been killed and restarted.
+    /// Its new process will then reset the connection, which must not count as a node failure. On
+    /// such a connection, this method therefore waits for the first ack before any frames are sent,
+    /// and reconnects if the connection fails in the meantime. The caller is responsible for
+    /// applying a timeout.
     ///
     /// # Errors
     /// Fails if the dial, the connection or the stream fails.

@@ -47,8 +47,8 @@ impl<R: RecvStream> Reader<R> {
             if self.ended {
                 return Ok(false);
             }
-            // Read only as many pieces as are certainly needed. Each piece read gives the sender
-            // credit to send more, so reading ahead would let a peer grow this buffer.
+            // Read only the pieces that are sure to be needed. Every read gives the sender credit
+            // to send more, so reading ahead would let a peer grow this buffer.
             let needed = ((length - self.buffered) / SMALL_PIECE).min(PIECES_AT_ONCE);
             if self.small && needed > 1 {
                 let mut pieces = [const { Bytes::new() }; PIECES_AT_ONCE];
@@ -206,7 +206,7 @@ mod tests {
         async fn read_pieces(&mut self, pieces: &mut [Bytes]) -> Result<Option<usize>, NetError> {
             let read = self.0.len().min(pieces.len());
             for piece in &mut pieces[..read] {
-                *piece = self.0.pop().expect("counted");
+                *piece = self.0.pop().expect("the piece count was checked above");
             }
             Ok((read > 0).then_some(read))
         }
@@ -215,7 +215,8 @@ mod tests {
     }
 
     fn run<T>(future: impl Future<Output = T>) -> T {
-        futures_util::FutureExt::now_or_never(future).expect("pieces are ready")
+        futures_util::FutureExt::now_or_never(future)
+            .expect("the future should complete immediately")
     }
 
     #[test]

@@ -29,7 +29,7 @@ impl Refusals {
                     tracing::warn!(%peer, "rejected request: {fault}{left_out}");
                 }
             }
-            // This is only informational, because legitimate readers' block tokens expire too.
+            // Log this at the info level, because block tokens also expire for legitimate readers.
             FaultClass::InvalidToken => {
                 if let Some(left_out) = self.admit() {
                     tracing::info!(%peer, "rejected request: {fault}{left_out}");

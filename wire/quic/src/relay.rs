@@ -21,9 +21,9 @@ type Request<P> = (<P as Protocol>::Request, Responder<P>);
 
 /// The requests on a call stream, regardless of which thread reads them.
 pub enum Requests<P: Protocol, C: Conn> {
-    /// Read by the thread that consumes them.
+    /// The requests are read by the thread that consumes them.
     Here(CallRequests<P, C>),
-    /// Read and decoded by another thread.
+    /// The requests are read and decoded by another thread.
     Relayed(Relayed<Request<P>>),
 }
 

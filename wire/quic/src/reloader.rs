@@ -103,7 +103,7 @@ mod tests {
         reminder.forget();
         assert!(reminder.is_due(11));
         let yesterday = Instant::now().checked_sub(REMINDER);
-        // This instant may not exist on a machine that booted less than a day ago.
+        // The subtraction can fail on a machine that booted less than a day ago.
         if let Some(yesterday) = yesterday {
             reminder.0 = Some((11, yesterday));
             assert!(reminder.is_due(11));

@@ -11,8 +11,8 @@ use std::path::Path;
 
 const DAY_S: i64 = 24 * 3600;
 
-/// Lists the nodes and users that have a certificate in `dir`, each with its file name minus
-/// `.pem`. Other files are skipped.
+/// Lists the nodes and users that have a certificate in `dir`. Each entry includes the file name
+/// without `.pem`. Other files are skipped.
 ///
 /// # Errors
 /// Returns [`PkiError::File`] if the directory cannot be read.

@@ -19,8 +19,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The minimum interval between resets sent by an endpoint. A restarted NameNode has thousands of
-/// peers to notify. Each reset is a single datagram that is smaller than the one that triggered it.
+/// The minimum interval between resets sent by an endpoint. It is short because a restarted
+/// NameNode has thousands of peers to notify. Each reset is a single datagram that is smaller than
+/// the one that triggered it.
 const RESET_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The secret shared by successive processes of the same node.
@@ -63,14 +64,17 @@ pub(crate) fn endpoint_config(
     local: SocketAddr,
     lane: Lane,
 ) -> EndpointConfig {
-    // A deterministic key lets an endpoint recognize its predecessor's connection IDs. It need not
-    // be secret, since forging an ID only earns a reset.
+    // A deterministic key lets an endpoint recognize the connection IDs issued by the previous
+    // process. The key need not be secret, since a forged ID only triggers a reset.
     let node = format!(
         "hadal connection ids of {} at {local}",
         identity.principal()
     );
     let ids = digest::digest(&digest::SHA256, node.as_bytes());
-    let (first, _) = ids.as_ref().split_first_chunk().expect("32 bytes");
+    let (first, _) = ids
+        .as_ref()
+        .split_first_chunk()
+        .expect("a SHA-256 digest is 32 bytes long");
     let key = u64::from_le_bytes(*first);
     let mut config = EndpointConfig::new(Arc::new(Tokens {
         identity: identity.clone(),
@@ -106,7 +110,8 @@ mod tests {
     #[test]
     fn tokens_depend_on_key_and_address() {
         let of = |key: &[u8], local: &str| {
-            let tokens = ResetKey::new(key).tokens(local.parse().expect("a valid address"));
+            let tokens =
+                ResetKey::new(key).tokens(local.parse().expect("the address should be valid"));
             hmac::sign(&tokens, b"an id").as_ref().to_vec()
         };
         let one = of(b"one", "10.0.0.1:8020");

@@ -70,9 +70,12 @@ fn ring_suites() -> [SupportedCipherSuite; 2] {
     ]
 }
 
-/// Many CPUs can encrypt several blocks per instruction (VAES). `ring` always uses VAES, but
-/// aws-lc-rs does so only with AVX-512, so `ring` is twice as fast without AVX-512. If neither uses
-/// VAES, `ring` is slightly faster. See `bench/SCALE.md` for measurements.
+/// Returns whether `ring` encrypts faster than aws-lc-rs on this CPU.
+///
+/// Many CPUs can encrypt several blocks per instruction (VAES). `ring` uses VAES whenever it is
+/// available, but aws-lc-rs also requires AVX-512. On a CPU with VAES but no AVX-512, `ring` is
+/// therefore twice as fast. If neither library uses VAES, `ring` is slightly faster. See
+/// `bench/SCALE.md` for measurements.
 fn is_ring_faster() -> bool {
     #[cfg(target_arch = "x86_64")]
     {
@@ -85,8 +88,8 @@ fn is_ring_faster() -> bool {
     }
 }
 
-/// Builds the server configuration, which requires client certificates. It issues no session
-/// tickets, because a resumed session would not notice that a certificate had expired since.
+/// Builds the server configuration, which requires client certificates. The server issues no
+/// session tickets, because resuming a session would skip the check for an expired certificate.
 pub(crate) fn server(
     credentials: &Credentials,
     formats: FormatRange,
@@ -97,8 +100,8 @@ pub(crate) fn server(
         .with_client_cert_verifier(Arc::clone(&credentials.verifier))
         .with_cert_resolver(Arc::new(certified));
     config.alpn_protocols = alpn(formats);
-    // An attacker can replay early data (0-RTT). quinn's own constructors enable it by setting this
-    // to u32::MAX.
+    // Disable early data (0-RTT), because an attacker can replay it. quinn's own constructors
+    // enable it by setting this field to u32::MAX.
     config.max_early_data_size = 0;
     config.send_tls13_tickets = 0;
     Ok(config)
@@ -169,9 +172,9 @@ mod alert {
     pub(super) const NO_APPLICATION_PROTOCOL: u8 = 120;
 }
 
-/// Describes a TLS failure and its remedy. `alert` is the TLS alert. `said` is the message from the
-/// TLS library that raised it, which QUIC transmits if that happened on the peer. `ours` is set if
-/// the peer rejected this side.
+/// Describes a TLS failure and its remedy. `alert` is the TLS alert number. `said` is the error
+/// message from the TLS library. If the alert was raised on the peer, QUIC transmits that message
+/// to this side. `ours` is set if the peer rejected this side.
 pub(crate) fn explain(alert: u8, said: &str, ours: bool) -> (NetErrorKind, String) {
     let (whose, where_) = if ours {
         ("our certificate", "on this node")

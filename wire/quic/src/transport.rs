@@ -38,8 +38,8 @@ pub use crate::options::{
 
 /// The byte that the listener sends once it has accepted a peer.
 pub const GREETING: u8 = 1;
-/// How many round trips the second dial on a long path may take before the first connection is used
-/// instead.
+/// The timeout for redialing on a long path, in round trips. If the redial takes longer, the first
+/// connection is used instead.
 const REDIAL_ROUND_TRIPS: u32 = 10;
 /// The largest datagram payload accepted, which is the maximum for UDP.
 const MAX_PAYLOAD: u16 = 65527;
@@ -117,7 +117,7 @@ struct Inner {
     endpoint: Endpoint,
     local_addr: SocketAddr,
     shared: Arc<PortState>,
-    /// Empty and closed if the endpoint does not listen.
+    /// The queue of accepted connections. It is empty and closed if the endpoint does not listen.
     accepted: async_channel::Receiver<QuicConn>,
 }
 
@@ -150,7 +150,7 @@ pub(crate) struct PortState {
     pub(crate) half_open: AtomicUsize,
     /// The connection count for each user. Nodes are not counted.
     pub(crate) user_connections: ConnectionCounts<Principal>,
-    /// Rate-limits log lines about requests rejected from connected peers.
+    /// Rate-limits the log lines about rejected requests from connected peers.
     pub(crate) refusal_limit: Arc<LogLimit>,
     /// Rate-limits log lines about handshakes. This is a separate limit so that unauthenticated
     /// hosts cannot crowd the other lines out of the log.
@@ -277,7 +277,7 @@ impl QuicNet {
     ) -> Result<Vec<LaneSocket>, TransportError> {
         let shared = PortState::new(runtime, identity, options)?;
         let count = u8::try_from(sockets.len()).ok().and_then(NonZeroU8::new);
-        let count = count.expect("1 to 255 sockets");
+        let count = count.expect("a port must have between 1 and 255 sockets");
         let lanes = sockets
             .into_iter()
             .zip(0..=u8::MAX)
@@ -373,8 +373,9 @@ impl Net for QuicNet {
         let (path, deadline) = (PathKind::to(addr, false), shared.handshake_deadline());
         match attempt(path, deadline).await {
             Some(Ok(mut conn)) => {
-                // quinn fixes the stream window during the handshake, before the round-trip time is
-                // known, so a long path needs a second dial.
+                // quinn sets the stream window permanently during the handshake, before the
+                // round-trip time is known. A long path therefore needs a second dial to get a
+                // larger window.
                 let round_trip = conn.shortest_round_trip();
                 let deadline = deadline.min(shared.runtime.now() + REDIAL_ROUND_TRIPS * round_trip);
                 if path == PathKind::Local

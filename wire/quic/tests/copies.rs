@@ -20,8 +20,8 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const FRAME_BYTES: usize = 1 << 20;
 const FRAMES: usize = 8;
 
-/// Returns the bytes allocated by `work` as a multiple of the payload size. Rounding down hides the
-/// bookkeeping overhead.
+/// Returns the number of bytes allocated by `work`, divided by the payload size. The result is
+/// rounded down to ignore bookkeeping overhead.
 async fn copies_in(work: impl Future<Output = ()>) -> usize {
     let region = Region::new(ALLOCATOR);
     work.await;

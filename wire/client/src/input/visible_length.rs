@@ -11,12 +11,12 @@ use hadal_types::Role;
 const VISIBLE_LENGTH_MAX_MS: u64 = 3_000;
 
 impl<R: Runtime> DfsInputStream<R> {
-    /// Determines how much of an open last block is readable, using the same number of retry rounds
-    /// as a read.
+    /// Determines how much of an open last block is readable. Retries as many times as a read
+    /// would.
     ///
     /// # Errors
-    /// Returns [`ClientError::LengthUnknown`] if no DataNode reports a length, so that the file
-    /// never appears shorter than what was flushed.
+    /// Returns [`ClientError::LengthUnknown`] if no DataNode reports a length, because the file
+    /// could otherwise appear shorter than what was flushed.
     pub(super) async fn find_visible_length(&mut self) -> Result<(), ClientError> {
         loop {
             let Some(last) = self
@@ -54,8 +54,8 @@ impl<R: Runtime> DfsInputStream<R> {
     }
 
     /// Queries the replicas of an open block for its visible length, and returns the first length
-    /// reported. Unlike in HDFS, a block without replicas is treated as empty only if every node in
-    /// its pipeline confirms this.
+    /// reported. Unlike in HDFS, the block is treated as empty only if every node in its pipeline
+    /// confirms that it has no replica.
     async fn visible_length(&self, block: &LocatedBlock) -> Result<u64, String> {
         let shared = &self.dfs.shared;
         let mut reason = "the block has no known locations".to_owned();

@@ -12,7 +12,7 @@ use hadal_proto::frame::{Ack, FLAG_HSYNC, FrameKind};
 use hadal_quic::{AckReceiver, AppendSender, OpenedPipeline};
 use std::pin::pin;
 
-/// How long to wait for an error that a node may have sent before it stopped accepting frames.
+/// How long to wait for an error message from a node after it stops accepting frames.
 const REASON_WAIT_MS: u64 = 500;
 
 type NetConn<R> = <<R as Runtime>::Net as Net>::Conn;
@@ -283,8 +283,8 @@ impl<C: Conn> Acks<C> {
         taken.map_err(|error| Failure::unknown(error.to_string()))
     }
 
-    /// Waits briefly for an error that identifies the faulty node, which a node may have sent
-    /// before it stopped accepting frames. Falls back to `failure`.
+    /// Waits briefly for an error that identifies the faulty node. A node may have sent such an
+    /// error just before it stopped accepting frames. Returns `failure` if none arrives.
     async fn reason_before_end<R: Runtime>(
         &mut self,
         runtime: &R,

@@ -75,7 +75,7 @@ impl<R: Runtime> Pipeline<R> {
 
     /// Checks whether a node now serves the block at a different address, as happens after a
     /// restart with a different shard count. Returns the next recovery step if so, and `None`
-    /// otherwise. The old address may not respond at all, so only the NameNode can tell.
+    /// otherwise. This requires a NameNode call, because the old address may not respond at all.
     async fn handle_moved(&mut self, failure: &Failure) -> Result<Option<Recovery>, ClientError> {
         if !self.locate_nodes().await? {
             if failure.kind != FailureKind::WrongShard {
@@ -127,8 +127,9 @@ impl<R: Runtime> Pipeline<R> {
         Some(next)
     }
 
-    /// Handles a failure to set the pipeline up again. Such failures are expected while waiting for
-    /// a restarting node, so in that case this retries after a delay until the deadline passes.
+    /// Handles a failed attempt to rebuild the pipeline. Such failures are expected while a node is
+    /// restarting, so in that case the attempt is retried after a delay, until the restart deadline
+    /// passes.
     async fn handle_recovery_failure(
         &mut self,
         failure: &Failure,

@@ -147,7 +147,7 @@ impl Connection {
         Self { shared, runtime }
     }
 
-    /// Reads from the state machine.
+    /// Calls `read` with a reference to the connection's state machine.
     pub(crate) fn inspect<T>(&self, read: impl FnOnce(&proto::Connection) -> T) -> T {
         read(&self.shared.lock().proto)
     }
@@ -252,7 +252,8 @@ impl Connection {
         let state = &mut *self.shared.lock();
         state.writers.remove(&id);
         let mut stream = state.proto.send_stream(id);
-        // Only a reset frees a stream that the receiver has stopped.
+        // If the receiver has stopped the stream, finishing it is not enough. It has to be reset to
+        // be freed.
         if let Err(FinishError::Stopped(code)) = stream.finish() {
             stream.reset(code).ok();
         }

@@ -6,7 +6,8 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::task::Waker;
 
-/// Holds each connection at most once, because a connection tracks whether it is already queued.
+/// The connections that are waiting for the endpoint task. Each appears at most once, because a
+/// connection tracks whether it is already queued.
 #[derive(Default)]
 pub(super) struct RunQueue(Mutex<Inner>);
 
@@ -46,7 +47,8 @@ impl RunQueue {
         lock(&self.0).connections.is_empty()
     }
 
-    /// Called when the task starts a turn, so that its own pushes do not wake it.
+    /// Marks the start of a turn. This clears the task's waker, so that the task does not wake
+    /// itself when it queues a connection.
     pub(super) fn begin_turn(&self) {
         let mut inner = lock(&self.0);
         inner.task = None;

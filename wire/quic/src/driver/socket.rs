@@ -12,8 +12,8 @@ use std::task::{Context, Poll, ready};
 /// The maximum payload of one UDP send over IPv4, across all its segments. The kernel rejects
 /// anything larger with `EMSGSIZE`, which path MTU discovery would mistake for a black hole.
 const MAX_SEND_BYTES: usize = 65507;
-/// Large enough for the largest datagram, and therefore for the largest batch that the kernel
-/// coalesces.
+/// The size of a receive buffer slot. It fits the largest datagram, and therefore also the largest
+/// batch that the kernel coalesces.
 const SLOT_BYTES: usize = 64 << 10;
 /// The number of datagrams or coalesced batches per receive call.
 const SLOTS: usize = 4;
@@ -42,7 +42,7 @@ pub(super) struct Sender {
     socket: Arc<dyn AsyncUdpSocket>,
     poller: Pin<Box<dyn UdpPoller>>,
     buffer: Vec<u8>,
-    /// Describes the batch in `buffer` until the socket has accepted it.
+    /// Describes the batch in `buffer`. `None` once the socket has accepted the batch.
     unsent: Option<Transmit>,
 }
 
@@ -116,7 +116,7 @@ impl Receiver {
         let mut slots: [_; SLOTS] =
             std::array::from_fn(|_| slots.next().expect("there is one buffer per slot"));
         let filled = match ready!(self.socket.poll_recv(cx, &mut slots, &mut metas)) {
-            // Some systems report ICMP errors this way, and anyone can forge those.
+            // Ignore this error. Some systems use it to report ICMP errors, which anyone can forge.
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => 0,
             outcome => outcome?,
         };

@@ -21,8 +21,9 @@ const BATCHES_PER_CONNECTION: usize = 4;
 /// The total number of batches that may be sent before yielding to the thread's other tasks.
 const BATCHES_PER_TURN: usize = 16;
 
-/// Limits on the receive calls and bytes received per turn. A turn sends one acknowledgment for
-/// everything it received, which saves as much as QUIC's ACK frequency extension would.
+/// The maximum number of receive calls, and of bytes received, per turn. Everything received in one
+/// turn is covered by a single acknowledgment. This reduces ACK traffic as much as QUIC's ACK
+/// frequency extension would.
 const RECEIVES_PER_TURN: usize = 32;
 const RECEIVE_BYTES_PER_TURN: usize = 512 << 10;
 
@@ -57,8 +58,8 @@ impl Task {
         let endpoint = Arc::clone(&self.endpoint);
         let table = &mut *lock(&endpoint.table);
         endpoint.run_queue.begin_turn();
-        // Send first and receive second. Other tasks then run before the next send, so
-        // acknowledgments can piggyback on their responses.
+        // Send before receiving. Other tasks then get to run between this receive and the next
+        // send, so acknowledgments can piggyback on their responses.
         let can_send = self.send(cx, table)?.is_ready();
         let has_more = self.receive(cx, table)?.is_ready();
         self.fire_timers(table);
@@ -110,8 +111,9 @@ impl Task {
                 Some(DatagramEvent::ConnectionEvent(handle, event)) => {
                     let connection = &table.connections[&handle];
                     let state = &mut *connection.lock();
-                    // A malformed packet could revive a drained connection after it has told the
-                    // endpoint to forget it. Its timer would then outlive its table entry.
+                    // Do not pass events to a drained connection. A malformed packet could revive
+                    // it after it has told the endpoint to forget it, and its timer would then
+                    // outlive its table entry.
                     if !state.proto.is_drained() {
                         state.proto.handle_event(event);
                     }
@@ -217,8 +219,8 @@ impl Task {
             .proto
             .poll_timeout()
             .filter(|_| !state.proto.is_drained());
-        // Nearly every packet pushes the deadline back. Firing early is cheaper than updating the
-        // timer each time.
+        // Keep an existing timer that is earlier than necessary. Nearly every packet postpones the
+        // deadline, and firing early is cheaper than updating the timer each time.
         if let (Some(set), Some(wanted)) = (state.timer, wanted)
             && set <= wanted
         {
@@ -236,7 +238,8 @@ impl Task {
             return Poll::Pending;
         };
         let runtime = &self.endpoint.runtime;
-        // The runtime's timers round up to whole milliseconds, which would slow down pacing.
+        // Check the clock directly first. The runtime's timers round up to whole milliseconds,
+        // which would slow down pacing.
         if first <= runtime.now() {
             return Poll::Ready(());
         }

@@ -125,8 +125,8 @@ async fn oversized_request_is_rejected_locally() {
     futures_util::join!(calling, serve);
 }
 
-/// The client enforces the protocol's request limit, and the server enforces it against clients
-/// that do not. Responses may be larger.
+/// The client enforces the protocol's request size limit. The server enforces it too, in case a
+/// client does not. Responses may be larger.
 #[tokio::test]
 async fn request_cap_is_enforced_per_protocol() {
     struct Small;
@@ -162,7 +162,7 @@ async fn request_cap_is_enforced_per_protocol() {
         assert!(requests.next().await.is_none());
     };
     let (answer, ()) = futures_util::join!(careless.call(&larger), serve);
-    answer.expect_err("the stream was reset");
+    answer.expect_err("the server should reset the stream");
 }
 
 #[tokio::test]
@@ -271,7 +271,7 @@ async fn client_enforces_in_flight_limit() {
         let (request, responder) = held.remove(0);
         responder.answer(Ok(request));
         held.push(requests.next().await.unwrap());
-        // First come, first served.
+        // Waiting calls are admitted in arrival order.
         assert_eq!(held.last().unwrap().0, number(next));
         assert_eq!(client.in_flight(), 4);
     }

@@ -91,7 +91,7 @@ proptest! {
     }
 
     /// Frames arrive intact no matter how the transport splits the bytes. A flipped bit in a header
-    /// or its `aux` is an error.
+    /// or its `aux` causes an error.
     #[test]
     fn frames_survive_any_split_and_detect_bit_flips(
         payloads in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 1..6),

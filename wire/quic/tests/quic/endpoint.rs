@@ -51,7 +51,7 @@ async fn both_sides_agree_on_a_version() {
             outcome = dialing.connect(addr, &expect) => outcome,
             _ = listening.accept() => panic!("accepted a connection without a common version"),
         };
-        let error = outcome.expect_err("no common version");
+        let error = outcome.expect_err("connecting should fail without a common version");
         assert_eq!(error.kind, NetErrorKind::Incompatible);
         let remedy = format!("upgrade {older}");
         assert!(error.detail.ends_with(&remedy), "{error}");
@@ -100,7 +100,7 @@ async fn connections_per_user_are_limited() {
         outcome = ann.connect(addr, &expect) => outcome,
         _ = listening.accept() => panic!("accepted a connection over the limit"),
     };
-    let error = refused.expect_err("refused");
+    let error = refused.expect_err("the connection over the limit should be refused");
     assert_eq!(error.kind, NetErrorKind::Closed);
     assert!(error.detail.contains("cluster.user_connections"), "{error}");
     drop(open.remove(0));
@@ -213,8 +213,8 @@ async fn slow_handshake_does_not_block_others() {
     assert_eq!(peers.len(), 16);
 }
 
-/// Replaying a recorded first flight has no effect. Above the threshold, peers must validate their
-/// address, and legitimate peers can still connect.
+/// Replaying a recorded first handshake datagram has no effect. Once `retry_above` handshakes are
+/// in progress, peers must validate their address, so legitimate peers can still connect.
 #[tokio::test]
 async fn replayed_first_flights_are_harmless() {
     let cluster = Cluster::new();
@@ -226,7 +226,7 @@ async fn replayed_first_flights_are_harmless() {
     };
     let listening = endpoint_with(&cluster.identity(Role::Namenode, "nn1"), true, &options);
     // Replays from the same address count as one handshake. Replays from different addresses count
-    // separately, up to the threshold.
+    // separately, up to `retry_above`.
     for round in 0..20 {
         let replayer = socket();
         for _ in 0..50 {
@@ -456,7 +456,7 @@ async fn restarted_process_resets_its_old_connections() {
         is_ready.recv().unwrap();
         (killed, thread)
     };
-    // Keep the socket open so that no other process can take the port in between.
+    // Keep the socket open so that no unrelated process can take the port between restarts.
     let again = || port.try_clone().unwrap();
     let (kill, thread) = process(again(), identity.clone(), options.clone());
     let conn = connects_to(&dialing, address).await;

@@ -7,7 +7,7 @@ use hadal_quic::{QuicConn, TransportOptions};
 use hadal_types::Role;
 use std::time::Duration;
 
-/// A timeout that only a deadlock can reach.
+/// A timeout that is long enough to expire only if there is a deadlock.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Fills many streams that are never read, then sends the first byte on a stream that was opened
@@ -41,6 +41,8 @@ async fn unread_streams_from_a_node_do_not_block_others() {
         (&user.listener, &user.dialer),
     ] {
         let overtaken = tokio::time::timeout(DEADLOCK_TIMEOUT, overtake_full_streams(from, to));
-        overtaken.await.expect("no deadlock");
+        overtaken
+            .await
+            .expect("unread streams should not cause a deadlock");
     }
 }

@@ -66,11 +66,11 @@ async fn ca_rotates_while_endpoints_run() {
         for identity in [&nn1, &alice] {
             assert!(
                 identity.refresh(SystemTime::now()).unwrap(),
-                "{identity:?} has changed"
+                "the first refresh of {identity:?} should detect a change"
             );
             assert!(
                 !identity.refresh(SystemTime::now()).unwrap(),
-                "{identity:?} is up to date"
+                "the second refresh of {identity:?} should detect no change"
             );
         }
     };
@@ -130,8 +130,8 @@ async fn revoked_certificate_is_rejected_until_renewed() {
     }
 }
 
-/// A peer that has renewed its certificate stays connected with the old one until it expires, and
-/// then reconnects.
+/// After a peer renews its certificate, its existing connection stays open until the old
+/// certificate expires. The peer then reconnects.
 #[tokio::test]
 async fn connection_closes_when_peer_certificate_expires() {
     let cluster = Cluster::new();

@@ -124,7 +124,7 @@ async fn rejections_do_not_flood_the_log() {
             _ = accept(&pair.listener) => panic!("the stream must be rejected"),
         }
     }
-    // The limit may have refilled by a line or two since the last rejection. Without the
-    // rejections, 19 lines would be available.
+    // The rate limiter should be nearly exhausted, although it may have regained a line or two
+    // since the last rejection. If the rejections had bypassed it, it would still allow 19 lines.
     assert!((0..5).any(|_| limit.admit(uptime()).is_none()));
 }
