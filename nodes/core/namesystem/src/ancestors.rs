@@ -1,8 +1,8 @@
 //! Traverses the path from an inode up to the root.
 //!
-//! A rename does not inspect the subtree that it moves, so the tree can grow deeper than any valid
-//! path, up to one level per inode. Code that serves calls therefore climbs at most
-//! [`PATH_DEPTH_MAX`] directories.
+//! A rename does not inspect the subtree that it moves, so renames can make the tree deeper than
+//! any valid path. In the worst case, the depth equals the number of inodes. Code that serves calls
+//! therefore climbs at most [`PATH_DEPTH_MAX`] directories.
 
 use crate::tree::Tree;
 use alloc::string::String;
@@ -11,8 +11,8 @@ use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
 use hadal_proto::inode_path;
 use hadal_types::InodeId;
 
-/// The number of upward steps that count as visiting one inode. Steps are cheap because many inodes
-/// share the same ancestors, which stay in the CPU cache.
+/// The number of upward steps that cost as much as visiting one inode. Steps are cheap because many
+/// inodes share the same ancestors, which stay in the CPU cache.
 const STEPS_PER_VISIT: usize = 16;
 
 /// An inode's position relative to a directory.
@@ -21,8 +21,8 @@ pub(crate) enum Whereabouts {
     /// The inode is the directory itself or one of its descendants.
     Within,
     Outside,
-    /// The inode has more ancestors than a path can name, and the directory is not among the
-    /// nearest ones.
+    /// The inode is deeper than the maximum path depth, and the directory was not found among the
+    /// ancestors that were checked.
     TooDeep,
 }
 
@@ -63,8 +63,8 @@ impl Tree {
     }
 
     /// Returns whether an inode is known to have been deleted and is only waiting to be reclaimed.
-    /// An inode that is too deep to check is treated as present until it is reclaimed. No path
-    /// leads to such an inode, so only the writer of an open file could notice.
+    /// An inode that is too deep to check is treated as present until it is reclaimed. No valid
+    /// path leads to such an inode, so only a client that is still writing to it could notice.
     pub(crate) fn is_detached(&self, id: InodeId) -> bool {
         !self.detached().is_empty() && self.whereabouts(id, InodeId::ROOT) == Whereabouts::Outside
     }

@@ -74,7 +74,8 @@ impl State {
         txid
     }
 
-    /// Applies edits that record journal epochs, or newer metadata that was lost or discarded.
+    /// Applies edits that record a journal epoch, the detection of stale metadata, or the decision
+    /// to discard newer metadata.
     fn apply_to_history(&mut self, op: &EditOp, time_ms: u64) {
         match op {
             EditOp::StartSegment { epoch } => {

@@ -1,8 +1,8 @@
 //! The commit barrier, which holds back each response until every edit that the call could have
 //! observed is committed.
 //!
-//! With multiple shards, client responses pass through immediately and wait in the driver instead
-//! (`nodes/daemons/namenode/src/calls/outbox.rs`).
+//! When the NameNode runs multiple shards, client responses pass through the barrier immediately
+//! and are held by the driver instead (`nodes/daemons/namenode/src/calls/outbox.rs`).
 
 use crate::output::{Answer, Output};
 use alloc::collections::VecDeque;
@@ -16,18 +16,19 @@ use hadal_types::{FormatVersion, TxId};
 #[derive(Default)]
 pub(crate) struct Barrier {
     committed: TxId,
-    /// Segment rolls, and the batches that they closed early. These are emitted before the open
-    /// batch.
+    /// Pending segment rolls, each preceded by any batch that the roll closed early. These are
+    /// emitted before the open batch.
     journal: VecDeque<Output>,
     /// The open batch's first txid. `buffer` holds its encoded edits, and `ends` holds each edit's
     /// end offset.
     first: TxId,
     buffer: Vec<u8>,
     ends: Vec<usize>,
-    /// Waiting responses, each stored with the last edit that it could have observed and its
-    /// ticket. The txids never decrease.
+    /// Responses that are waiting for a commit. Each entry holds the last txid that the call could
+    /// have observed, the call's ticket, and the response. The txids never decrease.
     awaiting_commit: VecDeque<(TxId, u64, Answer)>,
-    /// Whether the driver holds back client responses, so that they do not wait here.
+    /// Whether the driver holds client responses until their edits commit. If so, they are not
+    /// queued here.
     pub(crate) driver_holds: bool,
     /// The number of responses that the driver is holding for each edit that is not yet known to be
     /// committed.

@@ -7,8 +7,8 @@ use hadal_types::CallId;
 /// stalls every caller.
 const ASCENDING_MAX: usize = 1 << 16;
 
-/// Maps each call to the number of its newest entry. Entries are added and removed in numerical
-/// order.
+/// Maps each call to the sequence number of its newest retry cache entry. Entries are added and
+/// removed in sequence order.
 #[derive(Default)]
 pub(crate) struct CallIndex {
     /// Calls that arrived in ID order, as nearly all do. These can be added and removed without a

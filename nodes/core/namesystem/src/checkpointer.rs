@@ -6,8 +6,8 @@
 //! * Every timer starts when the work completes, so a checkpoint that takes longer than the period
 //!   is not immediately followed by another.
 //! * Saving and uploading are independent. A failed upload is retried with the same image after a
-//!   per-target backoff. It never triggers a new image, and a NameNode that is down does not affect
-//!   the others.
+//!   per-target backoff, and never causes a new image to be saved. A NameNode that is down does not
+//!   affect uploads to the others.
 //! * A rejected upload is not a failure: a NameNode that has an equally recent image does not need
 //!   this one.
 //!
@@ -298,8 +298,9 @@ impl Checkpointer {
             if left.is_empty() {
                 self.work = None;
                 // Do not wait a full check period if a checkpoint became necessary during the
-                // upload. Schedule nothing after leaving standby, though: the driver would cancel
-                // each upload immediately and be told to start it again, forever.
+                // upload. However, schedule nothing if this NameNode has left standby, because the
+                // driver would cancel each upload immediately and then be told to start it again,
+                // forever.
                 if self.next_check != Tick::NEVER {
                     self.next_check = self.next_check.min(now.after_ms(self.check_ms()));
                 }
@@ -342,7 +343,8 @@ impl Checkpointer {
         if txid <= self.image {
             return Err(Unwanted::HasOne(self.image));
         }
-        // As in HDFS, wait three quarters of the period unless the image has many new edits.
+        // As in HDFS, reject images until three quarters of the period has passed since the last
+        // one, unless this image has many new edits.
         let fresh_ms = self.config.period_ms / 4 * 3;
         if let Some(received) = self.received_at
             && now.ms_since(received) < fresh_ms

@@ -24,9 +24,9 @@ pub(crate) fn name_order(a: &[u8], b: &[u8]) -> Ordering {
     }
 }
 
-/// Packs an inode ID together with 16 bits of its name's hash. A lookup scans these entries and
-/// then reads a single inode. A binary search would read eight or more inodes, with several cache
-/// misses each.
+/// Packs an inode ID together with 16 bits of its name's hash. This lets a lookup scan the entries
+/// and then read a single inode. A binary search would read eight or more inodes, with several
+/// cache misses each.
 pub(crate) fn entry(id: u64, name: &[u8]) -> u64 {
     fingerprint(name) | id & ID_MASK
 }
@@ -41,8 +41,9 @@ fn fingerprint(name: &[u8]) -> u64 {
     hash_of(name) & !ID_MASK
 }
 
-/// Hashes a name, with the best mixing in the upper bits. Reads eight bytes at a time, finishing
-/// with the last eight bytes of a long name. The hash is never persisted, so it is safe to change.
+/// Hashes a name. The upper bits of the result are the best mixed. The name is read eight bytes at
+/// a time, and the final read covers its last eight bytes. The hash is never persisted, so the
+/// algorithm is safe to change.
 pub(crate) fn hash_of(name: &[u8]) -> u64 {
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
     // Multiplication only carries bits upward, so fold the upper half back down before the next
@@ -66,7 +67,7 @@ pub(crate) fn hash_of(name: &[u8]) -> u64 {
 
 /// Directory entries sorted by name. A small directory is a single vector, and a large one is a
 /// vector of shared chunks. An insertion therefore moves at most a few KiB regardless of directory
-/// size, and a view shares all unmodified chunks.
+/// size, and a snapshot shares all unmodified chunks with the live tree.
 #[derive(Clone)]
 pub(crate) enum Children {
     /// At most [`CHUNK_MAX`] entries.
@@ -142,7 +143,7 @@ impl Children {
 
     /// Returns the inode ID of the entry called `name`.
     pub(crate) fn get<'a>(&self, name: &[u8], name_of: impl Fn(u64) -> &'a [u8]) -> Option<u64> {
-        // Every CPU can compare several 32-bit integers in one instruction.
+        // Compare as 32-bit integers, because every CPU has SIMD instructions for that width.
         let upper = |entry: u64| (entry >> ID_BITS) as u32;
         let wanted = upper(fingerprint(name));
         let mut compared = 0;
@@ -401,8 +402,8 @@ mod tests {
         let look_up = |name: &[u8]| {
             name_reads.set(0);
             let found = children.get(name, name_of);
-            // Allow for the last name, the fingerprint matches, and a binary search within the
-            // chunk.
+            // The limit allows for reading the directory's last name, the names whose fingerprints
+            // match, and those visited by a binary search within the chunk.
             assert!(
                 name_reads.get() <= COLLISIONS_MAX + 11,
                 "{} name reads",

@@ -1,4 +1,5 @@
-//! [`CommittedView`] provides the committed namespace after newer edits have already been applied.
+//! [`CommittedView`] reconstructs the namespace as of the last committed edit, even though newer
+//! edits have already been applied.
 //!
 //! The tree includes every edit, committed or not. Without a JournalNode quorum, edits can stay
 //! uncommitted for a long time. A NameNode with no peer keeps serving reads during such an outage,
@@ -99,8 +100,8 @@ impl CommittedView {
 
     /// Counts an applied edit, and takes a new snapshot once enough edits have accumulated.
     pub(crate) fn edited(&mut self, state: &State, op: &EditOp) {
-        // A snapshot keeps everything these edits remove alive and later frees it all at once, so
-        // take the next snapshot sooner.
+        // A reclaim edit removes many inodes. The snapshot keeps them in memory and later frees
+        // them all at once, so take the next snapshot sooner.
         let is_large = matches!(op, EditOp::Reclaim { .. });
         self.edits += if is_large { INTERVAL / 32 } else { 1 };
         if self.next.is_none() && self.edits >= INTERVAL {

@@ -21,15 +21,16 @@ pub struct NamesystemConfig {
     /// The format version for a new namespace. An existing namespace records its own version.
     pub format_version: FormatVersion,
     /// Whether this is the only configured NameNode. If so, no other NameNode can become active, so
-    /// reads can continue without a JournalNode quorum. The cost is a copy-on-write snapshot of a
-    /// committed state.
+    /// reads can continue without a JournalNode quorum. To support this, the NameNode keeps a
+    /// copy-on-write snapshot of a committed state, which takes extra memory.
     pub alone: bool,
     /// Initial owner of the root directory (`cluster.superuser`).
     pub superuser: String,
     /// Initial group of the root directory (`dfs.permissions.superusergroup`).
     pub supergroup: String,
     /// Whether DataNodes restrict clients to writing blocks that a NameNode allocated to them.
-    /// Without this check, replica IDs cannot be trusted.
+    /// Without this check, a client could make up a block ID, so the IDs of reported replicas
+    /// cannot be trusted.
     pub block_tokens: bool,
     /// Whether permission checking is enabled (`dfs.permissions.enabled`).
     pub permissions_enabled: bool,
@@ -41,8 +42,8 @@ pub struct NamesystemConfig {
     pub protect_subdirectories: bool,
     /// Services that may impersonate other users (`hadoop.proxyuser.*`).
     pub proxy_users: Vec<ProxyUser>,
-    /// Opening a file updates its access time if the stored time is older than this many
-    /// milliseconds. 0 disables updates (`dfs.namenode.accesstime.precision`).
+    /// The access time precision in milliseconds (`dfs.namenode.accesstime.precision`). Opening a
+    /// file updates its access time only if the stored time is older than this. 0 disables updates.
     pub access_time_precision_ms: u64,
     /// Lease soft limit in milliseconds. Once it expires, another client may take over the file.
     pub lease_soft_limit_ms: u64,

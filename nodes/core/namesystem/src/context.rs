@@ -45,9 +45,9 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// Returns a context for a preparatory edit that precedes the call's main edit. A retry must
-    /// not find the preparatory edit in the retry cache, because the journal may end between the
-    /// two edits.
+    /// Returns a context for a preparatory edit that precedes the call's main edit. The preparatory
+    /// edit is not recorded in the retry cache. If it were, and the main edit was lost in a
+    /// failover, a retry would be treated as already done.
     pub(crate) fn without_call(self) -> Self {
         Self {
             holder: None,

@@ -86,7 +86,7 @@ impl View {
             counters,
             // The retry cache has its own digest.
             retry: _,
-            // These two describe the storage and the journal, not the namespace.
+            // These two fields describe the storage format and the journal, not the namespace.
             format: _,
             history: _,
         } = self;
@@ -136,10 +136,16 @@ mod tests {
         let mut seen = BTreeSet::new();
         for length in 0..64usize {
             let mut bytes = alloc::vec![0u8; length];
-            assert!(seen.insert(hash(&bytes)), "zeros of length {length}");
+            assert!(
+                seen.insert(hash(&bytes)),
+                "hash collision for {length} zero bytes"
+            );
             for bit in 0..length * 8 {
                 bytes[bit / 8] ^= 1 << (bit % 8);
-                assert!(seen.insert(hash(&bytes)), "bit {bit} of {length} bytes");
+                assert!(
+                    seen.insert(hash(&bytes)),
+                    "hash collision after flipping bit {bit} of {length} bytes"
+                );
                 bytes[bit / 8] ^= 1 << (bit % 8);
             }
         }

@@ -35,8 +35,8 @@ pub(crate) enum Effect {
 }
 
 /// Forwards the effects of edit `txid` to the block manager. The block manager holds back any
-/// resulting DataNode commands until the edit is committed. Otherwise, a replica deleted too early
-/// would be lost if a failover undid the delete.
+/// resulting DataNode commands until the edit is committed. If replicas were deleted sooner and a
+/// failover then undid the edit, the data would be lost.
 pub(crate) fn forward(
     effects: &mut alloc::vec::Vec<Effect>,
     txid: TxId,

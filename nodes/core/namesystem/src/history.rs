@@ -10,22 +10,24 @@ use hadal_proto::datanode::Newest;
 use hadal_proto::edit::EditOp;
 use hadal_types::{BlockId, Epoch, GenerationStamp, HaState, Tick, TxId};
 
-/// The gap between the highest known block ID or generation stamp and the next one allocated.
-/// DataNodes that are down may have seen higher values.
+/// The number of block IDs and generation stamps to skip after discarding newer metadata. The
+/// margin is needed because DataNodes that are down may have seen higher values than any that were
+/// reported.
 const MARGIN: u64 = 1 << 20;
-/// The equivalent gap for a rollback. An upgrade can stay open for weeks, and a rollback reads
-/// nothing written since the upgrade began, because that data may be the reason for rolling back.
+/// The number of IDs to skip after a rollback. This margin is larger because an upgrade can stay
+/// open for weeks, and the rollback cannot look up the highest IDs used. It reads nothing written
+/// since the upgrade began, because that data may be the reason for rolling back.
 const UPGRADE_MARGIN: u64 = 1 << 32;
 /// Maximum number of discarded histories to remember. Each one requires an operator decision, so
 /// they are rare.
 const DISCARDED_MAX: usize = 16;
 
-/// What the namespace knows about newer histories of itself. This state is journaled and stored in
-/// images.
+/// The namespace's record of newer metadata that has been detected or discarded. This state is
+/// journaled and stored in images.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct History {
-    /// The highest epoch that wrote to this namespace, was discarded, or was seen by DataNodes
-    /// without producing any newer state.
+    /// The highest known epoch. This covers epochs that wrote to this namespace, epochs that were
+    /// discarded, and epochs that DataNodes saw but that produced no newer state.
     pub(crate) epoch: Epoch,
     /// The newest IDs that DataNodes had seen when the metadata was found to be stale. Remains set
     /// until an operator intervenes.
@@ -37,11 +39,11 @@ pub(crate) struct History {
 impl History {
     /// Records that DataNodes have seen a newer state than this namespace. If only the epoch is
     /// newer, nothing was lost: older metadata was in use for a while, and then the current
-    /// metadata was put back. In that case, it is enough to claim the journal with a higher epoch.
+    /// metadata was restored. In that case, it is enough to claim the journal with a higher epoch.
     ///
-    /// A history that really is newer can be recognized by its txids. It advanced past the backup
-    /// by at least one edit per epoch, whereas a restored NameNode writes hardly any edits before
-    /// DataNodes contact it.
+    /// A history that really is newer has higher txids. It advanced past the backup by at least one
+    /// edit per epoch, whereas a restored NameNode writes hardly any edits before DataNodes contact
+    /// it.
     pub(crate) fn learn_of_newer(&mut self, newest: Newest, counters: &Counters) {
         let is_nothing_lost = newest.txid <= counters.txid
             && newest.block <= counters.block
@@ -108,9 +110,9 @@ impl Namesystem {
         self.state.history.stale_metadata.is_some()
     }
 
-    /// Returns whether DataNodes have seen an epoch at least as high as this NameNode's, from
-    /// metadata that an operator discarded. If so, they ignore this NameNode until it claims the
-    /// journal with a higher epoch.
+    /// Returns whether discarded metadata used an epoch at least as high as this NameNode's. If so,
+    /// DataNodes that saw that epoch ignore this NameNode until it claims the journal with a higher
+    /// one.
     #[must_use]
     pub fn needs_higher_epoch(&self) -> bool {
         let history = &self.state.history;
@@ -135,9 +137,11 @@ impl Namesystem {
             return;
         }
         let newest = self.blocks.newest();
-        // DataNodes learn txids from NameNodes on every heartbeat, whereas replica IDs can come
-        // from any client. However, a DataNode forgets the txids when it restarts. We can therefore
-        // rule out newer metadata only for replicas that appeared while this NameNode was watching.
+        // Without block tokens, any client can create a replica with a made-up ID. Txids are better
+        // evidence of newer metadata, because DataNodes learn them only from NameNodes, on every
+        // heartbeat. However, a DataNode forgets the txids when it restarts. A replica can
+        // therefore be dismissed as made up only if it appeared after its storage registered with
+        // this NameNode.
         let may_be_invented = !self.config.block_tokens
             && !self.blocks.datanodes_brought_newer()
             && newest.txid <= self.applied()
@@ -161,7 +165,8 @@ impl Namesystem {
     }
 
     /// Implements `dfsadmin -safemode forceExit`, which leaves safe mode regardless of what is
-    /// missing. An active NameNode with stale metadata continues with that metadata.
+    /// missing. If this NameNode is active and its metadata is stale, it keeps that metadata and
+    /// discards the newer history.
     pub(crate) fn force_exit(&mut self, now: Tick, wall_ms: u64) {
         if self.ha == HaState::Active && self.has_stale_metadata() {
             let newest = self.blocks.newest();

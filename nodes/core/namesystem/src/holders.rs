@@ -19,7 +19,7 @@ struct CachedHolder {
 }
 
 fn slot(own_id: ClientId) -> usize {
-    // Clients choose their IDs at random. A client that does not just gets more cache misses.
+    // Clients normally choose their IDs at random. Non-random IDs only cause more cache misses.
     own_id.0 as usize % SLOTS
 }
 

@@ -30,8 +30,8 @@ use thiserror::Error;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum number of entries per record, so that a huge directory can span several chunks.
 const ENTRIES_PER_RECORD: usize = 16_384;
-/// Maximum number of inodes and entries visited for one directory chunk. This bounds the work per
-/// chunk, even if the chunk ends up short.
+/// Maximum number of inodes and entries to visit while building one directory chunk. This bounds
+/// the work per chunk, even if that leaves the chunk below its target size.
 const CHUNK_VISITS: usize = 16_384;
 
 /// The sections of an image, in the order they are read.
@@ -68,8 +68,9 @@ pub enum Section {
     /// next record. Directories appear in ID order.
     Directories = 4,
     /// Open files. Each record holds the inode ID, the lease holder (16 bytes, little-endian), the
-    /// generation stamp that the holder kept (0 if none), and the number of pipeline members. Each
-    /// member is stored as its storage, encoded as in [`Self::Storages`], followed by its name.
+    /// generation stamp that the holder uses to identify a reopened block (0 if none), and the
+    /// number of pipeline members. Each member is stored as its storage, encoded as in
+    /// [`Self::Storages`], followed by its name.
     OpenFiles = 5,
     /// Retry cache entries, oldest first. Each record holds the client ID (16 bytes,
     /// little-endian), call ID, txid, timestamp, cache clock time and outcome.
@@ -174,8 +175,8 @@ pub enum ImageError {
 /// pages.
 const PIECE: u64 = 256 * PAGE_IDS;
 
-/// Serializes a view chunk by chunk, in section order. It can run on another thread while the
-/// namespace changes. The side sections come from [`LocationSource`].
+/// Serializes a view chunk by chunk, in section order. Serialization can run on another thread
+/// while the namespace changes. The side sections come from [`LocationSource`].
 ///
 /// Chunk boundaries depend only on the view, so the image is identical whether it is written on one
 /// core ([`Iterator`]) or on several ([`Self::next_piece`]).

@@ -25,8 +25,8 @@ const SLOTS: usize = PAGE_IDS as usize;
 struct Record {
     modified: U48,
     accessed: U48,
-    /// The block of a single-block file. For other inodes, the block ID field holds an index into
-    /// [`InodePage::overflow`], or 0.
+    /// The block of a single-block file. For other inodes, the block ID field is reused as an index
+    /// into [`InodePage::overflow`], or is 0 if the inode has no overflow content.
     content: PackedBlock,
     kind: Kind,
     /// Index into [`InodePage::common`].
@@ -328,8 +328,8 @@ impl InodePage {
     }
 
     /// Like [`Self::name`], but also prefetches the inode for a caller that is likely to read it
-    /// next. The parts of an inode are stored separately, and each is located through the previous
-    /// one. Touching them all now lets the CPU wait for memory once instead of three times.
+    /// next. The parts of an inode are stored separately, so reading them normally takes three
+    /// dependent cache misses. Touching them all now lets those misses overlap.
     pub(crate) fn name_with_prefetch(&self, slot: u32) -> Option<&[u8]> {
         let at = self.at(slot)?;
         // Guess the index: a page usually has either one set of shared attributes or one set per
@@ -504,8 +504,8 @@ impl InodePage {
         self.names.drain(at..at + usize::from(len));
     }
 
-    /// Releases unused capacity, since a full page never grows again. Copies the buffers, because
-    /// many allocators free nothing when a buffer shrinks in place.
+    /// Releases unused capacity once a page is not expected to grow again. This copies the buffers,
+    /// because many allocators free nothing when a buffer shrinks in place.
     fn shrink(&mut self) {
         if self.records.capacity() > self.records.len() {
             self.records = self.records.as_slice().into();

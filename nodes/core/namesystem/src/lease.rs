@@ -8,9 +8,9 @@ use hadal_types::{ClientId, GenerationStamp, InodeId, Tick};
 
 /// The lease holder for files that the NameNode is recovering (`HDFS_NameNode` in HDFS).
 pub const NAMENODE_HOLDER: ClientId = ClientId(u128::MAX);
-/// The lease holder for files whose last block is being truncated. It also represents the NameNode,
-/// but tells block recovery to truncate to the recorded length. The holder is stored in edits and
-/// images, so a truncate survives restarts and failovers.
+/// The lease holder for files whose last block is being truncated. Like [`NAMENODE_HOLDER`], it
+/// represents the NameNode, but it also tells block recovery to truncate to the recorded length.
+/// The holder is stored in edits and images, so a truncate survives restarts and failovers.
 pub const TRUNCATE_HOLDER: ClientId = ClientId(u128::MAX - 1);
 
 /// Returns whether `holder` is the NameNode itself rather than a client.
@@ -18,7 +18,8 @@ pub(crate) fn is_namenode(holder: ClientId) -> bool {
     holder == NAMENODE_HOLDER || holder == TRUNCATE_HOLDER
 }
 
-/// Number of clients without leases whose bulk renewals are tracked before the table is pruned.
+/// The number of extra entries allowed in the bulk renewal table for clients that hold no lease.
+/// Beyond this, the table is pruned.
 const IDLE_HOLDERS_MAX: usize = 1_000;
 
 /// The state of an open file that is persisted in edits and images.
@@ -27,8 +28,8 @@ pub(crate) struct Lease {
     pub(crate) holder: ClientId,
     /// The pipeline of the last block. Empty unless a writer has that block open.
     pub(crate) pipeline: Pipeline,
-    /// The generation stamp the holder uses to identify a reopened block when it appends without
-    /// requesting a new one. See `ops/kept_stamp.rs`.
+    /// The generation stamp that the holder still uses for a reopened block, if it appended without
+    /// requesting a new stamp. See `ops/kept_stamp.rs`.
     pub(crate) kept_stamp: Option<GenerationStamp>,
 }
 
@@ -165,9 +166,10 @@ impl Leases {
         }
     }
 
-    /// Checks the `most` oldest client leases and returns the files whose leases are older than
-    /// `limit_ms`, oldest first. Also returns whether the caller should check again soon, because
-    /// some of the checked leases turned out to have been renewed in bulk.
+    /// Checks up to `most` client leases, oldest first, and returns the files whose leases are
+    /// older than `limit_ms`. Also returns whether the caller should check again soon. That is the
+    /// case if the limit was reached and some of the checked leases turned out to have been renewed
+    /// in bulk.
     pub(crate) fn expired(
         &mut self,
         now: Tick,
@@ -274,7 +276,10 @@ mod tests {
         assert_eq!(leases.expired(now, 60, 10).0, [TWO]);
         assert_eq!(leases.remove(TWO), Some(A));
         assert_eq!(leases.remove(TWO), None);
-        assert!(leases.is_expired(TWO, Tick::from_ms(0), u64::MAX), "closed");
+        assert!(
+            leases.is_expired(TWO, Tick::from_ms(0), u64::MAX),
+            "a closed file should count as expired"
+        );
         leases.remove(ONE);
         assert!(leases.expired(Tick::NEVER, 0, 10).0.is_empty());
         assert_eq!(leases.count(), 0);
@@ -320,7 +325,8 @@ mod tests {
         assert_eq!(leases.recovering().collect::<Vec<_>>(), [ONE]);
     }
 
-    /// Clients could not renew their leases while no NameNode was active.
+    /// Promotion renews every lease, because clients could not renew them while no NameNode was
+    /// active.
     #[test]
     fn all_leases_are_renewed_at_promotion() {
         let mut leases = Leases::default();

@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 use hadal_types::{InodeId, Tick};
 
 /// Minimum delay between attempts to recover a file, in milliseconds. The delay doubles with each
-/// attempt, up to [`RETRY_MAX_MS`], which keeps unrecoverable files cheap even if there are many.
-/// The block manager rejects concurrent recoveries of the same block.
+/// attempt, up to [`RETRY_MAX_MS`], so that even a large number of unrecoverable files causes
+/// little load. Retrying early is safe, because the block manager rejects concurrent recoveries of
+/// the same block.
 const RETRY_MS: u64 = 10_000;
 
 /// Maximum delay between attempts, in milliseconds.
@@ -58,7 +59,7 @@ impl LeaseMonitor {
         }
     }
 
-    /// Starts monitoring, with the files that the previous active NameNode was recovering.
+    /// Starts monitoring. `files` lists the files that the previous active NameNode was recovering.
     pub(crate) fn start(
         &mut self,
         now: Tick,

@@ -306,7 +306,7 @@ impl Namesystem {
     }
 
     /// Returns whether every edit committed before this NameNode started has been applied. An image
-    /// saved earlier than that would be missing edits.
+    /// saved before that point would be missing edits.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
         self.has_caught_up
@@ -324,8 +324,9 @@ impl Namesystem {
         self.barrier.awaiting_commit()
     }
 
-    /// Returns whether the namespace is waiting for a commit. If so, the driver must wake up for
-    /// every commit. Otherwise, it may batch commits and report them before its next call.
+    /// Returns whether the namespace is waiting for a commit. If so, the driver must report every
+    /// commit as soon as it happens. Otherwise, the driver may batch commits and report them just
+    /// before its next call into the namespace.
     #[must_use]
     pub fn waits_for_commits(&self) -> bool {
         let awaited = self.reclaimed.max(self.upgrade.last_edit);

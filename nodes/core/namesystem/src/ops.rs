@@ -38,8 +38,8 @@ use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{BlockId, InodeId};
 use read::OpenFiles;
 
-/// Maximum number of DataNodes a call may list. Placement compares each one against every DataNode
-/// in the cluster.
+/// Maximum number of DataNodes a call may list. The list is bounded because placement compares each
+/// entry against every DataNode in the cluster.
 const NAMED_DATANODES_MAX: usize = 2_000;
 
 impl Namesystem {
@@ -294,9 +294,9 @@ impl Namesystem {
     /// Rebuilds the original response for a retried call. `time_ms` is the timestamp of the call's
     /// edit.
     ///
-    /// A response that contains a block gets a new block token, so the caller must still be that
-    /// block's writer. The file may have a different writer by now, and the call ID is the only
-    /// evidence that this is the same request.
+    /// A response that contains a block gets a new block token, so this checks that the caller is
+    /// still that block's writer. The check is needed because the file may have a different writer
+    /// by now, and the call ID is the only evidence that this is the same request.
     pub(crate) fn repeat(
         &mut self,
         context: Context<'_>,

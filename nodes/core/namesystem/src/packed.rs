@@ -1,5 +1,5 @@
-//! A compact block representation. It matters because there are very many files, and most have a
-//! single block.
+//! A compact block representation. Its size matters because a namespace holds a very large number
+//! of files, and most have a single block.
 
 use hadal_types::{Block, BlockId, GenerationStamp, U48};
 

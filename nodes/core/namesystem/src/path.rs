@@ -291,7 +291,7 @@ impl<'a> Resolved<'a> {
             let message = format!("\"{name}\" is a reserved name.");
             return invalid(JavaException::HadoopIllegalArgument, message);
         }
-        // These two errors can only occur here for a path that starts with an inode ID.
+        // The next two errors can occur here only if the path starts with an inode ID.
         if name == ".." {
             return Err(invalid_path(self));
         }
@@ -371,7 +371,8 @@ mod tests {
             random = random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
             let [from, to] = [33, 48].map(|bits| &paths[(random >> bits) as usize % paths.len()]);
             let place = |path: &str| {
-                let resolved = Resolved::unchecked(&tree, path).expect("valid");
+                let resolved =
+                    Resolved::unchecked(&tree, path).expect("the generated path is valid");
                 let parent = resolved.parent().map(|parent| parent.id);
                 (resolved.target().map(|target| target.id), parent)
             };
@@ -398,7 +399,8 @@ mod tests {
             without.hints = Default::default();
             for path in [from, to, &paths[(random >> 20) as usize % paths.len()]] {
                 let ids = |tree| {
-                    let resolved = Resolved::unchecked(tree, path).expect("valid");
+                    let resolved =
+                        Resolved::unchecked(tree, path).expect("the generated path is valid");
                     let ids = resolved.entries.iter().map(|entry| entry.id);
                     ids.collect::<alloc::vec::Vec<_>>()
                 };

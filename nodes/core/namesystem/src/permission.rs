@@ -26,11 +26,13 @@ pub(crate) const ALL: u16 = 7;
 pub(crate) struct Access {
     /// The caller must own the target.
     pub(crate) owner: bool,
-    /// Required on the target's deepest existing ancestor.
+    /// The permission bits required on the target's deepest existing ancestor.
     pub(crate) ancestor: u16,
-    /// Required on the target's parent. If this includes [`WRITE`], the sticky bit also applies.
+    /// The permission bits required on the target's parent. If they include [`WRITE`], the sticky
+    /// bit also applies.
     pub(crate) parent: u16,
-    /// Required on the target, if it exists. [`crate::walk`] checks its descendants.
+    /// The permission bits required on the target, if it exists. [`crate::walk`] checks its
+    /// descendants.
     pub(crate) target: u16,
 }
 
@@ -250,8 +252,8 @@ impl<'a> Checker<'a> {
         )))
     }
 
-    /// Checks whether the inode's owner may change its owner or group. Only the superuser may
-    /// change the owner, and the caller must belong to the new group.
+    /// Checks whether the caller, who owns the inode, may set this owner and group. Only the
+    /// superuser may change the owner, and the caller must belong to the new group.
     pub(crate) fn chown(&self, owner: &str, group: &str) -> Result<(), Fault> {
         if self.exempt() {
             return Ok(());

@@ -7,8 +7,8 @@
 //! from them ([`Retry`]). If a call writes several edits, only one of them records the call ID.
 //!
 //! A call that changes nothing (it fails, returns `false`, or creates a directory that already
-//! exists) leaves no edit and no entry. Running such a call again is equivalent to having run it
-//! later.
+//! exists) leaves no edit and no entry. Retrying such a call is safe, because it looks as if the
+//! original call had simply arrived later.
 //!
 //! # Expiry
 //!
@@ -18,12 +18,12 @@
 //!
 //! * The clock depends only on the edits, so it is the same on the active, on the standby and
 //!   during replay.
-//! * A forward jump of the wall clock takes only one second off an outcome's ten-minute lifetime,
-//!   instead of expiring it.
+//! * A forward jump of the wall clock shortens an outcome's ten-minute lifetime by only one second,
+//!   instead of expiring the outcome.
 //! * The clock never runs faster than real time. Clients stop retrying before an outcome expires,
 //!   so a retry always finds it.
-//! * In an idle namespace, the clock lags behind. At most [`STEPS`] outcomes are then kept too
-//!   long.
+//! * In an idle namespace, the clock lags behind real time. As a result, up to [`STEPS`] outcomes
+//!   may be kept longer than necessary.
 
 use crate::call_index::CallIndex;
 use alloc::boxed::Box;
@@ -38,7 +38,7 @@ use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, TxId};
 
 const CHUNK: usize = 256;
 
-/// Minimum number of edits it takes for an outcome to expire.
+/// Minimum number of edits that must follow an outcome before it can expire.
 pub(crate) const STEPS: u64 = 600;
 
 /// The result of a call, in a form that can be derived from its edit.
@@ -416,9 +416,15 @@ mod tests {
             run(&mut cache, &mut wall, MINUTE);
             wall = wall.saturating_add_signed(jump);
             run(&mut cache, &mut wall, 9 * MINUTE - 1_000);
-            assert!(cache.get(ClientId(1), CallId(1)).is_some(), "jump {jump}");
+            assert!(
+                cache.get(ClientId(1), CallId(1)).is_some(),
+                "the outcome expired too early after a clock jump of {jump} ms"
+            );
             run(&mut cache, &mut wall, 2_000);
-            assert!(cache.get(ClientId(1), CallId(1)).is_none(), "jump {jump}");
+            assert!(
+                cache.get(ClientId(1), CallId(1)).is_none(),
+                "the outcome did not expire after a clock jump of {jump} ms"
+            );
             assert!(cache.len() >= 5_990, "jump {jump}: {}", cache.len());
         }
     }

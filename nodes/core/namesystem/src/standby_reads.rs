@@ -2,8 +2,8 @@
 //!
 //! These reads never return state older than what the client has seen, because each one waits until
 //! the client's last seen txid has been applied locally. After an `msync` on the active NameNode,
-//! they are linearizable. If this NameNode cannot serve a read as well as the active could, it
-//! rejects the read and redirects the client.
+//! they are linearizable. If this NameNode is too far behind or is missing block locations, it
+//! rejects the read and redirects the client to the active.
 
 use crate::caller::Caller;
 use crate::context::Context;
@@ -42,7 +42,8 @@ pub(crate) struct StandbyReads {
 }
 
 impl StandbyReads {
-    /// Returns the earliest read deadline, or an immediate one if a waiting read can now be served.
+    /// Returns the earliest deadline among the waiting reads, or an already expired deadline if one
+    /// of them can now be served.
     pub(crate) fn poll_timeout(&self, applied: TxId) -> Option<Tick> {
         let (seen, _) = self.waiting.first_key_value()?.0;
         if *seen <= applied {

@@ -68,7 +68,8 @@ pub(crate) struct State {
     pub(crate) history: History,
 }
 
-/// Approximate sizes in an image, including block locations.
+/// The approximate number of bytes that each inode and each block adds to an image, including block
+/// locations.
 const IMAGE_BYTES_PER_INODE: u64 = 36;
 const IMAGE_BYTES_PER_BLOCK: u64 = 24;
 

@@ -32,7 +32,7 @@ pub(crate) fn file_status(tree: &Tree, entry: Entry<'_>) -> FileStatus {
 pub(crate) fn reserved_status(name: &str, permission: u16, group: &str) -> FileStatus {
     FileStatus {
         name: name.into(),
-        // HDFS reports -1.
+        // HDFS reports an inode ID of -1 for these directories.
         inode: InodeId(u64::MAX),
         is_dir: true,
         length: 0,

@@ -358,8 +358,9 @@ impl Tree {
     /// Each inode and each block uses one unit of the budget `left`. If the budget runs out, some
     /// inodes remain and the result is `false`.
     ///
-    /// Every call descends from the top again, and renames can make that path arbitrarily long. The
-    /// descent therefore also stops at `depth_max`, and detaches the lower half of the path.
+    /// Every call descends from the top again, and renames can make the tree arbitrarily deep. To
+    /// bound that cost, the descent stops at `depth_max` and detaches the lower half of the path as
+    /// a separate subtree.
     fn remove_subtree(
         &mut self,
         top: u64,

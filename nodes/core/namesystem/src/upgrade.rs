@@ -12,7 +12,8 @@ use hadal_types::{FormatVersion, Tick, TxId};
 
 /// What this NameNode knows about a rolling upgrade, beyond what the namespace records.
 pub(crate) struct UpgradeProgress {
-    /// The namespace that a rollback restores, until the driver takes it.
+    /// A view of the namespace that a rollback would restore. It is kept here until the driver
+    /// takes it.
     rollback_view: Option<View>,
     /// The last edit that began or ended an upgrade.
     pub(crate) last_edit: TxId,
@@ -96,9 +97,10 @@ impl Namesystem {
             | (UpgradeAction::Prepare, Some(_))
             | (UpgradeAction::Finalize, None) => before,
             (UpgradeAction::Prepare, None) => {
-                // Without high availability, HDFS requires operators to enter safe mode first, and
-                // then leaves it automatically. Hadal has no such requirement, but existing scripts
-                // still enter safe mode.
+                // Without high availability, HDFS requires operators to enter safe mode before
+                // preparing an upgrade, and the NameNode then leaves safe mode automatically. Hadal
+                // has no such requirement, but existing scripts still enter safe mode, so leave it
+                // here too.
                 if self.config.alone && !self.blocks.safe_mode_ends_by_itself() {
                     self.blocks.leave_safe_mode(now);
                 }
@@ -157,9 +159,9 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// Rejects an operation whose edit does not exist in the namespace's format version. Older
+    /// Rejects an operation whose edit type does not exist in the namespace's format version. Older
     /// software could not read the edit, and an operator may still want to downgrade. Only notes
-    /// need this check so far. Remove the `cfg` once a release adds a new edit.
+    /// need this check so far. Remove the `cfg` once a release adds a new edit type.
     #[cfg(debug_assertions)]
     fn require_format(&self, since: FormatVersion, what: &str) -> Result<(), Fault> {
         let version = self.state.format.version;

@@ -169,7 +169,8 @@ impl Walker {
         };
         if entry.id != self.top {
             // The inode was reachable by path when it changed. If it is too deep now, one of its
-            // ancestors has since been renamed, and the visit to that ancestor covers it.
+            // ancestors has since been renamed, and the deep visit of that ancestor will check this
+            // inode.
             if tree.whereabouts(entry.id, self.top) != Whereabouts::Within {
                 return Ok(());
             }

@@ -2,10 +2,10 @@
 //! large delete or move to the trash, and the namespace digest. They walk a copy-on-write clone of
 //! the tree on another core while the namespace keeps serving other calls.
 //!
-//! A read returns the state as of the moment it started. A delete cannot do that, because another
-//! client may modify the directory during the walk. The delete therefore resumes with a list of
-//! those changes and checks them, in another walk if necessary, until the remainder is small enough
-//! to check atomically with the edit.
+//! A read returns the state as of the moment its walk started. A delete cannot rely on that state,
+//! because another client may modify the directory during the walk. The delete therefore resumes
+//! with a list of those changes and checks them, in another walk if necessary. This repeats until
+//! the remaining changes are few enough to check atomically with the edit.
 //!
 //! Each user runs one walk at a time, so no user can occupy more than one core.
 
@@ -39,7 +39,7 @@ const CHANGES_MAX: usize = 100_000;
 /// unless the directory is being modified constantly.
 const ROUNDS_MAX: u32 = 16;
 
-/// How far an operation got without a walk.
+/// The result of trying to run an operation inline, without a walk on another core.
 pub(crate) enum Progress {
     /// The operation completed.
     Done(Response),
@@ -296,8 +296,8 @@ impl Namesystem {
             return;
         }
         while let Some(walked) = self.walks.ended.pop_front() {
-            // A call that is no longer listed already failed when this NameNode stopped being
-            // active.
+            // If the call is no longer in `running`, it already failed when this NameNode stopped
+            // being active.
             match (self.walks.running.remove(&walked.ticket), walked.found) {
                 (Some(Running::Digest { txid }), WalkResult::Digest(digest)) => {
                     let answer = Ok(admin::Response::Digest { txid, digest });
@@ -372,7 +372,8 @@ impl Namesystem {
         if seen <= self.committed() {
             self.barrier.send(ticket, answer);
         } else {
-            // The barrier requires txids in order, so wait for the newest edit instead.
+            // The barrier requires txids in ascending order, so wait for the newest edit instead of
+            // `seen`.
             self.barrier.answer(self.applied(), ticket, answer);
         }
     }

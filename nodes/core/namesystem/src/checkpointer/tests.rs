@@ -47,7 +47,9 @@ fn simulate(
                 }
             }
         }
-        let next = policy.poll_timeout().expect("standby");
+        let next = policy
+            .poll_timeout()
+            .expect("a standby always has a next check");
         assert!(next > at(now), "the policy is busy-looping at {now}");
         now = next.as_ms();
         if now > to {
@@ -86,7 +88,8 @@ fn edit_count_and_period_trigger_checkpoints() {
     );
 }
 
-/// No image is saved without edits, even with a period of 0. A log roll triggers exactly one image.
+/// No image is saved without new edits, even with a period of 0. The two edits from a log roll
+/// trigger exactly one image.
 #[test]
 fn nothing_is_saved_without_new_edits() {
     let config = CheckpointConfig {

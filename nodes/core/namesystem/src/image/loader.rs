@@ -60,8 +60,8 @@ struct Header {
 /// other cores: [`Self::begin`] returns a work item, [`ChunkWork::run`] executes it, and
 /// [`Self::take`] merges the result. Work items from the same section may run concurrently. Their
 /// results must be merged in the order the items were issued, and before the next section begins.
-/// Both approaches produce the same result, although they may report different errors for an image
-/// that has several.
+/// Both approaches produce the same namespace, but if an image contains several errors, they may
+/// not report the same one.
 pub struct ImageLoader {
     readable: FormatRange,
     header: Option<Header>,
@@ -90,8 +90,8 @@ pub struct ImageLoader {
     storages: Vec<(DatanodeUuid, StorageUuid)>,
     /// The first ID of each inode chunk, and the number of blocks that precede the chunk.
     chunk_starts: Vec<(u64, u64)>,
-    /// All files with lower IDs have had their blocks staged for the block map, or are covered by a
-    /// work item in progress.
+    /// The first file ID that has not been processed. Files with lower IDs have had their blocks
+    /// staged for the block map, or are covered by a work item in progress.
     next_file: u64,
     /// Location chunks for the remaining files, and their total size in bytes.
     pending: Vec<Bytes>,
@@ -143,14 +143,8 @@ impl ImageLoader {
         }
     }
 
-    /// Accepts the next chunk. May return a work item, covering this chunk or earlier ones, that
-    /// can run on another core.
-    ///
-    /// # Errors
-    /// Same as [`Self::feed`].
-    ///
-    /// # Panics
-    /// Panics if a result from the previous section has not been merged.
+    /// Accepts the next chunk. May return a work item that can run on another core. The item covers
+    /// either this chunk or earlier ones.
     pub fn begin(
         &mut self,
         section: Section,

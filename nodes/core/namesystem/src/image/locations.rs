@@ -19,7 +19,8 @@ pub(crate) const STORAGES_MAX: usize = 1 << 20;
 const LOCATIONS_MAX: u64 = REPLICAS_MAX as u64;
 /// Target chunk size. Chunks are small because building one blocks all other namespace calls.
 const CHUNK_BYTES: usize = 32 << 10;
-/// Maximum number of inodes and blocks visited for one chunk, even if the chunk ends up short.
+/// Maximum number of inodes and blocks to visit while building one chunk, even if that leaves the
+/// chunk below its target size.
 const CHUNK_VISITS: usize = 8_192;
 
 /// Reads a DataNode UUID and a storage UUID.
@@ -59,8 +60,9 @@ impl<'a> LocationCursor<'a> {
         Ok(at)
     }
 
-    /// Returns whether the next record belongs to `file`. Call this for every file in ID order. A
-    /// skipped record refers to a file that is not in the tree, so the image is rejected.
+    /// Returns whether the next record belongs to `file`. Call this for every file in ID order. If
+    /// the next record has a lower ID, it refers to a file that is not in the tree, so the image is
+    /// rejected.
     pub(crate) fn reach(&self, file: u64) -> Result<bool, ImageError> {
         match self.file {
             Some(at) if at < file => Err(self.input.malformed("file")),

@@ -31,7 +31,8 @@ impl Namesystem {
         self.answer_client(now, wall_ms, caller, ticket, call, None);
     }
 
-    /// Like [`Self::handle_client`]. `checked` is set for a mutation that is resuming after a walk.
+    /// Like [`Self::handle_client`]. `checked` is set for a mutation that is resuming after a tree
+    /// walk has checked its subtree.
     pub(crate) fn answer_client(
         &mut self,
         now: Tick,
@@ -228,7 +229,8 @@ impl Namesystem {
     /// Builds the HDFS error for an operation that safe mode blocks. `what` is the first sentence
     /// of the message.
     pub(crate) fn safe_mode_fault(&self, what: &str) -> Fault {
-        // Shells print only the first line, and a restored backup needs the operator's attention.
+        // Shells print only the first line of an error. Stale metadata needs the operator's
+        // attention, so keep its explanation on that line.
         let separator = if self.blocks.has_stale_metadata() {
             ' '
         } else {
@@ -314,8 +316,8 @@ impl Namesystem {
     /// handles image, HA state and health requests, so this method rejects them with `Unsupported`.
     pub fn handle_admin(&mut self, now: Tick, wall_ms: u64, ticket: u64, request: admin::Request) {
         self.state.leases.set_now(now);
-        // Monitoring must keep working while the journal is stuck. None of this information is part
-        // of the namespace.
+        // Monitoring must keep working while the journal is stuck. These replies can skip the
+        // barrier because they expose no namespace state.
         let is_monitoring = matches!(
             request,
             admin::Request::GetStatus

@@ -106,9 +106,9 @@ impl Namesystem {
 
     /// Makes the driver, rather than the commit barrier, responsible for holding back client
     /// replies. [`Self::poll_output`] then yields each reply immediately, along with the txid that
-    /// must be committed before it is sent. This lets the sending threads wait for commits without
-    /// waking the namespace thread. When this NameNode stops being active, the driver must fail any
-    /// replies it still holds with [`Self::outcome_unknown`].
+    /// must be committed before the reply is sent. This lets the sending threads wait for commits
+    /// without waking the namespace thread. When this NameNode stops being active, the driver must
+    /// respond with [`Self::outcome_unknown`] in place of any replies that it still holds.
     pub fn let_driver_hold_answers(&mut self) {
         self.barrier.driver_holds = true;
     }

@@ -36,16 +36,16 @@ impl Namesystem {
         if let Some(last) = last {
             self.check_append_to(path, last)?;
         }
-        // A rollback restores blocks to their state at the start of the upgrade, so those blocks
-        // must stay closed.
+        // A rollback restores blocks to their state at the start of the upgrade, so blocks that
+        // existed then must not be reopened.
         let is_open_ended =
             |last: &Block| last.length < block_size && !self.blocks.is_needed_for_rollback(last.id);
         let reopened = last.filter(|last| !new_block && is_open_ended(last));
         let located = reopened.and_then(|block| self.blocks.locate(block.id, writer_host));
         let mut replicas = located.map(|block| block.locations).unwrap_or_default();
         // A file can close as soon as the first replicas are reported, and the next append may
-        // arrive before the remaining reports. Include those DataNodes too, or the block would lose
-        // replicas on every such append.
+        // arrive before the remaining reports. Include the DataNodes that have not reported yet, or
+        // the block would lose replicas on every such append.
         if let Some(block) = reopened {
             replicas.extend(self.blocks.unreported_replicas(block.id));
         }
@@ -86,7 +86,7 @@ impl Namesystem {
         Ok(target.id)
     }
 
-    /// Checks that the last block has enough live replicas. Otherwise, the writer would start with
+    /// Checks that the last block has enough live replicas, so that the writer does not start with
     /// an empty pipeline.
     fn check_append_to(&self, path: &str, last: Block) -> Result<(), Fault> {
         let live = self.blocks.stored(last.id).map_or(0, |stored| stored.live);

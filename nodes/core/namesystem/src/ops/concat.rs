@@ -46,7 +46,8 @@ impl Namesystem {
                 "Concat operation doesn't support .reserved relative path : {path}"
             )));
         }
-        // Each source has at least one block.
+        // Each source has at least one block, so too many sources can be rejected before resolving
+        // them.
         if sources.len() > self.config.max_blocks_per_file {
             return Err(illegal(format!(
                 "concat: {} sources are over the limit on maximum number of blocks \
@@ -114,8 +115,9 @@ impl Namesystem {
                 "Source file {source} is not in the same directory with the target {resolved}"
             )));
         };
-        // Concat exposes the source's data under another name and removes the source's own name.
-        // Access to the directory was already checked for the target.
+        // Concat exposes the source's data under another name and removes the source's own name, so
+        // the caller needs permission to read and to remove it. Access to the directory was already
+        // checked for the target.
         if !checker.exempt() {
             checker.need(entry, READ)?;
             checker.sticky(directory, entry)?;

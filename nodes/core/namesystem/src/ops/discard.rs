@@ -1,5 +1,5 @@
-//! The `discard` operation, which lets a writer remove the file it wrote unless another client has
-//! since modified or replaced it.
+//! The `discard` operation, which lets a writer remove the file it wrote, unless another client has
+//! since modified or replaced the file.
 
 use crate::context::Context;
 use crate::namesystem::Namesystem;
@@ -43,9 +43,9 @@ impl Namesystem {
     }
 
     /// Returns whether the file is as the calling client left it: either still open under that
-    /// client's lease, or closed with the last block the client specifies. Any other writer would
-    /// have bumped that block's generation stamp or added a block, and a truncate would have
-    /// changed the length.
+    /// client's lease, or closed with the same last block that the client passed in. Any other
+    /// writer would have bumped that block's generation stamp or added a block, and a truncate
+    /// would have changed the length.
     fn is_unchanged(&self, context: Context<'_>, entry: Entry<'_>, last: Option<Block>) -> bool {
         let Some(file) = entry.inode.file() else {
             return false;

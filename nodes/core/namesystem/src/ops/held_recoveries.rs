@@ -1,9 +1,9 @@
-//! Handles `recoverLease` on a file whose last block no DataNode has reported.
+//! Handles `recoverLease` on a file whose last block has not been reported by any DataNode.
 //!
 //! After a restart, HDFS drops such a block without consulting the DataNodes and returns `true`,
-//! which loses flushed data if a report is merely late. Hadal queries the pipeline first. That
-//! takes one heartbeat, so the NameNode holds the call until then, and the caller still sees the
-//! file close in a single call.
+//! which loses flushed data if a report is merely late. Hadal first queries the DataNodes in the
+//! pipeline. That takes one heartbeat interval, so the NameNode delays its reply, and a single call
+//! still closes the file.
 
 use crate::caller::Caller;
 use crate::namesystem::Namesystem;
@@ -14,8 +14,8 @@ use alloc::vec::Vec;
 use hadal_proto::client::{Reply, Request, Response};
 use hadal_types::{BlockId, BlockState, InodeId, Tick};
 
-/// How long to hold a call, in milliseconds. After that, the next lease monitor run replies
-/// `false`.
+/// How long to hold a call, in milliseconds. After that, the lease monitor replies `false` on its
+/// next run.
 const HOLD_MS: u64 = 5_000;
 
 /// Maps each file to the ticket and deadline of the call that started its recovery.

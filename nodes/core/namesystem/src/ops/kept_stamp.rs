@@ -2,9 +2,10 @@
 //! hdfs-native.
 //!
 //! A new generation stamp is the only way to tell replicas that took part in an append from those
-//! that missed it. The first DataNode in the pipeline therefore makes the two calls that these
-//! writers skip, after which the block behaves like any other. The lease records the stamp that the
-//! writer still uses, so that the writer's calls can be translated.
+//! that missed it. These writers skip the two calls that allocate and record a new stamp, so the
+//! first DataNode in the pipeline makes the calls on their behalf. After that, the block behaves
+//! like any other. The lease records the stamp that the writer still uses, so that the NameNode can
+//! substitute the new stamp in the writer's later calls.
 
 use super::invalid;
 use crate::context::Context;
@@ -77,8 +78,8 @@ impl Namesystem {
     /// Returns the file whose last block matches `block` exactly, provided a client may still write
     /// that block.
     ///
-    /// DataNodes do not know who holds a lease, but the generation stamp fences a former holder. It
-    /// changes on lease recovery and on every append that writes data.
+    /// DataNodes do not know who holds a lease, but the generation stamp fences a former holder.
+    /// The stamp changes on lease recovery and on every append that writes data.
     fn check_reopened(&self, block: Block) -> Result<InodeId, Fault> {
         if self.blocks.in_safe_mode() {
             return Err(self.safe_mode_fault(&format!("Cannot append to {block}")));
@@ -95,8 +96,8 @@ impl Namesystem {
         })
     }
 
-    /// Replaces the generation stamp of a block that the writer is committing with the stamp its
-    /// replicas actually have.
+    /// Translates a block that the writer is committing, by replacing the writer's old generation
+    /// stamp with the one that the replicas actually have.
     ///
     /// # Errors
     /// Returns `LeaseExpired` if the append started but was never confirmed. Lease recovery then

@@ -16,8 +16,8 @@ use hadal_proto::{Fault, FaultClass, JavaException};
 
 /// Maximum number of paths in a batched listing (`dfs.batched.ls.limit` in HDFS).
 const BATCH_PATHS_MAX: usize = 100;
-/// The block budget of a page, expressed as a number of maximum-size files. Blocks are limited
-/// because computing a file's length requires summing its blocks.
+/// The maximum number of blocks in one listing page, as a multiple of the maximum blocks per file.
+/// Blocks are limited because computing a file's length requires summing its blocks.
 const LARGEST_FILES_PAGE: usize = 25;
 
 /// The remaining budget for a page. The page ends with the entry that exhausts any of the three
@@ -181,8 +181,8 @@ impl Namesystem {
         })
     }
 
-    /// Returns the status of one entry and charges it to `budget`. As in HDFS, a user who can list a
-    /// file sees its block locations, but gets no tokens to read the blocks.
+    /// Returns the status of one entry and charges it to `budget`. As in HDFS, a user who can list
+    /// a file sees its block locations, but gets no tokens to read the blocks.
     fn list_entry(&self, entry: Entry<'_>, budget: &mut PageBudget) -> FileStatus {
         let mut status = file_status(&self.state.tree, entry);
         budget.entries -= 1;

@@ -26,8 +26,9 @@ impl Namesystem {
         let checker = self.checker(caller);
         // For this call only, HDFS reports a missing file before checking permissions.
         let resolved = checker.permissive().resolve(path, Intent::Read)?;
-        // Skip that for reserved paths. The error includes the resolved path, so a caller could
-        // guess inode IDs to learn the names inside directories it cannot access.
+        // Do not report a missing file early for reserved paths. The error includes the resolved
+        // path, so a caller could guess inode IDs to learn the names inside directories it cannot
+        // access.
         if !has_reserved_prefix(path) {
             resolved.require_file()?;
         }

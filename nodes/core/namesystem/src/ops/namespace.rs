@@ -24,8 +24,8 @@ pub(super) struct Missing {
     pub(super) group: String,
     /// The names of the missing directories, outermost first.
     pub(super) names: SmallVec<[String; 1]>,
-    /// The reason the next path component cannot be created. HDFS still creates the directories
-    /// above it.
+    /// Why the next path component cannot be created, if it is invalid. As in HDFS, the directories
+    /// above it are still created.
     pub(super) refusal: Option<Fault>,
 }
 
@@ -146,8 +146,8 @@ impl Namesystem {
     /// contents, and is then reclaimed incrementally.
     ///
     /// Every caller except the superuser needs permission on all subdirectories. If `checked` is
-    /// set, a walk has already verified those permissions, apart from anything that has changed
-    /// since.
+    /// set, a walk has already verified those permissions, and only the parts that have changed
+    /// since then are rechecked.
     pub(super) fn delete(
         &mut self,
         context: Context<'_>,

@@ -126,13 +126,14 @@ impl Namesystem {
                 opening.name(),
                 context.client()
             );
-            // A client recognizes its own leases by the ID it chose for itself.
+            // If the caller holds the lease, report the ID that it chose for itself, so that it
+            // recognizes the lease as its own.
             let named = if is_own { context.own_id } else { holder };
             let fault = Fault::new(class, message).with_value(inode.0);
             Err(fault.with_hint(format!("{named}")))
         };
-        // The client may have lost the stream that acquired this lease. Only the client can tell,
-        // and it requests lease recovery if so.
+        // The client may have lost the stream that acquired this lease. Only the client knows
+        // whether that happened, and if so, it requests lease recovery.
         if is_own {
             return refuse(
                 FaultClass::AlreadyBeingCreated,
@@ -263,7 +264,8 @@ impl Namesystem {
     ) -> Result<bool, Fault> {
         match self.blocks.check_start(now, last.id) {
             Ok(()) => {}
-            // Neither case counts as a failed attempt.
+            // Recovery is already running or is waiting for other DataNodes. Neither case counts as
+            // a failed attempt.
             Err(RecoveryError::Running { .. } | RecoveryError::AwaitsOthers(_)) => {
                 self.take_over(wall_ms, inode, holder);
                 self.lease_monitor.await_recovery(now, inode);
@@ -325,9 +327,9 @@ impl Namesystem {
         if last.length == 0 {
             self.drop_last(wall_ms, inode, holder, last.id);
         } else {
-            // This data did exist: a flush recorded the length, or a truncate set it. Silently
-            // shortening the file would hide the loss, so keep the block and let it show up as
-            // missing.
+            // The block did contain data, because a flush or a truncate recorded its length.
+            // Silently shortening the file would hide the loss, so keep the block and let it show
+            // up as missing.
             self.close(wall_ms, inode, holder, Some(last));
         }
     }

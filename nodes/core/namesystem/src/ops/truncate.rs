@@ -2,7 +2,7 @@
 //! Otherwise, block recovery shortens the last block.
 //!
 //! Replicas are truncated in place and keep their block ID, whereas HDFS gives the shorter copy a
-//! new one. During a rolling upgrade, DataNodes first set aside a copy of the replica.
+//! new one. During a rolling upgrade, DataNodes first save a copy of the replica in the trash.
 
 use super::illegal;
 use super::recovery::Opening;

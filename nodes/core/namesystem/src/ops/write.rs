@@ -194,13 +194,14 @@ impl Namesystem {
         let open = self.check_lease(context, path, inode)?;
         let previous = previous.map(|block| self.translate_kept_stamp(context, open.inode, block));
         let previous = previous.transpose()?;
-        // After an append that did not reopen a block, Hadoop clients omit the previous block.
+        // If an append did not reopen the last block, Hadoop clients omit the previous block from
+        // their next AddBlock call.
         let is_closed = |last: &Block| self.blocks.is_complete(last.id);
         let previous = previous.or_else(|| open.last.filter(is_closed));
         let same = |a: Option<Block>, b: Option<Block>| a.map(|a| a.id) == b.map(|b| b.id);
         if !same(previous, open.last) {
-            // This is the same request with a new call ID. The block already exists and is still
-            // empty.
+            // The client may be repeating its last request with a new call ID. In that case, the
+            // block already exists and is still empty.
             if let Some(last) = open.last
                 && last.length == 0
                 && same(previous, open.penultimate)
@@ -264,9 +265,9 @@ impl Namesystem {
     }
 
     /// Adds the first block of a file that this call just created. The edit carries no call ID,
-    /// because the call's outcome is the new file, and a retry finds the block there. If no
-    /// DataNode is available, the file is still created, and the writer gets the error when it
-    /// calls AddBlock.
+    /// because the retry cache already records the new file as the call's outcome, and a retry
+    /// finds the block through that file. If no DataNode is available, the file is still created,
+    /// and the writer gets the error when it calls AddBlock.
     pub(super) fn add_first_block(
         &mut self,
         context: Context<'_>,
@@ -347,14 +348,14 @@ impl Namesystem {
     ) -> Result<LocatedBlock, Fault> {
         let mut targets = self.blocks.usable_pipeline(last.id);
         if targets.is_empty() {
-            // Retries are served even in safe mode, but must not write an edit there.
+            // Retries are served even in safe mode, but no edit may be written in safe mode.
             let path = self.state.tree.path_of(open.inode);
             if self.blocks.in_safe_mode() {
                 return Err(self.safe_mode_fault(&format!("Cannot add block to {path}")));
             }
             targets = self.choose_pipeline(&path, &open, preferences)?;
-            // Keep the old members. This may be a delayed duplicate of a call whose response the
-            // writer acted on long ago.
+            // Keep the old pipeline members too. This call may be a delayed duplicate, in which
+            // case the writer is still using the original pipeline.
             let mut pipeline = self.blocks.pipeline_members(&targets);
             pipeline.extend_from_slice(&self.state.leases.pipeline(open.inode));
             pipeline.truncate(PIPELINE_MAX);
@@ -541,8 +542,8 @@ impl Namesystem {
     }
 
     /// Checks that a block may get a new pipeline. It must be the last block of an open file and
-    /// must not be COMPLETE. Even the last block is complete after an append to a file whose last
-    /// block was full.
+    /// must not be COMPLETE. The last block can be COMPLETE if it was already full when the file
+    /// was reopened for append.
     fn check_open_block(&self, path: &str, open: &OpenFile, block: Block) -> Result<Block, Fault> {
         match open.last {
             Some(last) if last.id == block.id && self.blocks.is_complete(last.id) => {

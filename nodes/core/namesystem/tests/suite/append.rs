@@ -231,7 +231,7 @@ fn a_retried_append_runs_once() {
     let (reopened, ..) = appended(next.answer(ticket).unwrap().unwrap().response);
     let reopened = reopened.unwrap();
     assert_eq!((reopened.block, reopened.locations.len()), (blocks[0], 3));
-    // Once the file is closed, the old call can no longer be answered.
+    // Once the file is closed, a retry of the original append fails.
     let ticket = next.send(&root(), 9, 71, complete("/f", inode, Some(blocks[0])));
     assert_eq!(next.answer(ticket).unwrap().unwrap().response, YES);
     let ticket = next.send(&root(), 9, 70, append("/f", false));

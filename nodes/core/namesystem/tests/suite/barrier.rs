@@ -7,8 +7,8 @@ use hadal_proto::client::{ClientCall, Request, Response};
 use hadal_proto::{FaultClass, admin};
 use hadal_types::{CallId, ClientId, HaState, TxId};
 
-/// A mutation waits for its edit to commit, as do any later reads and errors. An earlier read does
-/// not wait.
+/// The reply to a mutation is held until its edit commits. So are the replies to later reads and
+/// failed calls. The reply to an earlier read is not held.
 #[test]
 fn replies_wait_for_the_edits_they_could_have_seen() {
     let mut world = World::new();
@@ -181,8 +181,8 @@ fn stepping_down_fails_waiting_calls_and_says_whether_to_reload() {
     assert_eq!(fault.class, FaultClass::Retry);
 }
 
-/// A driver that sends replies from other threads receives them immediately, each with the txid it
-/// must wait for. Replies to DataNodes and operators still wait at the barrier.
+/// A driver that sends replies from other threads receives client replies immediately, each with
+/// the txid that it must wait for. Replies to DataNodes and operators still wait at the barrier.
 #[test]
 fn driver_held_replies_carry_the_txid_to_wait_for() {
     let mut world = World::new();
@@ -245,7 +245,8 @@ fn standby_redirects_clients_to_the_active() {
     );
 }
 
-/// Once the limit is reached, callers are told to retry later and their changes are not applied.
+/// Once the limit on waiting replies is reached, callers are told to retry later and their changes
+/// are not applied.
 #[test]
 fn reply_queue_is_bounded() {
     let mut config = crate::support::config();

@@ -1,5 +1,5 @@
-//! Tests that every call does a bounded amount of work, regardless of the size of its arguments or
-//! how deep renames have made the tree.
+//! Tests that every call does a bounded amount of work, no matter how large its arguments are or
+//! how deep the tree is. Renames can build a tree that exceeds the path depth limit.
 
 use crate::datanode::{Node, YES, add, cluster, complete, open_replicated, written};
 use crate::support::{World, config, delete, info, list, mkdirs, reload, rename};
@@ -74,7 +74,7 @@ fn overly_deep_file_is_listed_by_inode_id_until_moved_back() {
 fn owner_can_delete_an_overly_deep_tree() {
     let (mut world, _) = too_deep();
     assert_eq!(world.call_as(&ann(), 2, delete("/deep", true)), Ok(YES));
-    // The first reclaim batch does not reach the bottom, so it removes nothing.
+    // The first reclaim batch ends before it reaches the bottom of the tree, so it removes nothing.
     let before = (world.journal.len(), world.ns.namenode_stats().inodes);
     while world.journal.len() == before.0 {
         world.pass(1);

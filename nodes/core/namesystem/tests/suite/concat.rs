@@ -1,4 +1,4 @@
-//! Tests for the HDFS `concat` rules and for the blocks that it moves.
+//! Tests that `concat` enforces the HDFS rules and moves the source blocks to the target.
 
 use crate::datanode::{
     BLOCK, NO, assert_replays, cluster, locate, open_replicated, truncate, written,

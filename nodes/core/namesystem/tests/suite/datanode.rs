@@ -145,8 +145,7 @@ impl Node {
         self.report_empty_as(1, world);
     }
 
-    /// Sends an empty full block report. `report_id` must not have been used for this storage
-    /// before.
+    /// Sends an empty full block report. `report_id` must be new for this storage.
     pub(crate) fn report_empty_as(&self, report_id: u64, world: &mut World) {
         self.beat(world);
         let report = hadal_proto::datanode::BlockReport {

@@ -10,8 +10,8 @@ use hadal_proto::client::{ReplicaTarget, Request, Response};
 use hadal_proto::datanode::{Action, ChangeKind, Command};
 use hadal_types::{Block, DatanodeUuid, Epoch, GenerationStamp, InodeId, StorageUuid};
 
-/// Complete returns `false` until a FINALIZED replica with the right generation stamp and length is
-/// reported. After that, it returns `true`, including on retries.
+/// `Complete` returns `false` until a DataNode reports a FINALIZED replica with the right
+/// generation stamp and length. After that, it returns `true`, including on retries.
 #[test]
 fn complete_waits_for_minimal_replication() {
     let (mut world, mut nodes) = cluster();
@@ -46,7 +46,11 @@ fn complete_waits_for_minimal_replication() {
 fn generation_stamps_always_increase() {
     let (mut world, _nodes) = cluster();
     let hand_out = |world: &mut World, client, path: &str, last: GenerationStamp| {
-        let mut call_ok = |request| world.call_as(&root(), client, request).expect("answered");
+        let mut call_ok = |request| {
+            world
+                .call_as(&root(), client, request)
+                .expect("the call should succeed")
+        };
         let Response::Created { status, .. } = call_ok(create(path)) else {
             panic!("expected a create response");
         };
@@ -134,8 +138,8 @@ fn add_block_validates_its_arguments() {
     assert_eq!(world.stat("/f").unwrap().length, 0);
 }
 
-/// A lost AddBlock response must not leave a hole in the file. The same request gets the same
-/// block, with either the same or a new call ID, and even on the next active NameNode.
+/// A lost AddBlock response must not leave a hole in the file. Repeating the request returns the
+/// same block, whether or not the call ID is reused, and even after a failover.
 #[test]
 fn a_repeated_add_block_gets_the_same_block() {
     let (mut world, _nodes) = cluster();

@@ -25,8 +25,9 @@ fn abandon(path: &str, status: &FileStatus, block: Block) -> Request {
     }
 }
 
-/// A create that requests a first block gets the one that AddBlock would have returned. Both edits
-/// are emitted together, so they need only one journal append. Other creates get no block.
+/// If a create requests the first block, the response contains the block that AddBlock would have
+/// returned. The create and add-block edits are emitted together, so they need only one journal
+/// append. Other creates return no block.
 #[test]
 fn create_returns_the_first_block_on_request() {
     let (mut world, mut nodes) = cluster();
@@ -69,11 +70,17 @@ fn create_returns_the_first_block_on_request() {
     // The reply is held until both edits are committed.
     world.ns.handle_committed(before.next());
     world.pump_without_commit();
-    assert!(world.answer(1 << 30).is_none(), "the block is not durable");
+    assert!(
+        world.answer(1 << 30).is_none(),
+        "the reply must wait until the block is durable"
+    );
     let at = world.ns.applied();
     world.ns.handle_committed(at);
     world.pump_without_commit();
-    let reply = world.answer(1 << 30).expect("committed").expect("created");
+    let reply = world
+        .answer(1 << 30)
+        .expect("the reply should be sent after the commit")
+        .expect("the create should succeed");
     assert_eq!(reply.txid, at);
     let (status, block) = created(reply.response);
     let block = block.expect("the first block was requested");
@@ -96,7 +103,10 @@ fn create_returns_the_first_block_on_request() {
         YES,
         "the file must close without a new block"
     );
-    assert_eq!(world.stat("/f").expect("there").length, BLOCK);
+    assert_eq!(
+        world.stat("/f").expect("the file should exist").length,
+        BLOCK
+    );
 
     let (_, none) = created(world.ok(create("/not-asked")));
     assert_eq!(none, None);
@@ -146,22 +156,30 @@ fn overwriting_a_file_with_an_unwritten_block_removes_it() {
     };
     *overwrite = true;
     let (_, second) = created(world.ok(again));
-    let (first, second) = (first.expect("given").block, second.expect("given").block);
+    let (first, second) = (
+        first.expect("the first create should return a block").block,
+        second
+            .expect("the second create should return a block")
+            .block,
+    );
     assert_ne!(first.id, second.id);
     assert_eq!(world.ns.blocks().stored(first.id), None);
     assert!(world.ns.blocks().stored(second.id).is_some());
     assert_replays(&world);
 }
 
-/// A retry gets the file's existing block on the same NameNode, on one that replayed the edits, and
-/// on one that loaded an image. The retry writes no edit, even if the original response had no
-/// block.
+/// A retried create returns the file's existing block. This holds on the original NameNode, on one
+/// that replayed the edits, and on one that loaded an image. The retry writes no edit, even if the
+/// original response had no block.
 #[test]
 fn retried_create_returns_the_same_block() {
     let (mut world, _nodes) = cluster();
     let send_create = |world: &mut World, call| {
         let ticket = world.send(&root(), 7, call, create_with_block("/f"));
-        world.answer(ticket).expect("answered").expect("created")
+        world
+            .answer(ticket)
+            .expect("the call should get a reply")
+            .expect("the create should succeed")
     };
     let first = send_create(&mut world, 1);
     let applied = world.ns.applied();
@@ -194,7 +212,10 @@ fn retried_create_returns_the_same_block() {
         let last = of_length(block, 10);
         received(&mut next, &mut nodes, last);
         let ticket = next.send(&root(), 7, 2, complete("/f", status.inode, Some(last)));
-        let closed = next.answer(ticket).expect("answered").expect("closed");
+        let closed = next
+            .answer(ticket)
+            .expect("the call should get a reply")
+            .expect("the close should succeed");
         assert_eq!(closed.response, YES);
     }
 
@@ -210,13 +231,17 @@ fn retried_create_returns_the_same_block() {
     assert_eq!(empty.ns.applied(), applied);
 }
 
-/// A client whose file has been taken over does not get its block.
+/// Once another client has taken over the file, the original writer's retried create returns no
+/// block.
 #[test]
 fn retried_create_returns_no_block_after_a_takeover() {
     let (mut world, nodes) = cluster();
     let send_create = |world: &mut World| {
         let ticket = world.send(&root(), 7, 1, create_with_block("/f"));
-        let reply = world.answer(ticket).expect("answered").expect("created");
+        let reply = world
+            .answer(ticket)
+            .expect("the call should get a reply")
+            .expect("the create should succeed");
         created(reply.response).1
     };
     let block = send_create(&mut world)

@@ -14,8 +14,8 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, CallId, GenerationStamp, Tick, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A NameNode creates files and deletes them recursively, steps down, and becomes active again.
-/// While standby, it replays the other NameNode's edits onto the same tree.
+/// A NameNode creates files, deletes them recursively, steps down, and becomes active again. While
+/// it is standby, it applies the other NameNode's edits to its existing tree without reloading.
 #[test]
 fn a_namenode_becomes_active_again_on_the_same_tree() {
     let mut one = World::new();
@@ -38,7 +38,9 @@ fn a_namenode_becomes_active_again_on_the_same_tree() {
         delete("/a/b", true),
         rename("/kept", "/a/kept", false),
     ] {
-        other.call_as(&root(), 2, request).expect("done");
+        other
+            .call_as(&root(), 2, request)
+            .expect("the call should succeed");
     }
     assert!(!other.ns.become_standby(other.now));
     other.pump();
@@ -55,8 +57,8 @@ fn a_namenode_becomes_active_again_on_the_same_tree() {
 }
 
 /// Fifty clients create and delete directories while the NameNode switches between active and
-/// standby. A standby changes nothing, every acknowledged call is in the journal, and a tree that
-/// got ahead of the journal is discarded.
+/// standby. The standby must change nothing, and every acknowledged call must be in the journal. If
+/// the tree contains uncommitted edits when the NameNode steps down, it is discarded.
 #[test]
 fn no_write_takes_effect_while_standby() {
     for seed in 0..10 {
@@ -184,7 +186,7 @@ struct Caller {
 impl Caller {
     fn retry(world: &mut World, call: u64, request: &Request) -> Result<(TxId, String), Fault> {
         let ticket = world.send(&root(), 7, call, request.clone());
-        let outcome = world.answer(ticket).expect("answered");
+        let outcome = world.answer(ticket).expect("the retry should get a reply");
         outcome.map(|reply| (reply.txid, without_locations(&reply.response)))
     }
 
@@ -197,7 +199,7 @@ impl Caller {
         let (world, call) = (&mut self.world, self.call);
         let before = world.ns.applied();
         let ticket = world.send(&root(), 7, call, request.clone());
-        let outcome = world.answer(ticket).expect("answered");
+        let outcome = world.answer(ticket).expect("the call should get a reply");
         let reply = outcome.unwrap_or_else(|fault| panic!("{kind}: {fault}"));
         assert!(world.ns.applied() > before, "{kind} must write an edit");
         let first = (reply.txid, without_locations(&reply.response));
@@ -237,8 +239,8 @@ impl Caller {
 }
 
 /// Every mutating call is retried as if its response had been lost, both on the same NameNode and
-/// on a new active one. The call gets the same response, runs only once, and leaves identical retry
-/// caches.
+/// on a new active one. The call must return the same response and run only once, and both
+/// NameNodes must have identical retry caches.
 #[test]
 fn every_mutating_call_runs_once() {
     let (world, nodes) = cluster();
@@ -376,8 +378,9 @@ fn loaded(world: &World, chunks: &[(hadal_namesystem::Section, bytes::Bytes)]) -
     ns
 }
 
-/// Rolls the log and saves images repeatedly between writes. Segments are contiguous, each starts
-/// with a `StartSegment` edit, and every image plus its subsequent edits yields the same tree.
+/// Rolls the log and saves images repeatedly between writes. Segments must be contiguous, and each
+/// must start with a `StartSegment` edit. Loading any of the images and replaying the later edits
+/// must produce the same tree.
 #[test]
 fn rolls_and_images_between_writes_lose_nothing() {
     for seed in 0..5 {
@@ -393,7 +396,10 @@ fn rolls_and_images_between_writes_lose_nothing() {
                         .ns
                         .handle_admin(world.now, world.wall_ms, 1 << 50, roll);
                     world.pump();
-                    world.answers.remove(&(1 << 50)).expect("rolled");
+                    world
+                        .answers
+                        .remove(&(1 << 50))
+                        .expect("the roll request should get a reply");
                     let next = *world.rolls.last().expect("the roll started a new segment");
                     assert!(next > before && next <= world.ns.applied());
                     let begins = world.journal.iter().find(|(txid, _)| *txid == next);

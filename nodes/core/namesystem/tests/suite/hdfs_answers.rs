@@ -223,7 +223,7 @@ fn retried_move_leaves_a_recreated_source_alone() {
 
 #[test]
 fn move_to_trash_requires_delete_permissions() {
-    // With many directories, the check requires a walk.
+    // With many directories, the permission check requires a walk.
     for directories in [0, 50] {
         let mut world = World::new();
         chmod(&mut world, "/", 0o777);

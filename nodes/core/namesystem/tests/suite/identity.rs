@@ -77,7 +77,7 @@ fn writer_can_discard_its_unchanged_file() {
 fn writer_cannot_discard_a_replaced_or_modified_file() {
     let (mut world, mut nodes) = cluster();
 
-    // Another file has replaced it.
+    // Another file has replaced the writer's file.
     let mine = world.open("/replaced");
     world.call_as(&root(), 2, overwrite("/replaced")).unwrap();
     assert_eq!(world.ok(discard("/replaced", mine, None)), NO);
@@ -123,7 +123,8 @@ fn discard_requires_delete_permissions() {
     assert_eq!(refused.unwrap_err().class, AccessDenied);
 }
 
-/// A program that keeps writing other files must not keep an abandoned file open.
+/// If a client abandons a file but keeps writing others, its lease renewals must not keep the
+/// abandoned file open.
 #[test]
 fn only_listed_files_are_renewed() {
     let mut world = World::new();
@@ -153,8 +154,8 @@ fn only_listed_files_are_renewed() {
     assert!(world.call(renew(&many)).is_err());
 }
 
-/// The client uses this information to tell whether the conflicting writer is one of its own lost
-/// streams.
+/// The client uses the lease holder and inode ID to tell whether the conflicting writer is one of
+/// its own lost streams.
 #[test]
 fn lease_conflict_reports_the_holder_and_inode() {
     let mut world = World::new();
@@ -182,8 +183,8 @@ fn cached_outcome_is_private_to_its_user() {
     }
 }
 
-/// The NameNode holds the leases of the files it is recovering. Its holder ID is not secret, so
-/// clients must not be able to use it.
+/// The NameNode holds the leases of the files it is recovering. Its lease holder ID is not secret,
+/// so clients must not be allowed to use that ID as their own.
 #[test]
 fn clients_cannot_use_the_namenode_holder_id() {
     let (mut world, mut nodes) = cluster();
@@ -198,15 +199,15 @@ fn clients_cannot_use_the_namenode_holder_id() {
 }
 
 /// A response that contains a block includes a token for it. A writer must therefore not be able to
-/// reach other blocks by reusing a call ID with a different request, or to reach its own blocks
-/// once another client is writing them.
+/// get tokens for other blocks by reusing a call ID with a different request. Nor may a retry
+/// return a token for the writer's own block once another client is writing to it.
 #[test]
 fn retried_call_grants_no_access_to_other_blocks() {
     let (mut world, mut nodes) = cluster();
     let alice = Caller::user("alice", &[]);
     let call_as_alice = |world: &mut World, call, request| {
         let ticket = world.send(&alice, 5, call, request);
-        let outcome = world.answer(ticket).expect("answered");
+        let outcome = world.answer(ticket).expect("the call should get a reply");
         outcome.map(|reply| reply.response)
     };
     let stamp = |path: &str, inode, block| Request::UpdateBlockForPipeline {

@@ -66,8 +66,8 @@ fn writer_closes_the_file_with_its_kept_stamp() {
     let closed = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
     assert_eq!(closed.block, of_length(new, 300));
     assert_eq!(closed.locations.len(), 2);
-    // A writer whose lease was recovered also has an old generation stamp, and its close must not
-    // appear to succeed.
+    // A writer whose lease was recovered also holds an old generation stamp, and its close must not
+    // appear to succeed. The old stamp is therefore rejected once the file is closed.
     assert_eq!(world.fails(close()).0, LeaseExpired);
 }
 
@@ -134,8 +134,9 @@ fn only_a_block_that_is_open_for_its_writer_gets_a_stamp() {
     refused(&mut world, first);
 }
 
-/// These writers never add DataNodes to a short pipeline, so back-to-back appends would otherwise
-/// end up with a single replica.
+/// Writers that keep their generation stamp never add DataNodes to a short pipeline. If the
+/// pipeline left out DataNodes whose reports are still in flight, back-to-back appends would end up
+/// with a single replica.
 #[test]
 fn append_includes_datanodes_with_reports_in_flight() {
     let (mut world, mut nodes) = cluster();

@@ -55,8 +55,8 @@ fn another_client_takes_a_file_over_after_the_soft_limit() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// The lease monitor closes files that pass the hard limit. A client that renews its leases keeps
-/// its files open.
+/// The lease monitor closes files whose leases have passed the hard limit. A client that renews its
+/// leases keeps its files open.
 #[test]
 fn files_are_closed_after_the_hard_limit() {
     let mut world = World::new();
@@ -114,8 +114,8 @@ fn mass_expiry_yields_to_other_calls() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// Clients could only renew their leases on the old active NameNode, so becoming active renews all
-/// leases.
+/// Until the failover, clients sent their lease renewals only to the old active NameNode, so the
+/// new one renews all leases when it becomes active.
 #[test]
 fn leases_are_renewed_at_promotion() {
     let mut world = World::new();
@@ -160,8 +160,8 @@ fn an_unwritten_block_is_dropped_by_recovery() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// Data flushed to DataNodes that are now dead is not dropped, even if other DataNodes have
-/// reported, because the dead ones may come back.
+/// Recovery does not drop a block that was flushed to DataNodes that are now dead, because they may
+/// come back. This holds even if all live DataNodes have sent their block reports.
 #[test]
 fn recovery_waits_for_dead_datanodes() {
     let (mut world, mut nodes) = cluster();
@@ -201,7 +201,7 @@ fn replicas_on_dead_datanodes_are_remembered_across_a_failover() {
     Node::register(4, &mut next);
     let recover = || Request::RecoverLease { path: "/f".into() };
     assert_eq!(next.call_as(&root(), 2, recover()).unwrap(), NO);
-    // The DataNode returns but has not reported the replica yet, so recovery queries it.
+    // The DataNode comes back. It has not reported the replica yet, but recovery queries it anyway.
     Node::register(1, &mut next);
     assert_eq!(next.call_as(&root(), 2, recover()).unwrap(), NO);
     let state = next.ns.blocks().stored(found.block.id).unwrap().state;
@@ -307,8 +307,8 @@ fn recovery_does_not_wait_for_other_members_if_one_has_kept_running() {
     );
 }
 
-/// The only DataNodes that could have synced data were down when the NameNode started. The file
-/// stays open until the operator excludes them.
+/// Every DataNode in the pipeline was down when the NameNode started, and any of them could hold
+/// synced data. The file stays open until the operator excludes those DataNodes.
 #[test]
 fn block_is_not_dropped_while_its_whole_pipeline_is_down() {
     let (mut world, _) = restarted_after_add_block(true);
@@ -332,7 +332,7 @@ fn block_is_not_dropped_while_its_whole_pipeline_is_down() {
     assert_eq!((status.length, status.under_construction), (0, false));
 }
 
-/// Opening the file fails, but `fsck` can still get its locations.
+/// Opening the file fails, but `fsck` can still get the file's block locations.
 #[test]
 fn in_safe_mode_a_file_with_an_unlocated_block_cannot_be_opened() {
     let (mut world, _) = restarted_after_add_block(false);
@@ -367,8 +367,8 @@ fn readers_learn_whether_part_of_a_pipeline_is_down() {
 }
 
 /// RecoverLease on a file with a block in flight starts block recovery with a new generation stamp.
-/// The result closes the file, but only on the active NameNode and only if it comes from the latest
-/// recovery.
+/// The recovery result closes the file. Only the active NameNode accepts a result, and only for the
+/// latest recovery attempt.
 #[test]
 fn lease_recovery_goes_through_block_recovery() {
     let (mut world, mut nodes) = cluster();
@@ -379,7 +379,7 @@ fn lease_recovery_goes_through_block_recovery() {
     let ticket = world.send(&root(), 2, 1, recover());
     assert!(
         world.answer(ticket).is_none(),
-        "the reply must wait at the barrier"
+        "the reply must wait until the edit is committed"
     );
     let work = |commands: Vec<Command>| {
         commands

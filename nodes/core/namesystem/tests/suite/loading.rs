@@ -76,7 +76,7 @@ fn block(id: u64) -> Block {
     }
 }
 
-/// The locations stored in an image, as a map from each file to its blocks and their storages.
+/// The locations stored in an image. Maps each file to its blocks and the storages that hold them.
 type KnownLocations = BTreeMap<u64, Vec<(Block, Vec<u64>)>>;
 
 /// Builds a namespace of files with zero, one or two blocks, some of them open. Each block has
@@ -189,8 +189,8 @@ fn image(ns: &Namesystem, known: &KnownLocations) -> Chunks {
     chunks
 }
 
-/// The tree, the blocks, the saved locations and their digests match both a single-threaded load
-/// and the original namespace.
+/// A parallel load produces the same tree, blocks, saved locations and digests as a single-threaded
+/// load, and both match the original namespace.
 #[test]
 fn parallel_load_matches_sequential_load() {
     let (old, known) = large_namespace();
@@ -384,7 +384,7 @@ fn chunks_may_end_at_any_record_boundary() {
         .flat_map(|(_, b)| b.to_vec())
         .collect();
     assert_eq!(again, [&id(1)[..], &[3, 2, 4, 2], &id(2), &[1, 2]].concat());
-    // Put a directory's names out of order across chunks.
+    // Split a directory's entries across chunks so that the names are out of order.
     let swapped = load(&[[1, 1, 6], [1, 1, 2], [1, 1, 8], [2, 1, 2]]);
     let entry = ImageError::Entry {
         directory: InodeId::ROOT,

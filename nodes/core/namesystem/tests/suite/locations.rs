@@ -108,7 +108,7 @@ fn saved_locations_are_used_once_digests_confirm_them() {
         assert_eq!(known(&mut world), confirmed);
     }
     assert_eq!(world.ns.blocks().unconfirmed(), 0);
-    // The next image stores the confirmed locations as identical bytes.
+    // The location section of the next image is byte-for-byte identical to the original.
     assert_eq!(image(&world.ns).last(), chunks.last());
 }
 

@@ -26,7 +26,7 @@ mod stale_metadata;
 mod standby_reads;
 mod support;
 mod truncate;
-// Release builds do not have a next version.
+// These tests need the next format version, which exists only in debug builds.
 #[cfg(debug_assertions)]
 mod versions;
 mod walks;

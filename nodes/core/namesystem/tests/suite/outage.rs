@@ -1,5 +1,5 @@
-//! Tests for reads without a JournalNode quorum. A NameNode with no peer serves them as of the last
-//! committed edit.
+//! Tests for reads without a JournalNode quorum. A NameNode with no HA peer keeps serving reads,
+//! using the namespace as of the last committed edit.
 
 use crate::datanode::{Node, added, complete, of_length};
 use crate::support::{
@@ -37,7 +37,7 @@ fn read_as(world: &mut World, caller: &Caller, request: Request) -> Option<Resul
 fn read(world: &mut World, request: Request) -> Reply {
     read_as(world, &root(), request)
         .expect("reads are served during an outage")
-        .expect("allowed")
+        .expect("the read should succeed")
 }
 
 fn located(reply: Reply) -> LocatedBlocks {
@@ -54,8 +54,9 @@ fn exists(reply: &Reply) -> bool {
     }
 }
 
-/// No matter how far the applied edits are ahead of the journal, reads behave as if the namespace
-/// ended at the last committed edit. The run is long enough to replace the snapshot several times.
+/// No matter how many applied edits are still uncommitted, reads see the namespace as of the last
+/// committed edit. The test runs long enough for the NameNode to replace its snapshot several
+/// times.
 #[test]
 fn reads_show_the_committed_edits_and_nothing_else() {
     for seed in 0..4 {
@@ -205,8 +206,8 @@ fn file_with_an_uncommitted_delete_keeps_its_locations() {
     assert_eq!(nodes[0].beat(&mut world).len(), 1);
 }
 
-/// A writer keeps its lease during an outage, but calls that write edits need the journal. A
-/// NameNode with a peer serves nothing, since the peer may have become active.
+/// During an outage, a writer can still renew its lease, but calls that write edits are not served.
+/// A NameNode with an HA peer serves nothing, since the peer may have become active.
 #[test]
 fn calls_that_need_the_journal_are_not_served() {
     let mut world = World::with(alone());

@@ -1,4 +1,5 @@
-//! Tests permission checks against a simple reference model, using random trees, users and modes.
+//! Tests that compare permission checks with a simple reference model, using random trees, users
+//! and modes.
 
 use crate::datanode::{cluster, written};
 use crate::support::{Rng, World, delete, list, root};

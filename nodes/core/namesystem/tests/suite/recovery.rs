@@ -32,7 +32,7 @@ fn in_flight(world: &mut World, nodes: &mut [Node]) -> Block {
     found.block
 }
 
-/// Advances the clock, with heartbeats, until the NameNode sends a recovery command. Returns an
+/// Advances the clock and sends heartbeats until the NameNode issues a recovery command. Returns an
 /// upper bound on the elapsed milliseconds, along with the commands.
 fn next_commands(world: &mut World, nodes: &[Node]) -> (u64, Vec<(usize, RecoveryWork)>) {
     for step in 1..1_000 {
@@ -108,8 +108,8 @@ fn a_lost_recovery_is_retried_with_another_primary() {
     assert_replays(&world);
 }
 
-/// If the primary DataNode dies, the others are tried with increasing delays. Once the DataNode is
-/// declared dead, it is left out of the recovery.
+/// If the primary DataNode dies, recovery is retried on the other DataNodes with increasing delays.
+/// Once the original primary is declared dead, it is left out of the recovery.
 #[test]
 fn a_dead_primary_does_not_keep_the_file_open() {
     let (mut world, mut nodes) = cluster();
@@ -219,8 +219,8 @@ fn lost_complete_blocks_do_not_block_lease_recovery() {
     assert_eq!(world.ns.blocks().stats().missing, 1);
 }
 
-/// While no DataNode has a replica, recovery attempts back off and write no edits, and callers are
-/// told why.
+/// While no live DataNode has a replica, recovery attempts back off and write no edits. Callers get
+/// an error that explains the delay.
 #[test]
 fn recovery_without_replicas_writes_no_edits() {
     let (mut world, mut nodes) = cluster();
@@ -257,8 +257,9 @@ fn recovery_without_replicas_writes_no_edits() {
     assert_replays(&world);
 }
 
-/// The hard limit expires when minimum replication is two and only one of three DataNodes is left.
-/// The file still closes, and its block is replicated once more DataNodes are available.
+/// Minimum replication is two, but only one of three DataNodes is left when the lease reaches its
+/// hard limit. The file is still closed, and its block is replicated when more DataNodes become
+/// available.
 #[test]
 fn a_file_is_recovered_with_fewer_datanodes_than_minimal_replication() {
     let blocks = BlockConfig {
@@ -502,8 +503,8 @@ fn a_datanode_comes_back_during_a_write() {
     assert_eq!(world.ok(complete("/f", inode, Some(done))), YES);
 }
 
-/// An hsync that updates the length records nothing for 0 bytes, and otherwise records the number
-/// of bytes written.
+/// An hsync that updates the length records the number of bytes written. If no bytes were written,
+/// it records nothing.
 #[test]
 fn the_recorded_length_follows_hsync() {
     let (mut world, mut nodes) = cluster();

@@ -1,5 +1,5 @@
-//! Tests that the active, the standby, replay and image loading all produce the same namespace and
-//! retry cache.
+//! Tests that the namespace and retry cache are identical on the active, on the standby, after
+//! replay, and after loading an image.
 
 use crate::support::{
     Rng, World, create, delete, inode_varint as id, mkdirs, reload, root, some_call,
@@ -121,7 +121,7 @@ fn a_view_is_isolated_from_later_writes() {
     }
 }
 
-/// A large tree crosses chunk boundaries in every section.
+/// With a large tree, each section of the image spans several chunks.
 #[test]
 fn large_directories_round_trip_through_an_image() {
     let mut world = World::new();
@@ -148,7 +148,7 @@ fn large_directories_round_trip_through_an_image() {
         .flat_map(|section| ImageSource::section(world.ns.view(), section))
         .collect();
     assert_eq!(parts, chunks);
-    // So does writing the pieces in any order.
+    // Writing the pieces in any order also produces the same bytes.
     let mut source = ImageSource::new(world.ns.view());
     let mut pieces: Vec<_> = core::iter::from_fn(|| source.next_piece()).collect();
     assert!(pieces.len() > 10);
@@ -214,8 +214,8 @@ fn corrupt_image_is_rejected() {
     }
 }
 
-/// A cycle of directories that is unreachable from the root is consistent with every count, but
-/// following its parent links would loop forever.
+/// A directory cycle that is unreachable from the root leaves the image's counts consistent. The
+/// loader must still reject it, because following its parent links would loop forever.
 #[test]
 fn image_with_a_directory_cycle_is_rejected() {
     let rest = [0, 0, 3, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -290,7 +290,7 @@ fn a_retried_call_runs_once() {
     }
 }
 
-/// A multi-level mkdirs writes several edits. If the journal ends partway through them, a retry
+/// A multi-level mkdirs writes several edits. If only some of them reached the journal, a retry
 /// must run the call again.
 #[test]
 fn partially_journaled_mkdirs_runs_again_on_retry() {
@@ -314,7 +314,7 @@ fn partially_journaled_mkdirs_runs_again_on_retry() {
     assert!(other.stat("/x/y/z").is_some());
 }
 
-/// Outcomes expire after ten minutes by default, as measured by edit timestamps.
+/// Retry cache entries expire after ten minutes by default, as measured by edit timestamps.
 #[test]
 fn outcomes_expire_after_ten_minutes() {
     let mut world = World::new();
@@ -346,8 +346,8 @@ fn edits_for(world: &mut World, seconds: u64) {
     }
 }
 
-/// The wall clock jumps forward one day and then back two. A retrying client still finds its
-/// outcome on the active, on a standby that replayed the edits, and after loading an image.
+/// The wall clock jumps forward one day and then back two days. A retried call is still served from
+/// the retry cache on the active, on a standby that replayed the edits, and after loading an image.
 #[test]
 fn outcomes_survive_a_jumping_wall_clock() {
     let mut world = World::new();

@@ -43,7 +43,8 @@ fn mkdirs_creates_parents_only_on_request() {
     };
     assert_eq!(world.ok(single("/x/w")), YES);
     assert_eq!(world.stat("/x/w").unwrap().permission, 0o1711);
-    // Look up the newest inode, an older one, and paths that merely share a suffix with the newest.
+    // Look up the newest inode, an older inode, and paths that merely share a suffix with the
+    // newest inode's path.
     let permission = |path| world.ns.ownership(path).map(|found| found.2);
     assert_eq!(
         (permission("/x/w"), permission("/x/y")),
@@ -64,8 +65,8 @@ fn mkdirs_creates_parents_only_on_request() {
     assert_eq!(world.fails(mkdirs("/a/../b")).0, InvalidArgument);
 }
 
-/// HDFS reserves `/.reserved`, and `.snapshot` in every directory. These names cannot be created,
-/// but reading such a path is not an error.
+/// HDFS reserves the path `/.reserved` and, in every directory, the name `.snapshot`. Neither can
+/// be created, but looking them up is not an error.
 #[test]
 fn reserved_names_cannot_be_created() {
     let mut world = tree();
@@ -190,7 +191,7 @@ fn deleting_a_non_empty_directory_requires_recursive() {
     assert_eq!(world.ok(delete("/d", true)), YES);
     assert_eq!(world.names("/"), [""; 0]);
     let Response::FsStats { stats } = world.ok(Request::GetFsStats) else {
-        panic!("stats");
+        panic!("expected file system statistics");
     };
     assert_eq!(stats.inodes, 1);
 }
@@ -277,7 +278,7 @@ fn rename_follows_hdfs() {
         let now = world.stat(to).unwrap();
         assert_eq!((now.inode, now.children), (moved.inode, moved.children));
         let Response::FsStats { stats } = world.ok(Request::GetFsStats) else {
-            panic!("stats");
+            panic!("expected file system statistics");
         };
         assert_eq!(stats.inodes, 6 - gone, "{from} -> {to}");
     }
@@ -438,7 +439,7 @@ fn a_mutation_needs_a_client_id() {
 fn defaults_and_memory_are_reported() {
     let mut world = World::new();
     let Response::Defaults { defaults } = world.ok(Request::GetServerDefaults) else {
-        panic!("defaults");
+        panic!("expected the server defaults");
     };
     assert_eq!((defaults.block_size, defaults.replication), (128 << 20, 3));
     for at in 0..10_000 {
@@ -449,7 +450,7 @@ fn defaults_and_memory_are_reported() {
     let each = memory.tree_bytes / memory.inodes;
     assert!((60..120).contains(&each), "{each} bytes per inode");
     let Response::FsStats { stats } = world.ok(Request::GetFsStats) else {
-        panic!("statistics");
+        panic!("expected file system statistics");
     };
     let about = stats.tree_bytes as f64 / memory.tree_bytes as f64;
     assert!(

@@ -10,13 +10,14 @@ use hadal_proto::client::{Request, Response};
 use hadal_proto::datanode::{ChangeKind, Newest};
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, TxId};
 
-/// One day longer than the week for which newer replicas are kept.
+/// One day longer than the one-week retention period for replicas that are newer than the
+/// namespace.
 const KEPT_MS: u64 = 8 * 24 * 3_600_000;
 
 /// Writes a single-block file to a DataNode.
 fn write(world: &mut World, node: &mut Node, path: &str) -> Block {
     let Response::Created { status, .. } = world.ok(create(path)) else {
-        panic!("created");
+        panic!("expected a create response");
     };
     let inode = status.inode;
     let block = Block {
@@ -97,8 +98,8 @@ fn nothing_is_changed_or_deleted_until_an_operator_decides() {
         assert!(world.stat("/old").is_some(), "reads must keep working");
         let (on, message) = safe_mode(&mut world, SafeModeAction::Leave);
         assert!(on && message.contains("forceExit"), "{message}");
-        // Other NameNodes load an image and take over with higher epochs than any DataNode has
-        // seen.
+        // The NameNode stays in safe mode across failovers, even when each new active loads an
+        // image and has a higher epoch than any DataNode has seen.
         for epoch in 5..9 {
             let mut next = World::standby(reload(&world.ns));
             next.activate(epoch);
@@ -112,8 +113,8 @@ fn nothing_is_changed_or_deleted_until_an_operator_decides() {
     }
 }
 
-/// Without block tokens, any client can write a replica with a made-up ID. That must not block all
-/// other clients.
+/// Without block tokens, any client can write a replica with a made-up ID. Such a replica must not
+/// be mistaken for a sign of stale metadata, which would block writes for all other clients.
 #[test]
 fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
     let mut world = World::with(NamesystemConfig {
@@ -139,7 +140,8 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
         node.deleted.borrow().is_empty(),
         "the replica must be kept in case it is needed"
     );
-    // A replica created while the DataNode restarts does not block clients either.
+    // A forged replica that the NameNode first hears about when the DataNode re-registers does not
+    // block clients either.
     let later = Block {
         id: BlockId(next.id.0 + 5_000),
         ..next
@@ -147,7 +149,8 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
     let known = newest(&world, later);
     let node = Node::register_knowing(1, &mut world, known);
     assert!(!world.ns.has_stale_metadata());
-    // Txids that DataNodes learned from a NameNode are still trusted.
+    // A newer txid is still treated as a sign of stale metadata, because DataNodes learn txids only
+    // from a NameNode.
     node.newest.set(Newest {
         txid: TxId(world.ns.applied().0 + 1_000),
         ..newest(&world, next)
@@ -194,8 +197,8 @@ fn force_exit_accepts_stale_metadata_and_keeps_newer_replicas_for_a_while() {
     let (on, _) = safe_mode(&mut world, SafeModeAction::ForceExit);
     assert!(!on);
     assert!(world.ns.needs_higher_epoch());
-    // The decision survives a failover. The next active NameNode claims an epoch that the DataNodes
-    // accept.
+    // The operator's decision survives a failover. The next active NameNode claims an epoch that
+    // the DataNodes accept.
     let mut next = World::standby(reload(&world.ns));
     let epoch = next.ns.known_epoch().next();
     assert!(epoch > node.newest.get().epoch);
@@ -212,7 +215,10 @@ fn force_exit_accepts_stale_metadata_and_keeps_newer_replicas_for_a_while() {
     node.reports(&mut next, ChangeKind::Received, new);
     next.pass(60_000);
     node.beat(&mut next);
-    assert!(node.deleted.borrow().is_empty(), "kept");
+    assert!(
+        node.deleted.borrow().is_empty(),
+        "the newer replica must be kept during the retention period"
+    );
     next.pass(KEPT_MS);
     next.pass(10_000);
     let mut node = Node::register_silent(1, &mut next);
@@ -238,8 +244,8 @@ fn deposed_namenode_that_sees_newer_state_returns_retriable_errors() {
         ..Newest::default()
     });
     node.beat(&mut world);
-    // Its journal rejects all writes, so no client ever sees the safe mode error. The client moves
-    // on to the next NameNode.
+    // The journal rejects all writes from the deposed NameNode, so the safe mode error never
+    // reaches a client. The client fails over to the next NameNode instead.
     let ticket = world.send(&root(), 1, 1, mkdirs("/a"));
     assert!(world.answer(ticket).is_none());
     assert!(
@@ -251,8 +257,8 @@ fn deposed_namenode_that_sees_newer_state_returns_retriable_errors() {
     assert_eq!(fault.class, FaultClass::Retry);
 }
 
-/// Older metadata was in use for a while, including failovers, and then the newer metadata was
-/// restored. Nothing was lost, so no operator decision is needed.
+/// The cluster ran on older metadata for a while and went through several failovers. Then the newer
+/// metadata was restored. Nothing was lost, so no operator decision is needed.
 #[test]
 fn restoring_the_newest_metadata_only_needs_a_higher_epoch() {
     let mut world = World::new();
@@ -287,8 +293,8 @@ fn an_ordinary_failover_finds_nothing_newer() {
     let mut world = World::new();
     let mut node = Node::register(1, &mut world);
     let block = write(&mut world, &mut node, "/a");
-    // This edit is sent to the journal but lost along with its writer, so no other node ever sees
-    // it.
+    // This edit is sent to the journal but is lost when the NameNode fails, so no other node ever
+    // sees it.
     world.auto_commit = false;
     let committed = world.ns.committed();
     let ticket = world.send(&root(), 1, 100, create("/b"));

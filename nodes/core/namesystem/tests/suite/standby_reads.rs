@@ -1,6 +1,7 @@
-//! Tests for reads from a standby or observer. A client never reads state older than what it has
-//! seen. Reads that the follower cannot serve reliably go to the active NameNode, as do all calls
-//! from clients that did not opt in to standby reads.
+//! Tests for reads from a follower, which is a standby or an observer. A client never reads state
+//! older than what it has already seen. Reads that the follower cannot serve reliably are
+//! redirected to the active NameNode. So are all calls from clients that did not opt in to standby
+//! reads.
 
 use crate::datanode::{Node, add, added, complete, of_length};
 use crate::support::{World, config, create, delete, fresh, info, locations, mkdirs, renew, root};
@@ -85,8 +86,8 @@ fn redirected(outcome: Result<Reply, Fault>) -> Fault {
     fault
 }
 
-/// Reads from a follower that lags behind the client. Returns the txid of the reply if it came too
-/// early.
+/// Reads from a follower that lags behind the client. Returns the txid of the reply if the follower
+/// replied before catching up.
 fn read_from_lagging_follower() -> Option<TxId> {
     let mut world = World::new();
     world.mkdirs("/old");
@@ -166,8 +167,14 @@ fn msync_returns_a_txid_covering_all_acknowledged_edits() {
     );
     world.ns.handle_committed(world.ns.applied());
     world.pump();
-    let made = world.answer(made).expect("committed").expect("made");
-    let synced = world.answer(synced).expect("committed").expect("synced");
+    let made = world
+        .answer(made)
+        .expect("the mkdirs should get a reply after the commit")
+        .expect("the mkdirs should succeed");
+    let synced = world
+        .answer(synced)
+        .expect("the msync should get a reply after the commit")
+        .expect("the msync should succeed");
     assert!(synced.txid >= made.txid);
     let mut pair = Pair::new(world, config());
     assert!(pair.read(synced.txid, info("/by-another")).is_none());
@@ -232,8 +239,8 @@ fn read_that_times_out_is_redirected_to_the_active() {
     assert_eq!(pair.follower.ns.waiting_reads(), 0);
 }
 
-/// A waiting read can be as large as a frame, so their total size is limited. Finished reads no
-/// longer count toward the limit.
+/// Each waiting read can be as large as a frame, so the total size of all waiting reads is limited.
+/// Finished reads no longer count toward the limit.
 #[test]
 fn waiting_reads_are_bounded_by_bytes_too() {
     let mut world = World::new();
@@ -273,8 +280,14 @@ fn becoming_active_fails_waiting_reads() {
     let far = TxId(pair.follower.ns.applied().0 + 7);
     let ticket = pair.send(&root(), far, true, info("/"));
     pair.follower.activate(2);
-    let fault = pair.follower.answer(ticket).expect("ended");
-    assert_eq!(fault.expect_err("ended").class, FaultClass::Retry);
+    let fault = pair
+        .follower
+        .answer(ticket)
+        .expect("the waiting read should get a reply");
+    assert_eq!(
+        fault.expect_err("the waiting read should fail").class,
+        FaultClass::Retry
+    );
     assert_eq!(pair.follower.ns.waiting_reads(), 0);
 }
 
@@ -311,7 +324,10 @@ fn blocks_without_a_known_replica_are_located_by_the_active() {
     let answer = pair
         .read(TxId(0), locations("/f"))
         .expect("the reply is immediate");
-    let Response::Locations { locations } = answer.expect("located").response else {
+    let Response::Locations { locations } = answer
+        .expect("the follower should know the block's location")
+        .response
+    else {
         panic!("expected block locations");
     };
     assert_eq!(locations.blocks[0].locations.len(), 1);
@@ -337,7 +353,7 @@ fn an_observer_reads_and_becomes_standby_again() {
         .follower
         .answer(ticket)
         .expect("the reply is immediate")
-        .expect("told");
+        .expect("the state query should succeed");
     assert_eq!(
         state.response,
         Response::ServiceState {

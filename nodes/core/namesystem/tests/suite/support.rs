@@ -39,7 +39,7 @@ pub(crate) fn config() -> NamesystemConfig {
     NamesystemConfig {
         name: "nn1".into(),
         min_block_size: 1024,
-        // Make small directories exercise the code paths for large ones.
+        // Use a low limit so that even small directories exercise the code paths for large ones.
         inodes_at_once: 4,
         ..NamesystemConfig::default()
     }
@@ -414,7 +414,7 @@ pub(crate) fn list(path: &str, start_after: &str, limit: u32) -> Request {
     }
 }
 
-/// Picks a random path from a small set, so that calls interact.
+/// Picks a random path from a small set, so that different calls often touch the same path.
 pub(crate) fn some_path(rng: &mut Rng) -> String {
     let depth = 1 + rng.below(4);
     (0..depth)

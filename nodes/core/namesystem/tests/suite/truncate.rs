@@ -344,8 +344,8 @@ fn replay_shows_the_length_as_of_each_edit() {
     );
 }
 
-/// Checks random appends and truncates against a model that tracks the length. The active, replay
-/// and the image must all agree.
+/// Checks random appends and truncates against a model that tracks the file length. Replaying the
+/// journal and loading an image must both reproduce the active's namespace.
 #[test]
 fn random_appends_and_truncates_agree_with_a_model() {
     for seed in 0..8 {

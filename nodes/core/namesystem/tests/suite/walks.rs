@@ -48,7 +48,11 @@ fn count(path: &str) -> Request {
 }
 
 fn directories(outcome: Option<Result<Reply, Fault>>) -> u64 {
-    match outcome.expect("answered").expect("allowed").response {
+    match outcome
+        .expect("the call should get a reply")
+        .expect("the call should succeed")
+        .response
+    {
         Response::ContentSummary {
             summary: ContentSummary { directories, .. },
         } => directories,
@@ -135,9 +139,9 @@ fn delete_respects_permissions_changed_during_its_walk() {
     }
 }
 
-/// A large directory disappears immediately, and its inodes, blocks and leases are reclaimed in
-/// batches. Every NameNode and image agrees on the progress, and the next active NameNode continues
-/// the work.
+/// A deleted large directory disappears immediately, and its inodes, blocks and leases are
+/// reclaimed in batches. The active, the standby and any saved image agree on how much has been
+/// reclaimed, and the next active NameNode continues the work.
 #[test]
 fn deleted_directory_is_reclaimed_in_identical_batches_everywhere() {
     let mut world = world();
@@ -226,7 +230,8 @@ fn stepping_down_fails_calls_waiting_for_a_walk() {
     world.ns.handle_admin(now, wall_ms, u64::MAX, digest);
     assert!(!world.ns.become_standby(now));
     world.pump();
-    // Bob's second call was only queued, so it cannot have caused the failover.
+    // Bob's second call never left the queue, so it is not reported as interrupted. Only a call
+    // that had started could have caused the failover.
     for (ticket, had_begun) in tickets.into_iter().zip([true, false, true]) {
         let fault = world.answer(ticket).unwrap().unwrap_err();
         assert_eq!(fault.class, FaultClass::Retry);
@@ -238,7 +243,7 @@ fn stepping_down_fails_calls_waiting_for_a_walk() {
     assert!(world.answers.is_empty());
 }
 
-/// A standby also serves these calls, and keeps following the journal during the walk.
+/// A standby also serves calls that need a walk, and keeps replaying the journal during the walk.
 #[test]
 fn standby_serves_a_content_summary_while_replaying() {
     let world = world();
