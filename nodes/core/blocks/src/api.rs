@@ -64,11 +64,12 @@ pub enum RecoveryError {
         /// The node IDs of the first few unavailable DataNodes.
         names: String,
     },
-    /// The operator has written off every DataNode that may hold a replica.
+    /// The operator has declared that every DataNode that may hold a replica is permanently lost.
     #[error("all DataNodes that may hold a replica of {0} are permanently lost")]
     GivenUp(BlockId),
-    /// A pipeline member may still register, and the other members may have lost flushed data
-    /// because they have restarted or have not reported a replica.
+    /// A pipeline member has not registered yet, and it may have the only complete replica. The
+    /// other members have restarted, so they may have lost flushed data, or they have not reported
+    /// a replica.
     #[error(
         "a DataNode that may hold a longer replica of {0} has not registered yet; try again later"
     )]
@@ -211,8 +212,8 @@ pub struct BlockStats {
     pub pending_deletion: u64,
     /// Replica reports waiting for edits that this NameNode has not applied yet.
     pub queued_reports: u64,
-    /// Replicas that are newer than any edit or belong to newer metadata that was discarded. They
-    /// are neither accepted nor deleted.
+    /// Replicas that are newer than any known edit, or that belong to metadata that an operator
+    /// discarded. They are neither accepted nor deleted.
     pub future: u64,
     /// Live DataNodes.
     pub live_datanodes: u64,

@@ -1,6 +1,6 @@
-//! Handles edits that affect many blocks, such as deleting a large file. The first thousand blocks
-//! are updated along with the edit and the rest in later steps, so that no client has to wait for
-//! all of them.
+//! Handles edits that affect many blocks, such as deleting a large file. The first 1,000 blocks are
+//! updated when the edit is applied, and the rest are updated in later steps, so that no client has
+//! to wait for all of them.
 
 use crate::BlockManager;
 use crate::partition::PartitionCommand;

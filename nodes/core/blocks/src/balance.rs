@@ -24,8 +24,8 @@ const CANDIDATES: usize = 5_000;
 
 impl Partition {
     /// Returns a block's storages if one of its replicas can be moved. The block must be COMPLETE,
-    /// have exactly its target number of replicas, and have no transfer or deletion in progress.
-    /// None of its storages can be leaving service or have stale content.
+    /// have exactly its target number of replicas, and have no transfer or deletion in progress. In
+    /// addition, its storages must all be in service and must not be content stale.
     fn movable(&self, key: u64, min_bytes: u64, view: &View<'_>) -> Option<Vec<u32>> {
         let entry = self.table.get(key)?;
         if !entry.is_complete()

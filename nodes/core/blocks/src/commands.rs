@@ -8,7 +8,7 @@ use hadal_proto::datanode::{Action, Command};
 use hadal_types::{Block, Epoch, Tick, TxId};
 
 /// Maximum number of transfers and recoveries waiting for their edits to be committed. Any more are
-/// dropped and reissued after they time out.
+/// dropped, and the NameNode reissues them after a timeout.
 const WAITING_MAX: usize = 4_096;
 /// Maximum number of transfers per command.
 const COPIES_MAX: usize = 64;
@@ -36,9 +36,9 @@ impl Outbox {
         };
     }
 
-    /// Continues numbering above `sequence`. A DataNode that was forgotten and returns in the same
-    /// epoch remembers the highest number it executed, and would ignore lower numbers as
-    /// duplicates.
+    /// Continues numbering above `sequence`. If the NameNode forgets a DataNode that later returns
+    /// in the same epoch, the DataNode still remembers the highest number it executed and would
+    /// ignore lower numbers as duplicates.
     pub(crate) fn number_above(&mut self, sequence: u64) {
         self.sequence = self.sequence.max(sequence);
     }
@@ -92,7 +92,8 @@ impl Outbox {
         self.sent.len() < SENT_MAX
     }
 
-    /// Numbers a command whose edit is committed. The next [`Self::take`] returns it.
+    /// Assigns a sequence number to a command whose edit is committed. The next call to
+    /// [`Self::take`] returns the command.
     pub(crate) fn send(&mut self, action: Action) {
         self.sequence += 1;
         self.sent.push_back(Command {
@@ -254,8 +255,8 @@ impl Deletions {
                 continue;
             }
             if deletion.cause > committed {
-                // Txids increase along the queue, apart from a few resent deletions, so the rest
-                // are not committed either.
+                // Apart from a few resent deletions, txids increase along the queue, so the
+                // remaining deletions are not committed either.
                 held.push(key);
                 break;
             }
@@ -290,7 +291,10 @@ mod tests {
         outbox.restart(Epoch(4));
         outbox.push(TxId(5), Action::ReportNow);
         outbox.push(TxId(7), bandwidth(1));
-        assert!(outbox.take(TxId(4)).is_empty(), "not committed");
+        assert!(
+            outbox.take(TxId(4)).is_empty(),
+            "a command should not be sent before its edit is committed"
+        );
         assert_eq!(outbox.take(TxId(6)).len(), 1);
         let both = outbox.take(TxId(7));
         assert_eq!(
@@ -314,7 +318,8 @@ mod tests {
         Action::BalancerBandwidth { bytes_per_s }
     }
 
-    /// During a long quorum outage, nothing is committed and commands pile up.
+    /// During a long quorum outage, nothing is committed and the outbox fills up. Commands that are
+    /// never reissued must still be accepted.
     #[test]
     fn one_shot_commands_fit_into_a_full_outbox() {
         let recovery = || Action::RecoverBlock { work: Vec::new() };

@@ -33,10 +33,10 @@ pub struct BlockConfig {
     /// The number of blocks scheduled for replication in each interval, per live DataNode
     /// (`...work.multiplier.per.iteration`).
     pub replication_work_multiplier: u32,
-    /// A block at least this long counts as one full transfer. A shorter block counts
-    /// proportionally, but as no less than one sixteenth. HDFS counts every block as one transfer,
-    /// so at two blocks per heartbeat it takes hours to re-replicate a DataNode full of small files
-    /// while the disks sit idle.
+    /// The block size that counts as one full transfer against the transfer limits. A smaller block
+    /// counts proportionally less, down to a minimum of one sixteenth. HDFS counts every block as
+    /// one transfer. At two blocks per heartbeat, it therefore takes hours to re-replicate a
+    /// DataNode full of small files while the disks sit idle.
     pub whole_copy_bytes: u64,
     /// Maximum number of concurrent transfers per DataNode
     /// (`dfs.namenode.replication.max-streams`).
@@ -62,8 +62,8 @@ pub struct BlockConfig {
     /// Maximum number of pending deletions per DataNode. Any more are rediscovered by a later full
     /// report.
     pub deletions_max: usize,
-    /// How long to keep the replicas that belong to newer metadata after an operator discards that
-    /// metadata (`-safemode forceExit`).
+    /// How long to keep replicas that are newer than the metadata once an operator has discarded
+    /// the newer metadata with `-safemode forceExit`.
     pub given_up_kept_ms: u64,
     /// The fraction of complete blocks that must be reported before leaving safe mode
     /// (`dfs.namenode.safemode.threshold-pct`).

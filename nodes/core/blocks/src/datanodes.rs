@@ -21,9 +21,9 @@ pub(crate) const NODE_STORAGES_MAX: usize = 1_024;
 const SUSPECTS_MAX: usize = 1_024;
 
 impl BlockManager {
-    /// Handles a DatanodeProtocol call. Calls that create edits belong to the namesystem and return
-    /// `Unsupported` here. `from` is the name in the caller's certificate, and `origin` is the
-    /// caller's address. A command is sent only if the edit that caused it is at or below
+    /// Handles a DatanodeProtocol call. Calls that create edits are handled by the namesystem, so
+    /// they return `Unsupported` here. `from` is the name in the caller's certificate, and `origin`
+    /// is the caller's address. A command is sent only if the edit that caused it is at or below
     /// `committed`.
     ///
     /// The possible faults are `UnregisteredNode` (register first), `IdentityMismatch`, `Forbidden`
@@ -89,8 +89,9 @@ impl BlockManager {
                 target,
             } => {
                 let source = self.caller(from, uuid)?;
-                // A target that is no longer known cannot be chosen again anyway. Record the source
-                // instead, which is harmless because it has the block and is never a target.
+                // If the target is no longer known, it cannot be chosen again anyway, so record the
+                // source as the failed target. This is harmless because the source already has the
+                // block and is never chosen as a target.
                 let blamed = self.nodes.find(target).unwrap_or(source);
                 let target = (target != DatanodeUuid::default()).then_some(blamed);
                 self.with(block.id, |partition, view, out| {
@@ -107,10 +108,10 @@ impl BlockManager {
         }
     }
 
-    /// Handles corruption reports that come from anyone other than the DataNode holding the
-    /// replica. Such a report may be mistaken, or forged to get good replicas deleted, so each
-    /// DataNode is told to verify its own replica and report it if it is corrupt. Unknown blocks,
-    /// DataNodes and replicas are ignored.
+    /// Handles corruption reports from clients and from DataNodes that do not hold the replica.
+    /// Such a report may be mistaken, or forged to get good replicas deleted. The DataNode that
+    /// holds the replica is therefore told to verify it and report it if it is corrupt. Unknown
+    /// blocks, DataNodes and replicas are ignored.
     pub fn suspect_blocks(&mut self, now: Tick, blocks: &[BadReplica]) {
         self.advance(now);
         for bad in blocks {
@@ -369,9 +370,9 @@ impl BlockManager {
         let upgrade = self.upgrades.upgrade_at(committed);
         let (config, partitions) = (&self.config, &self.partitions);
         let entry = &mut self.nodes.nodes[node as usize];
-        // A report generated before the DataNode acknowledges this epoch would not clear
-        // `content_stale`, because until then the DataNode may still execute deletions from the
-        // previous active.
+        // Request the report only after the DataNode has acknowledged this epoch. An earlier report
+        // would not clear `content_stale`, because the DataNode could still execute deletions from
+        // the previous active.
         if wants_report && !entry.report_requested && entry.acknowledged == epoch {
             entry.report_requested = true;
             entry.outbox.push(cause, Action::ReportNow);

@@ -91,8 +91,8 @@ impl HostLists {
 pub(crate) enum AdminState {
     #[default]
     Normal,
-    /// The pass over the node's blocks has reached key `next`. `clean` is true if it has not found
-    /// any block that needs more replicas.
+    /// The node is being decommissioned. The pass over its blocks has reached key `next`, and
+    /// `clean` is true if the pass has not found any block that needs more replicas.
     Decommissioning {
         next: u64,
         clean: bool,
@@ -123,7 +123,7 @@ pub(crate) enum Standing {
 /// The progress of recounting a DataNode's replicas, in key order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Recount {
-    /// Replicas at or above this key are still counted the old way.
+    /// Replicas at or above this key are still counted according to `before`.
     pub(crate) next: u64,
     pub(crate) before: Standing,
 }
@@ -156,10 +156,12 @@ impl AdminState {
             | (WantedState::Decommission, Self::Decommissioning { .. } | Self::Decommissioned) => {
                 None
             }
-            // The node was shut down permanently. If it does come back, it will register again.
+            // Leave a dead, decommissioned node as it is, because it was shut down permanently. If
+            // it does come back, it will register again.
             (WantedState::InService, Self::Decommissioned) if !alive => None,
             (WantedState::InService, _) => Some(Self::Normal),
-            // As in HDFS, excluding a dead node is how the operator writes it off.
+            // As in HDFS, the operator declares a dead node permanently lost by adding it to the
+            // exclude list.
             (WantedState::Decommission, _) if !alive => Some(Self::Decommissioned),
             (WantedState::Decommission, _) => Some(Self::TO_DECOMMISSION),
             // A dead DataNode has no replicas to wait for.
@@ -216,9 +218,9 @@ impl Partition {
         replicas
     }
 
-    /// Returns how many replicas a block needs on in-service DataNodes. This is its replication
-    /// factor minus the replicas in maintenance, which will return, but no less than
-    /// `maintenance_min_replication` (HDFS: `getExpectedLiveRedundancyNum`).
+    /// Returns how many replicas a block needs on in-service DataNodes. This is the replication
+    /// factor minus the number of replicas in maintenance, since those are expected to return. The
+    /// result is at least `maintenance_min_replication` (HDFS: `getExpectedLiveRedundancyNum`).
     pub(crate) fn wanted(&self, entry: &Entry, view: &View<'_>) -> usize {
         let wanted = usize::from(entry.replication);
         if view.nodes.maintained == 0 {
@@ -346,7 +348,8 @@ impl BlockManager {
         if admin_state == AdminState::Decommissioned {
             self.event(BlockEvent::Decommissioned { datanode, name });
         }
-        // The node's replicas were kept only because it was expected to return.
+        // A dead node's replicas were kept only because the node was in maintenance, so remove them
+        // now.
         if !alive && matches!(before, AdminState::InMaintenance { .. }) {
             self.begin_departure(node, Gone::Datanode);
         }

@@ -1,7 +1,7 @@
 //! Digest reports, a cheap substitute for full reports. A DataNode sends the root of its digest
 //! tree for a storage. If the root differs from the NameNode's own digest, the NameNode requests
 //! the inner nodes, then their leaves, and finally the replicas in the leaves that differ. Those
-//! replicas are merged just like a full report, so the outcome is the same.
+//! replicas are merged in the same way as a full report, so the outcome is the same.
 
 use crate::BlockManager;
 use crate::merge::{Reported, entries_below};
@@ -25,9 +25,9 @@ use hadal_types::{
 const LEAVES_MAX: usize = DIGEST_LEAVES / 2;
 
 impl BlockManager {
-    /// Handles one round of a digest report. Digests are compared only if this NameNode has applied
-    /// exactly the incremental reports that they include. If it has not, or if a round is missing,
-    /// the DataNode gets an error and starts over.
+    /// Handles one round of a digest report. The digests are compared only if this NameNode has
+    /// applied exactly the same incremental reports that the digests reflect. If it has not, or if
+    /// a round is missing, the DataNode gets an error and starts over.
     pub(crate) fn digest_report(
         &mut self,
         from: &str,
@@ -204,7 +204,8 @@ impl BlockManager {
     }
 
     /// Drops the corrupt replicas and pending deletions that a full report would have shown to be
-    /// gone. `merge` has already done this for the leaves that differed, so this handles the rest.
+    /// gone. `merge` has already done this for the leaves that differed, so this handles the leaves
+    /// that matched.
     fn forget_unlisted(&mut self, storage: u32, session: &DigestSession, newer: &[u64]) {
         let agreed = |key: u64| {
             !session.merged.contains(&(digest_leaf(key) as u16))

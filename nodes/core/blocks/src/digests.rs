@@ -6,9 +6,9 @@
 //! good replica takes precedence. Equal digests therefore mean that a full report would change
 //! nothing.
 //!
-//! Orphaned replicas, which belong to no block, are not included. They must show up as a
-//! difference, or they would never be deleted. Orphans that are already scheduled for deletion are
-//! added when the digests are compared.
+//! Orphaned replicas, which belong to no block, are not included. They must cause a digest
+//! mismatch, or the NameNode would never discover and delete them. Orphans that are already
+//! scheduled for deletion are added when the digests are compared.
 
 use crate::partition::Partition;
 use alloc::boxed::Box;
@@ -133,8 +133,9 @@ impl Partition {
         if let Some(entry) = self.table.get(key) {
             if entry.has_corrupt() {
                 for replica in self.corrupt.get(&key).into_iter().flatten() {
-                    // While the block is open, the replica may still turn out to be good. Only a
-                    // report can show that, so the digests must differ.
+                    // While the block is open, a replica marked corrupt may still turn out to be
+                    // good. Leave it out, so that the digests differ and the DataNode reports it
+                    // again.
                     let settled =
                         entry.is_final() || replica.block.generation_stamp.0 < entry.stamp();
                     let is_believed = replica.finalized && settled;
@@ -144,8 +145,8 @@ impl Partition {
             if !entry.is_complete() {
                 let open = self.open.get(&key).into_iter();
                 for replica in open.flat_map(|open| &open.reported) {
-                    // A replica with an older generation stamp must be reported again so that it is
-                    // detected as stale.
+                    // Leave out a replica with an older generation stamp, so that the DataNode
+                    // reports it again and it is detected as stale.
                     let is_finalized = replica.state == ReplicaState::Finalized
                         && replica.block.generation_stamp.0 >= entry.stamp();
                     note(replica.storage, is_finalized.then_some(replica.block));
@@ -168,8 +169,8 @@ impl Partition {
         believed
     }
 
-    /// Returns whether the digests match the block map and the sums match the remembered locations.
-    /// This scans the whole partition and is intended for tests.
+    /// Returns whether the digests match the block map, and whether the digest sums for remembered
+    /// locations match those locations. This scans the whole partition and is intended for tests.
     pub(crate) fn digests_hold(&self) -> bool {
         if !self.sums_hold() {
             return false;

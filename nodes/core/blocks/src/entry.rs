@@ -23,8 +23,8 @@ const CORRUPT: u8 = 0b0100_0000;
 const PENDING: u8 = 0b1000_0000;
 
 /// A block in the map. Data that few blocks need (excess, corrupt, pending and open replicas) lives
-/// in the partition's side tables. A flag in the entry marks those blocks, so that a report can
-/// handle all other blocks without any extra lookups.
+/// in the partition's side tables. A flag in the entry marks the blocks that have such data, so
+/// that report processing can skip the side tables for all other blocks.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     /// `mix(id)`, which is the sort key for both the table and block reports.
@@ -32,8 +32,8 @@ pub(crate) struct Entry {
     stamp: U48,
     length: U48,
     inode: U48,
-    /// The little-endian storage indices of FINALIZED replicas that match this generation stamp and
-    /// length, in order of arrival.
+    /// The storages that hold a FINALIZED replica with this generation stamp and length, as
+    /// little-endian indices in order of arrival.
     replicas: [[u8; 3]; INLINE],
     pub(crate) replication: u16,
     /// The number of replicas, including those spilled to the side table.
@@ -164,9 +164,9 @@ impl Entry {
         self.bits == 0
     }
 
-    /// Stores a block's remembered locations, as indices into the image's storage list, in the
-    /// inline replica slots. The slots are free because an entry has no replicas until it is sorted
-    /// into the table.
+    /// Stores a block's remembered locations in the inline replica slots. Each location is an index
+    /// into the image's storage list. The slots are free because an entry has no replicas until it
+    /// is sorted into the table.
     pub(crate) fn set_image_indices(&mut self, image_indices: &[u32]) {
         assert!(
             self.count == 0,

@@ -6,15 +6,16 @@ use crate::view::{Effect, View};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
-/// Maximum number of sources, and separately of targets, remembered per block. Beyond this limit,
-/// the oldest is dropped.
+/// Maximum number of sources remembered per block. The same limit applies to targets. Beyond it,
+/// the oldest entry is dropped.
 const REMEMBERED_MAX: usize = 16;
 
 /// The failed transfers of one block, kept until the block needs no more replicas.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FailedCopies {
-    /// Sources whose transfers failed or timed out, oldest failure first. A corrupt replica that
-    /// has never been read looks healthy until it is used as a source.
+    /// Sources whose transfers failed or timed out, oldest failure first. They are tracked because
+    /// a replica that has never been read may be corrupt, which shows only when it is used as a
+    /// source.
     sources: SmallVec<[u32; 2]>,
     /// Targets that rejected the transfer or were unreachable.
     targets: SmallVec<[u32; 2]>,

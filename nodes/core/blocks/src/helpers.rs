@@ -13,8 +13,8 @@ use bytes::Bytes;
 use core::fmt::Debug;
 use hadal_types::BlockId;
 
-/// The minimum number of replicas that justifies waking other threads, which costs about as much as
-/// comparing a few thousand replicas.
+/// Minimum number of replicas in a report before helper threads are used. Waking them costs about
+/// as much as comparing a few thousand replicas.
 const REPLICAS_MIN: u64 = 10_000;
 
 /// A unit of work that can run on any thread.

@@ -16,11 +16,11 @@
 //!    [`BlockManager::applied`] with the updated counters. Every resulting effect is tagged with
 //!    the edit's txid.
 //! 3. Pass DataNode requests to [`BlockManager::handle_request`], along with the last txid known to
-//!    be committed. A command is sent only after the edit that caused it is committed. Otherwise,
-//!    the edit could be lost in a failover, and a deletion would have destroyed a replica of a file
-//!    that still exists.
+//!    be committed. A command is sent only after the edit that caused it is committed. If a
+//!    deletion were sent earlier and its edit were then lost in a failover, a file that still
+//!    exists would lose a replica.
 //! 4. Call [`BlockManager::handle_timeout`] at the time returned by [`BlockManager::poll_timeout`],
-//!    and [`BlockManager::poll_event`] for events to log.
+//!    and call [`BlockManager::poll_event`] to get events to log.
 //! 5. After each DataNode message, check [`BlockManager::datanodes_know_newer`]. If it returns
 //!    true, the metadata is stale, and the namesystem must record that in the journal.
 //! 6. On role changes, call [`BlockManager::become_active`] or [`BlockManager::become_standby`].

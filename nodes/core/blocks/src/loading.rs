@@ -20,7 +20,7 @@ pub(crate) struct Piece {
     pub(crate) more: Vec<(u64, u32)>,
 }
 
-/// The bookkeeping for a loaded block, apart from its entry.
+/// The bookkeeping information for a block that was just loaded.
 pub(crate) struct Added {
     pub(crate) counters: Counters,
     pub(crate) is_open: bool,

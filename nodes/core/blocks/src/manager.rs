@@ -175,10 +175,10 @@ impl BlockManager {
         self.round = now.after_ms(self.config.replication_interval_ms);
     }
 
-    /// Records that all edits up to `txid` have been applied, and that they allocated block IDs
-    /// below `next_block` and generation stamps up to `stamp`. A standby queues reports of anything
-    /// newer until the edits arrive. Call this after each edit or batch, before handling DataNode
-    /// messages.
+    /// Records that all edits up to `txid` have been applied. Those edits allocated block IDs below
+    /// `next_block` and generation stamps up to `stamp`. A standby queues reports about newer
+    /// blocks or generation stamps until the corresponding edits arrive. Call this after each edit
+    /// or batch, before handling DataNode messages.
     pub fn applied(&mut self, txid: TxId, next_block: BlockId, stamp: GenerationStamp) {
         self.txid = self.txid.max(txid);
         self.next_block = next_block;
@@ -195,8 +195,8 @@ impl BlockManager {
 
     /// Becomes active in `epoch`, without blocking. This applies queued reports, restarts command
     /// numbering at 1, and starts a background scan to fill the replication queues. Every storage
-    /// becomes *content stale*, because its DataNode may have executed deletions from the previous
-    /// active that this NameNode does not know about.
+    /// becomes *content stale*, because the previous active may have sent its DataNode deletions
+    /// that this NameNode does not know about.
     pub fn become_active(&mut self, now: Tick, epoch: Epoch) {
         self.change_role(now, HaState::Active, epoch);
         self.active_since = now;
@@ -257,9 +257,9 @@ impl BlockManager {
     #[must_use]
     pub fn claim(&self, committed: TxId) -> Claim {
         if self.newer.has_stale_metadata {
-            // This NameNode issues no commands while its metadata is stale. If DataNodes
-            // acknowledged its epoch, they would later reject the newer metadata when an operator
-            // restores it, because that metadata may have a lower epoch.
+            // Claim to be a standby, because this NameNode issues no commands while its metadata is
+            // stale. The newer metadata may have a lower epoch. If DataNodes acknowledged the
+            // current epoch, they would reject that metadata when an operator restores it.
             return Claim {
                 state: HaState::Standby,
                 epoch: Epoch(0),
@@ -279,9 +279,9 @@ impl BlockManager {
     }
 }
 
-/// Handlers for applied edits. `txid` identifies the edit, whose effects on DataNodes are held back
-/// until it is committed. Unknown blocks are ignored, because the namespace tree decides which
-/// blocks exist.
+/// Handlers for applied edits. `txid` identifies the edit, and any resulting DataNode commands are
+/// held until that edit is committed. Unknown blocks are ignored, because the namespace tree
+/// decides which blocks exist.
 impl BlockManager {
     /// Adds an UNDER_CONSTRUCTION block that was allocated to an open file (AddBlock).
     pub fn allocated(&mut self, txid: TxId, block: Block, inode: InodeId, replication: u16) {
@@ -499,8 +499,8 @@ impl BlockManager {
         }
     }
 
-    /// Handles a full report queue by dropping a DataNode's reports and making it re-register and
-    /// send full reports.
+    /// Handles an overflow of the report queue. Drops the DataNode's queued reports, and makes it
+    /// re-register and send full reports.
     fn drop_queued(&mut self, node: u32) {
         if self.nodes.node(node).register_again {
             return;

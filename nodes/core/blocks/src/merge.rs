@@ -54,7 +54,7 @@ pub(crate) fn partition_keys(index: usize) -> (u64, u64) {
     (first, first | (u64::MAX >> 8))
 }
 
-/// The entries from one report that fall in one partition, as consecutive sorted chunks.
+/// The part of a report that falls in one partition, stored as consecutive sorted chunks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reported<'a> {
     pub(crate) storage: u32,
@@ -161,9 +161,9 @@ impl Partition {
     /// Merges the complete list of a storage's FINALIZED replicas for a key range in this
     /// partition. Known replicas that are not listed are removed.
     ///
-    /// A known replica costs one comparison, and a new replica costs one push. The count alone
-    /// shows whether any replica is missing, so a storage with few replicas does not require a
-    /// search of a large map.
+    /// A known replica costs one comparison, and a new replica costs one push. Comparing replica
+    /// counts shows whether any replica is missing from the report, so a report from a storage with
+    /// few replicas does not require a search of the whole map.
     pub(crate) fn merge(
         &mut self,
         report: Reported<'_>,
@@ -225,8 +225,8 @@ impl Partition {
     ) -> Result<u64, Unsorted> {
         let storage = report.storage;
         self.table.ensure_storages(storage as usize + 1);
-        // On a standby, earlier reports for a block may be waiting for edits. They must be applied
-        // first, so the fast path cannot be allowed to overtake them.
+        // On a standby, earlier reports for a block may be waiting for edits. Disable the fast path
+        // in that case, because those reports must be applied first.
         let mut fast = FastPath::new(storage, view, self.counters);
         fast.allowed = view.active || self.queued.is_empty();
         let mut known = 0u64;
@@ -280,10 +280,10 @@ impl Partition {
         Ok(known)
     }
 
-    /// Has the same effect as [`Self::merge`] on a report that lists these blocks with their
-    /// current generation stamps and lengths. `keys` must be sorted, and `sums` holds their
-    /// combined digests, if known. Returns the number of replicas added and the keys that need the
-    /// general path.
+    /// Adds replicas of the blocks in `keys`, as if [`Self::merge`] had processed a report that
+    /// lists them with their current generation stamps and lengths. `keys` must be sorted, and
+    /// `sums` holds their combined digests, if known. Returns the number of replicas added and the
+    /// keys that need the general path.
     pub(crate) fn pass_keys(
         &mut self,
         storage: u32,
@@ -322,7 +322,7 @@ impl Partition {
         match sums {
             Some(sums) if added == keys.len() as u64 => self.digests.add_leaves(storage, sums),
             Some(_) => {
-                // Skip the remaining keys here, because the general path adds their digests.
+                // Skip the keys in `slow_path`, because the general path adds their digests.
                 let mut others = slow_path.iter().peekable();
                 for entry in self.table.walk(keys) {
                     if others.next_if(|other| **other == entry.key).is_none() {

@@ -79,8 +79,9 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Returns one block's contribution to the counters. The block has `live` good replicas. Of
-    /// those, `staying` are on in-service DataNodes, where `needed` are required.
+    /// Returns one block's contribution to the counters. `live` is the number of good replicas,
+    /// `staying` is how many of those are on in-service DataNodes, and `needed` is how many are
+    /// required there.
     pub(crate) fn of(
         entry: &Entry,
         live: usize,
@@ -202,8 +203,8 @@ impl Partition {
         }
     }
 
-    /// Accounts for blocks that were loaded from the image but are not sorted yet, given their
-    /// counters, the keys of the open blocks, and the highest block ID.
+    /// Accounts for blocks that were loaded from the image but are not sorted yet. The arguments
+    /// are the blocks' counters, the keys of the open blocks, and the highest block ID.
     pub(crate) fn note_staged(
         &mut self,
         added: Counters,
@@ -476,8 +477,8 @@ impl Partition {
         self.forget_remembered(storage, partition_keys(self.index), view);
     }
 
-    /// Drops the queued reports from storages for which `of` returns true, and returns the number
-    /// dropped.
+    /// Drops the queued reports from storages that match the given predicate, and returns the
+    /// number dropped.
     pub(crate) fn forget_queued(&mut self, of: impl Fn(u32) -> bool) -> usize {
         let keys: Vec<u64> = self
             .queued

@@ -96,13 +96,15 @@ impl BlockManager {
             && open.is_none_or(|open| open.replicas(0).next().is_none())
     }
 
-    /// Returns the members of a complete block's last pipeline whose reports are still expected.
+    /// Returns the members of a complete block's last pipeline that are still expected to report
+    /// their replicas.
     #[must_use]
     pub fn unreported_replicas(&self, block: BlockId) -> Vec<ReplicaTarget> {
         let pending = self.partitions[partition_of(block)]
             .pending
             .get(&mix(block));
-        // A DataNode reports a finalized replica immediately, so one that takes longer may be down.
+        // A DataNode reports a finalized replica immediately. If the report has not arrived within
+        // one heartbeat interval, the DataNode may be down.
         let pending = pending.filter(|pending| {
             pending.source.is_none()
                 && self.now.ms_since(pending.since) < self.config.heartbeat_interval_ms

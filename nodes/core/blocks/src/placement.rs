@@ -23,13 +23,13 @@ enum Scope<'a> {
 /// The requirements for a node. They are relaxed step by step until a node qualifies.
 #[derive(Clone, Copy, Debug)]
 struct Strictness {
-    /// Whether the node must be neither stale nor overloaded.
+    /// Whether to skip stale and overloaded nodes.
     healthy: bool,
     /// Maximum number of replicas per rack.
     rack_max: usize,
 }
 
-/// The nodes and storages chosen so far.
+/// The nodes and storages chosen so far for one block.
 #[derive(Debug)]
 struct Choice<'a> {
     /// Nodes that have or will have a replica, with existing replicas first.
@@ -40,8 +40,8 @@ struct Choice<'a> {
 }
 
 impl BlockManager {
-    /// Chooses DataNodes for a new block, a pipeline replacement or a transfer. They are returned
-    /// in pipeline order, each as close as possible to the previous one.
+    /// Chooses DataNodes for a new block, a pipeline replacement or a transfer. The targets are
+    /// returned in pipeline order, each as close as possible to the previous one.
     ///
     /// The first replica goes on the writer's host if a DataNode runs there, the second on a
     /// different rack, and the third on the same rack as the second. The rest go anywhere, with at
@@ -49,7 +49,7 @@ impl BlockManager {
     /// The result may have fewer than `count` targets.
     ///
     /// # Errors
-    /// Fails if no target is found, or if there are too few for minimum replication.
+    /// Fails if no target is found, or if there are too few to reach minimum replication.
     pub fn choose_targets(
         &mut self,
         request: &PlacementRequest<'_>,
@@ -79,7 +79,8 @@ impl BlockManager {
         Ok(self.nodes.targets(&storages))
     }
 
-    /// Chooses the favored DataNodes that can accept the block, in the client's order.
+    /// Chooses the favored DataNodes that can accept the block, in the order that the client listed
+    /// them.
     fn favored<'a>(
         &self,
         request: &PlacementRequest<'_>,
@@ -305,7 +306,7 @@ impl BlockManager {
         let mut storages = if entry.is_final() {
             let live = usable(partition.live_replicas(key));
             if live.is_empty() {
-                // An excess replica is still intact until it is deleted.
+                // Fall back to excess replicas, which remain readable until they are deleted.
                 usable(partition.table.replicas(key))
             } else {
                 live

@@ -128,7 +128,8 @@ impl Display for Size {
 }
 
 impl BlockManager {
-    /// Builds the error for a placement that found only `chosen`. This examines every DataNode.
+    /// Builds the error for a failed placement. `chosen` lists the storages that were found. This
+    /// examines every DataNode.
     pub(crate) fn refusal(
         &self,
         request: &PlacementRequest<'_>,

@@ -1,5 +1,5 @@
-//! The NameNode's side of block recovery. It picks a primary DataNode and accepts only the result
-//! of the latest attempt.
+//! The NameNode's side of block recovery. The NameNode picks a primary DataNode and accepts only
+//! the result of the latest attempt.
 
 use crate::under_construction::{OpenReported, Recovery};
 use crate::{BlockManager, RecoveryError};
@@ -51,7 +51,7 @@ impl BlockManager {
         let running = open.and_then(|open| open.recovery.as_ref());
         if let Some(recovery) = running
             && self.now.ms_since(recovery.started) < self.config.recovery_timeout_ms
-            // A dead primary will not report a result.
+            // If the primary is dead, do not wait for its result.
             && recovery.tried.last().is_some_and(|primary| self.nodes.node(*primary).alive)
         {
             return Err(RecoveryError::Running {
@@ -67,8 +67,8 @@ impl BlockManager {
         let finalized = partition.live_replicas(key);
         let mut candidates: Vec<u32> = reported().map(|replica| replica.storage).collect();
         candidates.extend(&finalized);
-        // Add each DataNode only once. It picks the volume itself, and a second request would
-        // preempt the recovery.
+        // Add each DataNode only once. The DataNode finds the volume itself, and a second request
+        // to it would preempt the recovery.
         for storage in open.into_iter().flat_map(|open| open.expected(&self.nodes)) {
             let is_same_node = |it: &u32| self.nodes.node_of(*it) == self.nodes.node_of(storage);
             let mut usable = candidates.iter().filter(|it| self.nodes.is_usable(**it));
@@ -90,9 +90,10 @@ impl BlockManager {
             let mut members = pipeline.iter();
             members.any(|it| !self.nodes.is_member_alive(it) && !self.is_given_up(it))
         };
-        // A replica has every flushed byte if its DataNode has not restarted or if it has the
-        // committed length. Without such a replica, recovery could lose acknowledged data that a
-        // missing member still has. HDFS does not wait for that member.
+        // A replica has every flushed byte if its DataNode has not restarted or if the replica has
+        // the committed length. If no such replica is available, wait for the missing pipeline
+        // members, because they may hold acknowledged data that recovery would otherwise lose. HDFS
+        // does not wait.
         let has_all = |replica: &OpenReported| entry.is_final() && replica.block == known;
         let usable = || reported().filter(|replica| self.nodes.is_usable(replica.storage));
         let awaits_others = lacks_member && self.expects_datanodes() && !usable().any(has_all);
@@ -110,16 +111,17 @@ impl BlockManager {
         })
     }
 
-    /// Returns whether a missing DataNode might just be late. After a promotion, DataNodes have the
-    /// dead interval to register. The interval restarts whenever a DataNode returns, because
-    /// whatever delayed that node, such as a network partition, may be delaying others too.
+    /// Returns whether a missing DataNode might just be late. After this NameNode becomes active,
+    /// DataNodes are given one dead interval to register. The interval restarts whenever a DataNode
+    /// returns, because whatever delayed that node, such as a network partition, may be delaying
+    /// others too.
     fn expects_datanodes(&self) -> bool {
         let since = self.active_since.max(self.nodes.entered_at);
         self.now.ms_since(since) < self.config.dead_interval_ms
     }
 
-    /// Explains why no DataNode is available to recover a block. `unavailable` lists the unavailable
-    /// storages that may hold it.
+    /// Explains why no DataNode is available to recover a block. `unavailable` lists the
+    /// unavailable storages that may hold it.
     fn why_no_candidate(
         &self,
         block: BlockId,
@@ -138,8 +140,8 @@ impl BlockManager {
             .map(|member| member.name)
             .collect();
         if awaited.is_empty() {
-            // A DataNode that started without its disks looks like a replacement, but it may soon
-            // be restarted with them.
+            // A DataNode that started without its disks looks like a new node replacing the old
+            // one, but the operator may soon restart it with the disks attached.
             return if self.expects_datanodes() {
                 RecoveryError::AwaitsOthers(block)
             } else {
@@ -152,8 +154,8 @@ impl BlockManager {
     }
 
     /// Starts block recovery. `recovery_id` is the generation stamp that edit `txid` allocated for
-    /// it. Once `txid` is committed, a live DataNode is told to lead the recovery as the primary,
-    /// preferably one that has not been tried yet. For a truncation, `truncate_to` is the new
+    /// the recovery. Once `txid` is committed, a live DataNode is told to act as the primary. Nodes
+    /// that have not been tried yet are preferred. For a truncation, `truncate_to` is the new
     /// length.
     ///
     /// # Errors

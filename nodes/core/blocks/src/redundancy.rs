@@ -31,10 +31,11 @@ pub(crate) struct Levels(pub(crate) [BTreeSet<u64>; LEVELS]);
 pub(crate) struct Pending {
     /// The DataNodes that are expected to receive a replica.
     pub(crate) targets: SmallVec<[u32; 3]>,
-    /// The DataNode that sends the data, or `None` for replicas that the writer's pipeline has not
-    /// reported yet.
+    /// The DataNode that sends the data, or `None` if the replicas were written by the client's
+    /// pipeline and just have not been reported yet.
     pub(crate) source: Option<u32>,
-    /// The share of the source's transfer capacity that this uses, in sixteenths of a transfer.
+    /// How much of the source's transfer capacity is in use for this block, in sixteenths of a
+    /// transfer.
     pub(crate) parts: u32,
     pub(crate) since: Tick,
 }
@@ -281,9 +282,9 @@ impl Partition {
     }
 }
 
-/// Picks a replica to delete. The hinted replica is chosen unless deleting it would leave several
-/// replicas all on one rack. Otherwise, the choice is among replicas that share a rack, preferring
-/// a stale DataNode and then the storage with the least free space.
+/// Picks a replica to delete. The hinted replica is chosen unless deleting it would leave the
+/// remaining replicas concentrated on one rack. Otherwise, this picks one of the replicas that
+/// share a rack, preferring a stale DataNode and then the storage with the least free space.
 fn choose_one(candidates: &[u32], hint: Option<u32>, view: &View<'_>) -> Option<u32> {
     let mut racks: BTreeMap<u32, usize> = BTreeMap::new();
     for storage in candidates {

@@ -9,7 +9,7 @@ use hadal_proto::admin::{DatanodeState, DatanodeStatus};
 use hadal_proto::datanode::Registration;
 use hadal_types::Tick;
 
-/// Maximum number of rejections remembered. Each is keyed by certificate name, so only real
+/// Maximum number of rejections to keep. Rejections are keyed by certificate name, so only real
 /// DataNodes can fill the table.
 const REFUSALS_MAX: usize = 4_096;
 /// How long a rejection is shown. A rejected DataNode retries about once a minute, so one that has
@@ -32,8 +32,8 @@ impl Refusals {
         self.0.values().filter(is_shown)
     }
 
-    /// Records the outcome of a registration. Returns an event to log if the reason for the refusal
-    /// is new.
+    /// Records the outcome of a registration. Returns an event to log if the DataNode was rejected
+    /// for a new reason.
     pub(crate) fn note(
         &mut self,
         now: Tick,

@@ -13,7 +13,8 @@ use hadal_proto::datanode::{Registration, Response, StorageReport};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Planted, TxId};
 
-/// A rejected DataNode retries within a minute, so after two minutes it is presumed gone.
+/// How long a conflicting registration attempt is remembered. A rejected DataNode retries within a
+/// minute, so after two minutes it is presumed gone.
 const CHALLENGE_MS: u64 = 120_000;
 
 impl BlockManager {
@@ -54,7 +55,7 @@ impl BlockManager {
         entry.report_requested = false;
         entry.deletions.resend_all();
         if !was_alive && entry.admin_state == AdminState::Decommissioned {
-            // The replicas that the node brings back have not been checked.
+            // The returning node's replicas have not been checked, so decommission it again.
             entry.admin_state = AdminState::TO_DECOMMISSION;
         }
         if !again {
@@ -261,8 +262,8 @@ impl BlockManager {
         ))
     }
 
-    /// Rejects a call that does not come from the address that this name registered from. The
-    /// caller may be a clone that was accepted earlier, which will be detected when it
+    /// Rejects a call whose source address differs from the one that the DataNode registered from.
+    /// The caller may be a previously accepted clone, in which case it is detected when it
     /// re-registers.
     pub(crate) fn check_origin(&self, from: &str, origin: SocketAddr) -> Result<(), Fault> {
         let known = self.nodes.find_name(from).map(|node| self.nodes.node(node));
@@ -278,8 +279,8 @@ impl BlockManager {
         }
     }
 
-    /// Rejects a DataNode while the replicas that it had before it died are still being removed.
-    /// The DataNode retries shortly.
+    /// Rejects a DataNode that has come back after being declared dead, if its old replicas are
+    /// still being removed from the block map. The DataNode retries shortly.
     fn check_departed(&self, node: u32, registration: &Registration) -> Result<(), Fault> {
         let reports = registration.storages.iter();
         let mut storages =

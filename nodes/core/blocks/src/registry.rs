@@ -40,31 +40,32 @@ pub(crate) struct Datanode {
     /// Storage indices.
     pub(crate) storages: Vec<u32>,
     pub(crate) alive: bool,
-    /// Whether the map may contain replicas on this node. They remain for a while after the node
-    /// dies.
+    /// Whether the block map may still list replicas on this node. Those entries remain for a while
+    /// after the node dies.
     pub(crate) has_replicas: bool,
     /// Whether the node has gone without a heartbeat for the stale interval.
     pub(crate) stale: bool,
     pub(crate) admin_state: AdminState,
     /// Set while the node's replicas are being recounted after a change in `admin_state`.
     pub(crate) recount: Option<Recount>,
-    /// Examples of blocks that prevent the node from leaving service. Each has the block ID, its
-    /// number of replicas on in-service DataNodes, and the number required.
+    /// A sample of the blocks that prevent the node from leaving service. Each entry holds the
+    /// block ID, the number of replicas on in-service DataNodes, and the number required.
     pub(crate) held: Vec<(BlockId, usize, usize)>,
     pub(crate) last_heartbeat: Tick,
     pub(crate) streams: u32,
     pub(crate) failed_volumes: u32,
-    /// The indices of other DataNodes, each with the round-trip time in microseconds.
+    /// Round-trip times to other DataNodes, as (node index, microseconds) pairs.
     pub(crate) round_trips: Vec<(u32, u32)>,
-    /// Transfers assigned to this node that have not been reported yet, in sixteenths of a full
-    /// transfer.
+    /// The load from transfers that were assigned to this node and have not been reported as
+    /// complete, in sixteenths of a full transfer.
     pub(crate) assigned: u32,
     /// Sequence number of the last incremental report applied.
     pub(crate) incremental: u64,
     pub(crate) recent_changes: RecentChanges,
     /// The last epoch that the node acknowledged.
     pub(crate) acknowledged: Epoch,
-    /// The epoch of the active NameNode that the node last reported being registered with.
+    /// The epoch of the active NameNode that this DataNode was registered with, as last reported by
+    /// the DataNode.
     pub(crate) served_in: Epoch,
     /// Whether ReportNow has been sent since the last registration or role change.
     pub(crate) report_requested: bool,
@@ -107,11 +108,13 @@ pub(crate) struct Storage {
     pub(crate) report: StorageReport,
     /// Whether a full report has been processed since the DataNode registered.
     pub(crate) reported: bool,
-    /// Whether the DataNode may have executed deletions from a previous active. If so, the replicas
-    /// here cannot be relied on to justify deleting others.
+    /// Whether the DataNode may have executed deletion commands from a previous active. If so, the
+    /// replicas on this storage may no longer exist, so they cannot justify deleting other
+    /// replicas.
     pub(crate) content_stale: bool,
-    /// Whether the storage holds replicas of unknown blocks that could not be deleted yet, because
-    /// the NameNode was a standby or in safe mode, or the deletion list was full.
+    /// Whether the storage holds replicas of unknown blocks that still need to be deleted. Deletion
+    /// is deferred while the NameNode is a standby or in safe mode, or while the deletion list is
+    /// full.
     pub(crate) has_unknown: bool,
     pub(crate) session: Option<ReportSession>,
     pub(crate) digest: Option<DigestSession>,
@@ -126,8 +129,8 @@ pub(crate) struct Storage {
     /// Whether the storage was removed or has failed. No replicas are placed or tracked on such a
     /// storage.
     pub(crate) gone: bool,
-    /// The storage's index in the loaded image's storage list, for as long as locations from that
-    /// image are unconfirmed.
+    /// The storage's index in the loaded image's storage list. This is set only while the locations
+    /// loaded from that image are unconfirmed.
     pub(crate) remembered: Option<u32>,
 }
 
@@ -150,11 +153,12 @@ pub(crate) struct Registry {
     pub(crate) racks: Vec<String>,
     /// Whether more than one rack has live DataNodes.
     pub(crate) many_racks: bool,
-    /// The number of DataNodes with replicas that are leaving service, including dead ones.
+    /// The number of DataNodes, live or dead, that are leaving service and still hold replicas.
     pub(crate) leaving: usize,
     /// The number of nodes in `leaving` that are in or entering maintenance.
     pub(crate) maintained: usize,
-    /// The highest command sequence number used for any DataNode that has been forgotten.
+    /// The highest command sequence number used for any DataNode that has since been removed from
+    /// the registry.
     pub(crate) max_forgotten_sequence: u64,
     /// The last time that a previously unknown or dead DataNode registered.
     pub(crate) entered_at: Tick,
@@ -268,7 +272,8 @@ impl Registry {
                 node
             }
             None => {
-                let node = u32::try_from(self.nodes.len()).expect("fewer than 2^32 DataNodes");
+                let node = u32::try_from(self.nodes.len())
+                    .expect("the DataNode count should fit in a u32");
                 self.nodes.push(Datanode {
                     uuid: registration.uuid,
                     name: String::new(),
@@ -340,7 +345,7 @@ impl Registry {
             self.racks.push(String::from(rack));
             self.racks.len() - 1
         });
-        u32::try_from(at).expect("fewer than 2^32 racks")
+        u32::try_from(at).expect("the rack count should fit in a u32")
     }
 
     /// Rebuilds the indexes derived from liveness, racks and addresses.
@@ -435,8 +440,8 @@ impl Registry {
         entry.scheduled_blocks = 0;
     }
 
-    /// Forgets a DataNode's name and identity after another node has taken the name. Its index
-    /// remains allocated.
+    /// Removes a DataNode from the name and UUID lookups after another node has taken its name. Its
+    /// index remains allocated.
     pub(crate) fn forget(&mut self, node: u32) {
         let (uuid, name) = (self.node(node).uuid, self.node(node).name.clone());
         self.by_uuid.remove(&uuid);
@@ -463,9 +468,10 @@ impl Registry {
         entry.scheduled_blocks += 1;
     }
 
-    /// Releases the average per-block reservation when a placed block arrives. Each block reserves
-    /// the full block size, although most are smaller. If reservations were held until the next
-    /// heartbeat, many small files would make the storage look full.
+    /// Releases one block's share of the reserved space when a block that was placed on this
+    /// storage arrives. Each block reserves the full block size, although most are smaller. If
+    /// reservations were held until the next heartbeat, many small files would make the storage
+    /// look full.
     pub(crate) fn note_received(&mut self, storage: u32) {
         let entry = self.storage_mut(storage);
         if let Some(average) = entry.scheduled.checked_div(entry.scheduled_blocks) {

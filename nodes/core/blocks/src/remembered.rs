@@ -1,23 +1,23 @@
-//! Replica locations loaded from an image, which let a restarted NameNode avoid a full report from
+//! Replica locations loaded from an image. They let a restarted NameNode avoid a full report from
 //! every storage.
 //!
 //! A remembered location is only a guess until the storage's digest confirms it. Until then, it is
-//! kept outside the map in a per-storage key list. It is not returned to readers, and safe mode,
-//! replication and deletion all ignore it.
+//! kept outside the block map in a per-storage key list. It is not returned to readers, and safe
+//! mode, replication and deletion all ignore it.
 //!
-//! When a storage from the image sends digests, they are compared with the combined digests of its
-//! known and remembered replicas. Wherever they match, the DataNode has exactly those replicas, so
-//! the replicas are added to the map as if they had been reported. A report for a block or a key
-//! range replaces whatever was remembered for it. Digests are computed from each block's current
-//! state, so edits that follow the image need no special handling.
+//! When a storage listed in the image sends a digest report, the NameNode compares it with the
+//! combined digests of that storage's known and remembered replicas. In each range where the
+//! digests match, the DataNode has exactly those replicas, so they are added to the map as if they
+//! had been reported. A report for a block or a key range replaces any remembered locations that it
+//! covers. Digests are computed from each block's current state, so edits applied after the image
+//! need no special handling.
 //!
 //! An *image index* is a storage's position in the image's storage list.
 //!
-//! The digests of remembered locations are summed while the image's blocks are sorted, so each
-//! block is hashed once rather than once per storage. Few blocks change between loading and the
-//! first digest report. The old versions of those that do are recorded, and every comparison
-//! corrects for them. [`Partition::change_block`] does the recording, so every change must go
-//! through it.
+//! The digests of remembered locations are summed while the image's blocks are being sorted, so
+//! each block is hashed once rather than once per storage. A few blocks may change between loading
+//! and the first digest report. Their old versions are recorded so that each comparison can adjust
+//! the sums. [`Partition::change_block`] does the recording, so every change must go through it.
 
 use crate::digests::{Leaves, PARTITION_LEAVES};
 use crate::entry::Entry;
@@ -47,8 +47,8 @@ pub(crate) struct Remembered {
     /// For each image index, the digests of the closed blocks in its list at load time. This
     /// becomes `None` once any block is removed from the list.
     sums: Vec<Option<Box<Leaves>>>,
-    /// The load-time versions of blocks that have changed since loading, or `None` for blocks that
-    /// were open at the time.
+    /// For each block that has changed since the image was loaded, its original version, or `None`
+    /// if the block was open at load time.
     changed: BTreeMap<u64, Option<Block>>,
     /// The highest block ID in the image. Blocks with higher IDs have no remembered locations.
     newest: u64,
@@ -97,7 +97,8 @@ impl Remembered {
         self.sums.get(image_index as usize)?.as_deref()
     }
 
-    /// Reserves room for one key per occurrence of each image index.
+    /// Reserves capacity in the key lists. Each item in `image_indices` reserves one slot in that
+    /// index's list.
     pub(crate) fn make_room(&mut self, image_indices: impl Iterator<Item = u32>) {
         let mut counts: Vec<usize> = Vec::new();
         for image_index in image_indices {
@@ -180,7 +181,7 @@ impl Remembered {
 
 impl Partition {
     /// Returns the replicas that a storage would have if its remembered locations were correct.
-    /// This includes only closed blocks for which nothing else is known about that storage.
+    /// Skips open blocks, and blocks whose replica on that storage is already known.
     fn recalled<'a>(
         &'a self,
         keys: &'a [u64],
@@ -261,8 +262,8 @@ impl Partition {
         replicas
     }
 
-    /// Returns whether the sums match the lists as they were loaded. This scans everything and is
-    /// intended for tests.
+    /// Returns whether the cached digest sums match the key lists as of load time. This does a full
+    /// scan and is intended for tests.
     pub(crate) fn sums_hold(&self) -> bool {
         let remembered = &self.remembered;
         let closed = |key: &u64| match remembered.changed.get(key) {
@@ -362,8 +363,8 @@ impl BlockManager {
         leaves
     }
 
-    /// Adds the remembered locations in the matching leaves `first` through `last` to the map.
-    /// Returns the number added.
+    /// Adds the remembered locations in leaves `first` through `last` to the block map, after their
+    /// digests have matched. Returns the number of locations added.
     pub(crate) fn confirm_leaves(&mut self, storage: u32, first: usize, last: usize) -> u64 {
         let Some(image_index) = self.nodes.storage(storage).remembered else {
             return 0;
@@ -382,8 +383,8 @@ impl BlockManager {
         replicas
     }
 
-    /// Drops all of a storage's remembered locations, because it has been fully compared or is
-    /// gone.
+    /// Drops all of a storage's remembered locations, because its digest comparison has finished or
+    /// the storage is gone.
     pub(crate) fn end_remembering(&mut self, storage: u32) {
         if let Some(image_index) = self.nodes.forget_remembered(storage) {
             for partition in &mut self.partitions {
@@ -392,8 +393,8 @@ impl BlockManager {
         }
     }
 
-    /// Drops the remembered locations of storages that have not registered by now. A decommissioned
-    /// storage never will.
+    /// Drops the remembered locations of storages that still have not registered. Some never will,
+    /// such as those on decommissioned nodes.
     pub(crate) fn end_remembering_absent(&mut self) {
         for image_index in self.nodes.forget_absent() {
             for partition in &mut self.partitions {

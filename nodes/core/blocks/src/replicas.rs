@@ -131,9 +131,9 @@ impl Partition {
         }
     }
 
-    /// Returns whether this replica was already recorded, as corrupt or as part of an open block,
-    /// while this NameNode was active. If so, it does not need to be queued, because
-    /// [`Partition::commit`] rechecks it when the edit arrives.
+    /// Returns whether this NameNode already recorded the replica while it was active, either as
+    /// corrupt or as part of an open block. If so, the report does not need to be queued, because
+    /// [`Partition::commit`] rechecks the replica when the edit arrives.
     pub(crate) fn is_noted(&self, key: u64, report: &QueuedReport) -> bool {
         let finalized = report.state == Some(ReplicaState::Finalized);
         let mut corrupt = self.corrupt.get(&key).into_iter().flatten();
@@ -180,8 +180,8 @@ impl Partition {
         self.block_changed(key, before, view, out);
     }
 
-    /// Drops a storage's non-FINALIZED corrupt replicas in the ranges whose digests matched. The
-    /// report lists all such replicas that still exist, so those are recorded again.
+    /// Drops a storage's non-FINALIZED corrupt replicas in the ranges whose digests matched. Any
+    /// that still exist are listed in the report and will be recorded again.
     pub(crate) fn drop_open_corrupt(&mut self, storage: u32, agreed: impl Fn(u64) -> bool) {
         let mut keys = Vec::new();
         for (key, replicas) in &self.corrupt {
@@ -212,8 +212,8 @@ impl Partition {
         let Some(entry) = self.table.get(key) else {
             return false;
         };
-        // Ignore the report if it is for another version or the replica is not considered good
-        // anyway.
+        // Ignore the report if it refers to a different generation stamp or to a replica that is
+        // not listed as good.
         if entry.stamp() != block.generation_stamp.0 || !self.table.contains(entry, storage) {
             return false;
         }
@@ -228,17 +228,17 @@ impl Partition {
         true
     }
 
-    /// Deletes corrupt replicas once the block has its target number of good replicas. Some are
-    /// deleted earlier, as soon as the block has minimum replication:
+    /// Deletes corrupt replicas once the block has its target number of good replicas. Two kinds
+    /// are deleted earlier, as soon as the block has minimum replication:
     ///
     /// * Stale replicas, since a newer version exists.
-    /// * As many others as are blocking re-replication, since a DataNode with a corrupt replica
-    ///   cannot receive a good one. HDFS deletes all of them at once (`hasMoreCorruptReplicas`),
-    ///   but never one on the last DataNode that could receive a copy, which leaves such a block
-    ///   permanently one replica short.
+    /// * Replicas that block re-replication, since a DataNode with a corrupt replica cannot receive
+    ///   a good one. Only as many as necessary are deleted. HDFS deletes all of them at once
+    ///   (`hasMoreCorruptReplicas`), but it misses the case where the corrupt replica is on the
+    ///   only remaining target, so such a block stays one replica short forever.
     ///
     /// Nothing is deleted while a good replica is on a content-stale storage, because a previous
-    /// active may have had that replica deleted.
+    /// active may have told the DataNode to delete that replica.
     pub(crate) fn delete_corrupt(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
         let Some(entry) = self.table.get(key) else {
             return;

@@ -86,7 +86,7 @@ impl BlockManager {
     ///
     /// A rejection is always returned as an error, because a DataNode that mistook it for success
     /// would not report again for hours. A duplicate part is acknowledged but not processed again.
-    /// An aborted report is processed from the start when it is resent.
+    /// If an aborted report is resent, it is processed from the start.
     pub(crate) fn block_report(
         &mut self,
         from: &str,
@@ -152,8 +152,8 @@ impl BlockManager {
         Ok(response)
     }
 
-    /// Checks that a part is the next one in its report, and that all changes since the report was
-    /// generated are still known.
+    /// Checks that a part is the next one in its report, and that the log of recent changes still
+    /// goes back to when the report was generated.
     fn check_session(
         &self,
         node: u32,
@@ -198,8 +198,8 @@ impl BlockManager {
         }
     }
 
-    /// Starts a session for the first part of a report. This requires a free slot, and all changes
-    /// since the report was generated must still be known.
+    /// Starts a session for the first part of a report. This requires a free report slot, and the
+    /// log of recent changes must go back to when the report was generated.
     fn open_session(
         &mut self,
         node: u32,
@@ -282,8 +282,8 @@ impl BlockManager {
         .with_value(self.config.heartbeat_interval_ms)
     }
 
-    /// Merges the partitions that this part completes, and carries the last partition's entries
-    /// over to the next part.
+    /// Merges every partition whose entries have now all arrived. The entries of the last,
+    /// incomplete partition are carried over to the next part.
     fn merge_part(
         &mut self,
         node: u32,
@@ -327,8 +327,8 @@ impl BlockManager {
         Ok(())
     }
 
-    /// Completes the pending deletions of replicas that the report no longer lists, or lists with a
-    /// different generation stamp.
+    /// Marks pending deletions as done if the report no longer lists the replica, or lists it with
+    /// a different generation stamp.
     pub(crate) fn confirm_deletions(&mut self, node: u32, report: Reported<'_>) {
         let deletions = &mut self.nodes.node_mut(node).deletions;
         if deletions.len() == 0 {

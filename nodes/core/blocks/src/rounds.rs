@@ -9,11 +9,11 @@ use core::ops::Bound;
 use hadal_proto::datanode::{Action, TransferWork};
 use hadal_types::{PARTITION_COUNT, Planted, Tick};
 
-/// The number of blocks examined per transfer that a round can schedule. Some blocks cannot be
-/// replicated right now, and they must not hold up the others.
+/// How many blocks a round may examine for each transfer that it may schedule. Some blocks cannot
+/// be replicated right now, and they must not hold up the others.
 const LOOKS_PER_BLOCK: usize = 8;
-/// The number of parts that a full transfer counts as. Transfers of small blocks count as fewer
-/// parts.
+/// Transfer capacity is measured in parts, and a full-size transfer uses this many. Transfers of
+/// small blocks use fewer.
 pub(crate) const COPY_PARTS: u32 = 16;
 /// Maximum number of transfers scheduled per round.
 const COPIES_PER_ROUND_MAX: usize = 4_096;
@@ -47,7 +47,7 @@ pub(crate) struct ReplicationCursor {
 }
 
 impl ReplicationCursor {
-    /// Starts a round that may schedule `parts` parts of transfers.
+    /// Starts a round with a transfer budget of `parts`.
     fn begin(&mut self, parts: usize) {
         self.round = Some(CopyRound {
             parts,
@@ -158,8 +158,8 @@ impl BlockManager {
         }
         let deadline = self.safe_mode.deadline(&self.config);
         Some(deadline.map_or(self.round, |deadline| {
-            // The extension has ended, but the safe block count fell below the threshold again.
-            // Check again in the next round.
+            // The safe mode extension has expired, but the safe block count has fallen below the
+            // threshold again. Check again in the next round.
             if deadline <= self.now {
                 self.round
             } else {

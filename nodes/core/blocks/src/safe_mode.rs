@@ -107,8 +107,8 @@ impl SafeMode {
         false
     }
 
-    /// Returns the status message, using the HDFS wording. `examples` describes blocks that have
-    /// not been reported.
+    /// Returns the status message, using the HDFS wording. `examples` is text that lists some of
+    /// the unreported blocks.
     pub(crate) fn message(
         &self,
         now: Tick,
@@ -190,7 +190,10 @@ mod tests {
         };
         let mut safe = SafeMode::new();
         let t = Tick::from_ms;
-        assert!(!safe.check(t(0), progress(10, 10, 2), &config), "loading");
+        assert!(
+            !safe.check(t(0), progress(10, 10, 2), &config),
+            "safe mode should not end while loading"
+        );
         safe.start();
         assert!(!safe.check(t(0), progress(998, 1000, 2), &config));
         assert_eq!(safe.deadline(&config), None);
@@ -199,7 +202,7 @@ mod tests {
         assert_eq!(safe.deadline(&config), Some(t(30_010)));
         assert!(
             !safe.check(t(30_010), progress(998, 1000, 2), &config),
-            "dropped below the threshold again"
+            "safe mode should not end after the count drops below the threshold again"
         );
         assert!(safe.check(t(30_010), progress(999, 1000, 2), &config));
         assert!(!safe.is_on());

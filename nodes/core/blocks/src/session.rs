@@ -58,8 +58,8 @@ impl MergeTally {
     }
 }
 
-/// Replicas that incremental reports have changed since a full report may have been generated. The
-/// full report is out of date for these replicas and must not undo the changes.
+/// A log of the replicas that incremental reports have changed while a full report may be in
+/// flight. The full report is out of date for these replicas and must not undo the changes.
 #[derive(Debug, Default)]
 pub(crate) struct RecentChanges {
     on: bool,
@@ -113,8 +113,9 @@ impl RecentChanges {
     }
 }
 
-/// Slots for full reports. After a restart, all DataNodes try to report at once. Without a limit,
-/// the NameNode would slow down so much that they would time out and resend everything.
+/// Limits how many full reports are processed at a time. After a NameNode restart, all DataNodes
+/// try to report at once. Without a limit, the NameNode would slow down so much that they would
+/// time out and resend everything.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     granted: Vec<(u32, Tick)>,
@@ -157,8 +158,14 @@ mod tests {
         assert!(admission.grant(now, 1, 2, 100));
         assert!(admission.grant(now, 2, 2, 100));
         assert!(!admission.grant(now, 3, 2, 100));
-        assert!(admission.grant(now.after_ms(60), 1, 2, 100), "renewed");
-        assert!(admission.grant(now.after_ms(100), 3, 2, 100), "2 expired");
+        assert!(
+            admission.grant(now.after_ms(60), 1, 2, 100),
+            "storage 1 should be able to renew its slot"
+        );
+        assert!(
+            admission.grant(now.after_ms(100), 3, 2, 100),
+            "the slot of storage 2 should have expired"
+        );
         admission.release(1);
         assert!(!admission.has(1) && admission.has(3));
     }

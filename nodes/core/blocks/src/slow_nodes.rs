@@ -1,6 +1,6 @@
 //! Detects DataNodes whose network or disks are much slower than those of their peers (HDFS:
-//! `OutlierDetector`, `SlowPeerTracker`, `SlowDiskTracker`). Slow nodes are only reported, so that
-//! an operator can replace a cable or a disk.
+//! `OutlierDetector`, `SlowPeerTracker`, `SlowDiskTracker`). Slow nodes are reported so that an
+//! operator can replace a cable or a disk. No other action is taken.
 
 use crate::BlockManager;
 use alloc::collections::BTreeMap;
@@ -70,8 +70,9 @@ impl BlockManager {
             .collect()
     }
 
-    /// Returns each live DataNode's fastest round trip to any peer, in microseconds. Either end can
-    /// make a connection slow, so DataNodes with only one peer are omitted.
+    /// Returns each live DataNode's fastest round trip to any peer, in microseconds. DataNodes with
+    /// only one peer are omitted, because a single slow connection does not show which end is at
+    /// fault.
     fn quickest_round_trips(&self) -> BTreeMap<u32, u32> {
         let mut all: BTreeMap<u32, Links> = BTreeMap::new();
         let mut note = |of: u32, to: u32, us: u32| {

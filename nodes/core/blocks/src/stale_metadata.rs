@@ -1,17 +1,19 @@
 //! Detects stale metadata, which results from restoring the NameNodes and JournalNodes from a
 //! backup without restoring the DataNodes.
 //!
-//! Everything written since the backup would look like orphaned replicas, which an active NameNode
-//! deletes. To prevent that, each DataNode reports the newest epoch, txid, block ID and generation
-//! stamp that it has seen, and the active NameNode compares them with its own.
+//! After such a restore, everything written since the backup would look like orphaned replicas,
+//! which an active NameNode deletes. To prevent that, each DataNode reports the newest epoch, txid,
+//! block ID and generation stamp that it has seen, and the active NameNode compares them with its
+//! own.
 //!
-//! A crash cannot cause a false alarm. An active NameNode reveals nothing until the corresponding
-//! edit is committed, and its successor applies every committed edit before taking over. A DataNode
-//! therefore never knows of anything newer than the legitimate active NameNode does.
+//! A crash cannot cause a false alarm. An active NameNode does not expose any of these values until
+//! the corresponding edit is committed, and its successor applies every committed edit before
+//! taking over. A DataNode therefore never sees a value that the legitimate active NameNode does
+//! not know.
 //!
-//! A deposed NameNode can see newer values, however. For that reason, the finding is written to the
-//! journal and takes effect only once that edit is committed. The journal rejects edits from a
-//! deposed writer.
+//! DataNodes can, however, report newer values to a deposed NameNode. For that reason, a NameNode
+//! that detects stale metadata records this in the journal and acts on it only once the edit is
+//! committed. The journal rejects edits from a deposed writer.
 
 use crate::{BlockEvent, BlockManager};
 use alloc::collections::BTreeSet;
@@ -27,17 +29,17 @@ use hadal_types::{Block, BlockId, Epoch, GenerationStamp, Planted, TxId, U48, mi
 const COUNTED_MAX: usize = 1_000_000;
 
 /// Describes newer metadata that an operator has discarded, including the ranges of block IDs and
-/// generation stamps that it may have used. The namespace continues above these ranges, so the
-/// discarded metadata's replicas remain distinguishable.
+/// generation stamps that it may have used. New IDs and stamps are allocated above these ranges, so
+/// replicas that belong to the discarded metadata can still be recognized.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GivenUpMetadata {
     /// The discarded metadata's last epoch.
     pub epoch: Epoch,
-    /// The last block ID that this namespace had allocated at the time.
+    /// The last block ID that this namespace had allocated when the metadata was discarded.
     pub after_block: BlockId,
     /// The last block ID that the discarded metadata may have used.
     pub last_block: BlockId,
-    /// The last generation stamp that this namespace had allocated at the time.
+    /// The last generation stamp that this namespace had allocated when the metadata was discarded.
     pub after_stamp: GenerationStamp,
     /// The last generation stamp that the discarded metadata may have used.
     pub last_stamp: GenerationStamp,
@@ -62,8 +64,8 @@ impl GivenUpMetadata {
 pub(crate) struct Newer {
     /// The newest values that any DataNode has reported.
     newest: Newest,
-    /// The highest block ID and generation stamp reported by DataNodes when they registered
-    /// storages that this NameNode did not know.
+    /// The highest block ID and generation stamp that any DataNode reported while registering a
+    /// storage unknown to this NameNode.
     brought: Newest,
     /// The key and storage of each replica that is newer than the namespace.
     replicas: BTreeSet<(u64, u32)>,
@@ -125,12 +127,12 @@ impl Newer {
 }
 
 impl BlockManager {
-    /// Passes in what the namespace has recorded about newer metadata. Call this after loading an
-    /// image and whenever an edit changes that information.
+    /// Updates the block manager with the namespace's record of newer metadata. Call this after
+    /// loading an image and whenever an edit changes that record.
     ///
-    /// `epoch` is the highest epoch in the namespace. `stale_metadata` holds the newest known values
-    /// while an operator's decision is pending, and `given_up` lists the metadata that has been
-    /// discarded.
+    /// `epoch` is the highest epoch in the namespace. `stale_metadata` holds the newest known
+    /// values while an operator's decision is pending, and `given_up` lists the metadata that has
+    /// been discarded.
     pub fn set_history(
         &mut self,
         epoch: Epoch,
@@ -192,9 +194,9 @@ impl BlockManager {
                 || self.has_newer_ids(newest))
     }
 
-    /// Returns whether replicas newer than the namespace already existed before this NameNode
-    /// learned of their storage. This is true after a restore, because the NameNode has either
-    /// restarted or reloaded the namespace.
+    /// Returns whether a storage already held replicas newer than the namespace when it first
+    /// registered with this NameNode. This is true after a restore: the NameNode has restarted or
+    /// reloaded the namespace, so every storage is new to it.
     #[must_use]
     pub fn datanodes_brought_newer(&self) -> bool {
         self.has_newer_ids(&self.newer.brought)
@@ -204,7 +206,7 @@ impl BlockManager {
         newest.block >= self.next_block || newest.generation_stamp > self.stamp
     }
 
-    /// Stops keeping the replicas of discarded metadata once their retention period has expired.
+    /// Stops protecting the replicas of discarded metadata once their retention period has expired.
     /// They then become orphans and are deleted.
     pub fn forget_given_up(&mut self, wall_ms: u64) {
         let kept_ms = self.config.given_up_kept_ms;

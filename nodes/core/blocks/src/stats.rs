@@ -327,10 +327,10 @@ impl BlockManager {
             .collect()
     }
 
-    /// Returns a page of up to `limit` COMPLETE blocks that have no good replica. The page starts
-    /// after `after`, or at the beginning if that is `None`. At most `looks` blocks are examined,
-    /// so a page can be short or empty even though more follow. Also returns the `after` value for
-    /// the next page, or `None` at the end.
+    /// Returns a page of up to `limit` COMPLETE blocks that have no good replica, along with the
+    /// cursor for the next page, or `None` if this is the last page. `after` is the cursor from the
+    /// previous page, or `None` for the first page. At most `looks` blocks are examined, so a page
+    /// can be short or empty even though more follow.
     #[must_use]
     pub fn missing(
         &self,
@@ -367,8 +367,8 @@ impl BlockManager {
 
     /// Estimates the block map's memory use in bytes, including spare capacity. This covers the
     /// tables, digests and remembered locations, but not the small side tables for corrupt, excess
-    /// and pending replicas. Any user can request this figure, so it is extrapolated from a sample
-    /// of the partitions, which are all similar in size.
+    /// and pending replicas. Any user can request this figure, so it must be cheap to compute. It
+    /// is extrapolated from a sample of the partitions, which are all similar in size.
     #[must_use]
     pub fn map_bytes(&self) -> u64 {
         const MEASURED: usize = 16;

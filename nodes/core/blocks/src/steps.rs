@@ -31,7 +31,7 @@ impl Budget {
         self.looks == 0 || self.blocks == 0
     }
 
-    /// Charges for work that takes as long as updating `blocks` blocks.
+    /// Deducts the cost of updating `blocks` blocks from the budget.
     pub(crate) fn spend(&mut self, blocks: usize) {
         self.blocks = self.blocks.saturating_sub(blocks);
     }
@@ -55,9 +55,9 @@ impl BlockTable {
 }
 
 impl Partition {
-    /// Returns the next keys, starting at `from`, of blocks that have a good replica on any of
-    /// these storages. Also returns the key at which to resume, which may be in the next partition,
-    /// or `None` if there are no more.
+    /// Scans from key `from` and returns the keys of blocks that have a good replica on any of
+    /// `storages`. Also returns the key at which to resume, or `None` if the scan is finished. That
+    /// key may be in the next partition.
     pub(crate) fn next_on(
         &self,
         storages: &[u32],

@@ -15,8 +15,8 @@ use smallvec::SmallVec;
 
 /// The number of buckets doubles when the average bucket size reaches this value.
 const BUCKET_MAX: usize = 64;
-/// The number of entries by which a full bucket grows. This is small because every bucket leaves
-/// some of that capacity unused.
+/// The number of entries by which a full bucket grows. The step is small to limit the unused
+/// capacity in each bucket.
 const BUCKET_STEP: usize = 4;
 
 #[derive(Debug)]
@@ -24,10 +24,11 @@ pub(crate) struct BlockTable {
     pub(crate) buckets: Vec<Vec<Entry>>,
     bits: u32,
     len: usize,
-    /// Replicas beyond the inline ones.
+    /// The replicas that do not fit inline in their block's entry.
     pub(crate) spill: BTreeMap<u64, Vec<u32>>,
-    /// The number of replicas in this table, indexed by storage. If a report confirms this many
-    /// replicas, none is missing and the table does not need to be searched.
+    /// The number of replicas in this table, indexed by storage. If a storage's report confirms
+    /// that many replicas, none can be missing, so the table does not need to be searched for
+    /// missing ones.
     pub(crate) counts: Vec<u32>,
     /// Unsorted entries loaded from an image. They are sorted when the table is first used, which
     /// is ten times faster than inserting them one by one.
@@ -354,8 +355,8 @@ impl BlockTable {
     }
 
     /// Returns the sorted keys, from `first` through `last`, of blocks that have a replica on
-    /// `storage`. Both bounds must be keys in this partition, or else 0 and the largest possible
-    /// key.
+    /// `storage`. Both bounds must be keys in this partition, except that 0 and `u64::MAX` select
+    /// the whole partition.
     pub(crate) fn keys_between(&self, storage: u32, first: u64, last: u64) -> Vec<u64> {
         if self.count(storage) == 0 {
             return Vec::new();
@@ -400,7 +401,10 @@ mod tests {
         let mut table = BlockTable::new();
         for id in &ids {
             assert!(table.insert(entry(*id)));
-            assert!(!table.insert(entry(*id)), "twice");
+            assert!(
+                !table.insert(entry(*id)),
+                "a duplicate key should be rejected"
+            );
         }
         assert_eq!(table.len(), ids.len());
         assert!(

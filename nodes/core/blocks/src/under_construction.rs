@@ -16,7 +16,7 @@ pub(crate) struct OpenReported {
     pub(crate) state: ReplicaState,
 }
 
-/// Replicas that were left out when their block became COMPLETE.
+/// Replicas that turned out to be out of date when their block became COMPLETE.
 pub(crate) type ObsoleteReplicas = SmallVec<[OpenReported; 1]>;
 
 /// A block recovery in progress.
@@ -37,9 +37,10 @@ pub(crate) struct Open {
     /// Replicas reported by storages that are now gone. Such a storage may still return with the
     /// data.
     pub(crate) unavailable: SmallVec<[OpenReported; 1]>,
-    /// Replicas whose generation stamp is older than the block's. Either their DataNodes missed the
-    /// update or their reports are still in flight, and [`Partition::make_complete`] determines
-    /// which. Until then, these replicas are not relied on.
+    /// Replicas whose reported generation stamp is older than the block's. Either the DataNode
+    /// missed the stamp update, or its report of the new stamp is still in flight.
+    /// [`Partition::make_complete`] determines which, and until then these replicas are not relied
+    /// on.
     outdated: SmallVec<[OpenReported; 1]>,
     pub(crate) recovery: Option<Recovery>,
 }
@@ -219,12 +220,12 @@ impl Partition {
     }
 
     /// Makes the block COMPLETE. Pipeline nodes that have not reported their replicas yet are
-    /// counted as pending transfers. Otherwise, closing a file would trigger unnecessary
+    /// counted as pending transfers, so that closing a file does not trigger unnecessary
     /// replication.
     ///
-    /// Returns the replicas that are now obsolete, to be passed to [`Self::report_again`]. Their
-    /// DataNodes will not report them again soon, and cannot receive a good replica while holding
-    /// them.
+    /// Returns the replicas that are now obsolete. The caller must pass them to
+    /// [`Self::report_again`], because their DataNodes will not report them again soon and cannot
+    /// receive a good replica until the obsolete one is deleted.
     pub(crate) fn make_complete(&mut self, key: u64, view: &View<'_>) -> ObsoleteReplicas {
         let open = self.open.remove(&key).unwrap_or_default();
         let Some(entry) = self.table.get_mut(key) else {
@@ -285,7 +286,8 @@ impl Partition {
         obsolete
     }
 
-    /// Replays reports that arrived while the block was open, as if they had just arrived.
+    /// Replays reports that were received while the block was open, so that they are evaluated
+    /// against the completed block.
     pub(crate) fn report_again(
         &mut self,
         replicas: ObsoleteReplicas,

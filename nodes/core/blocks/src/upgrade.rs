@@ -1,5 +1,5 @@
-//! Rolling upgrades. During an upgrade, DataNodes set deleted replicas aside (the trash, in HDFS)
-//! so that the cluster can be rolled back.
+//! Rolling upgrades. During an upgrade, DataNodes move deleted replicas to the trash so that the
+//! cluster can be rolled back.
 
 use crate::BlockManager;
 use alloc::vec::Vec;
@@ -8,8 +8,9 @@ use hadal_proto::upgrade::{OpenUpgrade, RolledBack};
 use hadal_types::{Block, BlockId, FormatVersion, TxId};
 
 /// Returns the commands that delete these replicas. Replicas of blocks that existed when the
-/// upgrade began are set aside instead, unless they are spare. HDFS keeps spare replicas too, so
-/// its balancer cannot empty a DataNode during an upgrade.
+/// upgrade began are moved to the trash instead, unless they are excess replicas (`is_spare`). HDFS
+/// moves excess replicas to the trash too, so its balancer cannot free space on a DataNode during
+/// an upgrade.
 pub(crate) fn deletions(
     upgrade: Option<OpenUpgrade>,
     blocks: Vec<Block>,
@@ -40,14 +41,14 @@ struct EndedUpgrade {
     format: FormatVersion,
 }
 
-/// The format version and the rolling upgrades, as DataNodes need to know them.
+/// The format version and rolling upgrade state that is sent to DataNodes.
 #[derive(Debug)]
 pub(crate) struct Upgrades {
     /// The format version in which the namespace is stored.
     pub(crate) format: FormatVersion,
     /// The rolling upgrade in progress.
     pub(crate) open: Option<OpenUpgrade>,
-    /// The upgrade before it.
+    /// The most recent upgrade that has ended.
     ended: Option<EndedUpgrade>,
     /// The upgrades that were rolled back, oldest first.
     pub(crate) rolled_back: Vec<RolledBack>,
@@ -81,8 +82,9 @@ impl Upgrades {
         self.ended.filter(|ended| committed < ended.end)
     }
 
-    /// Returns the upgrade for which deleted replicas must be kept. An upgrade remains in progress
-    /// until the edit that ends it is committed.
+    /// Returns the upgrade that is in progress as of txid `committed`, during which deleted
+    /// replicas must be kept. An upgrade remains in progress until the edit that ends it is
+    /// committed.
     pub(crate) fn upgrade_at(&self, committed: TxId) -> Option<OpenUpgrade> {
         let ending = self.ending_at(committed);
         ending.map_or(self.open, |ended| Some(ended.upgrade))
@@ -94,16 +96,15 @@ impl Upgrades {
         ending.map_or(self.format, |ended| ended.format)
     }
 
-    /// Returns whether a DataNode still has replicas set aside for an upgrade that was rolled back.
-    /// It restores them when it re-registers.
+    /// Returns whether a DataNode's trash still holds replicas from an upgrade that was rolled
+    /// back. The DataNode restores them when it re-registers.
     pub(crate) fn must_restore_replicas(&self, heartbeat: &Heartbeat) -> bool {
         let mut rolled_back = self.rolled_back.iter();
         rolled_back.any(|back| heartbeat.set_aside.contains(&back.upgrade))
     }
 
-    /// Returns a finalized upgrade for which a DataNode still has replicas set aside. An upgrade
-    /// that this namespace does not know about yet is ignored, because it may belong to newer
-    /// metadata.
+    /// Returns a finalized upgrade whose replicas are still in a DataNode's trash. An upgrade that
+    /// this namespace does not know about yet is ignored, because it may belong to newer metadata.
     pub(crate) fn finalized_upgrade(&self, heartbeat: &Heartbeat, committed: TxId) -> Option<TxId> {
         let open = self.upgrade_at(committed).map(|upgrade| upgrade.txid);
         let mut kept = heartbeat.set_aside.iter().copied();

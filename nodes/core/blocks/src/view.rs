@@ -41,14 +41,14 @@ impl View<'_> {
 pub(crate) enum Effect {
     /// Delete this replica.
     Delete { storage: u32, block: Block },
-    /// Keep an excess replica that turned out to be needed, unless its deletion has already been
-    /// sent.
+    /// Keep an excess replica that turned out to be needed, unless the deletion command has already
+    /// been sent.
     Keep { storage: u32, block: Block },
     /// The replica belongs to no known block. Delete it now, or have it reported again once
     /// deletion is allowed.
     Unknown { storage: u32, block: Block },
-    /// An active NameNode received a report of a replica that is newer than any edit or belongs to
-    /// discarded metadata.
+    /// An active NameNode received a report for a replica that is newer than the namespace or that
+    /// belongs to discarded metadata.
     Newer { storage: u32, block: Block },
     /// A COMMITTED block became COMPLETE.
     Completed { block: Block, inode: InodeId },

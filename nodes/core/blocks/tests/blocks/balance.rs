@@ -46,7 +46,10 @@ fn only_exactly_replicated_blocks_are_movable() {
         assert_eq!(holders, BTreeSet::from(["dn0", "dn1"]));
     }
     assert_eq!(movable(&w, 2, 1, 1_000)[0].0, elsewhere);
-    assert!(movable(&w, 0, 1 << 40, 10).is_empty(), "too small");
+    assert!(
+        movable(&w, 0, 1 << 40, 10).is_empty(),
+        "blocks below the minimum size should not be listed"
+    );
     assert!(w.m.movable_blocks(DatanodeUuid(999), None, 1, 1).is_none());
 }
 
@@ -68,7 +71,7 @@ fn paging_always_makes_progress() {
 }
 
 /// The balancer's new replica arrives with a deletion hint. The block is then over-replicated, so
-/// the hinted replica is deleted. A block's only replica is allowed to change racks.
+/// the hinted replica is deleted. If a block has only one replica, it may move to a different rack.
 #[test]
 fn a_balancer_copy_replaces_the_hinted_replica_and_none_is_lost() {
     let mut w = World::active(config(), &["/a", "/a", "/b"]);

@@ -110,9 +110,9 @@ fn commands_are_numbered_per_epoch_and_resent_until_executed() {
     );
 }
 
-/// A DataNode is forgotten when another one takes its name. If it returns in the same epoch, it
-/// still remembers the highest command number it executed, and would ignore lower numbers as
-/// duplicates.
+/// The NameNode forgets a DataNode when another one takes its name. If the original returns in the
+/// same epoch, it still remembers the highest command number it executed, and would ignore lower
+/// numbers as duplicates.
 #[test]
 fn command_numbers_keep_increasing_for_a_forgotten_datanode() {
     let mut w = World::active(config(), &[RACK]);

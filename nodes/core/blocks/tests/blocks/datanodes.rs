@@ -36,8 +36,8 @@ fn datanode_from_another_cluster_namespace_or_pool_is_rejected() {
     assert_eq!(w.m.stats().live_datanodes, 0);
 }
 
-/// A DataNode that cannot read the namespace's format version would lose track of data stored in
-/// it.
+/// A DataNode that does not support the namespace's format version would lose track of replicas
+/// stored in that format.
 #[test]
 fn datanode_without_support_for_the_format_version_is_rejected() {
     let mut w = World::new(config(), &[RACK]);
@@ -300,7 +300,8 @@ fn failed_volume_replicas_are_removed_incrementally() {
     assert_eq!(w.m.stats().live_datanodes, 2);
 }
 
-/// Otherwise, a manual failover would make blocks appear to be missing.
+/// If the NameNode became active without the report, a manual failover would make blocks appear to
+/// be missing.
 #[test]
 fn a_namenode_that_lacks_a_report_is_not_ready_to_become_active() {
     let mut w = World::active(config(), &[RACK, RACK]);
@@ -317,8 +318,8 @@ fn re_registration_replaces_the_address_and_keeps_replicas_until_the_report() {
     let mut w = World::active(config(), &[RACK]);
     let (a, b) = (w.stored_on(1, &[0]), w.stored_on(1, &[0]));
     w.dns[0].address = ([10, 9, 9, 9], 1).into();
-    // The node could be a clone. It retries every second, and no rejection is shown to the
-    // operator.
+    // The node is rejected for now because it could be a clone. It retries every second, and these
+    // rejections are not shown to the operator.
     for _ in 0..30 {
         assert_eq!(class(w.try_register(0)), FaultClass::Retry);
         assert_eq!(w.m.datanode_report(w.now).len(), 1);
@@ -367,7 +368,7 @@ fn standby_accepts_the_same_copy_as_the_active() {
     w.m.become_standby(w.now, HaState::Standby);
     w.dns[1].uuid = w.dns[0].uuid;
     w.register(0);
-    // The active NameNode accepted the other copy.
+    // The active NameNode accepted `dn1`, which has a copy of `dn0`'s identity.
     w.dns[1].served_in = EPOCH;
     w.register(1);
     assert_eq!(w.m.stats().live_datanodes, 1);
@@ -381,13 +382,13 @@ fn standby_accepts_the_same_copy_as_the_active() {
     );
     let report = w.m.datanode_report(w.now);
     assert!(report[0].held_up[0].contains("its storage is a copy"));
-    // The rejected node is given its own identity.
+    // The operator gives the rejected node its own identity.
     w.dns[0].uuid = DatanodeUuid(4_711);
     w.register(0);
     assert_eq!(w.state(0), "live");
 }
 
-/// This also applies if the clone's storage was wiped. Otherwise, the two nodes would keep
+/// A clone is rejected even if its storage was wiped. If it were accepted, the two nodes would keep
 /// replacing each other.
 #[test]
 fn clone_with_same_certificate_is_rejected_while_original_is_alive() {
@@ -432,7 +433,7 @@ fn standby_drops_the_clone_that_the_active_rejected() {
     w.register(1);
     w.heartbeat(1);
     w.report(1, &[b]);
-    // The original is unaware of this and keeps sending requests.
+    // The original does not know that it was replaced and keeps sending requests.
     let heartbeat = Heartbeat {
         uuid: w.dns[0].uuid,
         ..Heartbeat::default()

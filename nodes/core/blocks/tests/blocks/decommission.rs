@@ -63,8 +63,8 @@ fn a_datanode_is_decommissioned_once_its_blocks_are_elsewhere() {
     );
 }
 
-/// The node's replicas count again and any excess replicas are deleted, whether or not
-/// decommissioning had finished.
+/// The node's replicas count toward replication again and any excess replicas are deleted, whether
+/// or not decommissioning had finished.
 #[test]
 fn a_datanode_taken_off_the_exclude_list_is_back_in_service() {
     let mut w = World::active(config(), &[RACK; 4]);
@@ -181,8 +181,8 @@ fn several_datanodes_are_decommissioned_at_once() {
     );
 }
 
-/// DataNodes that are not listed in `dfs.hosts` cannot register, and they are dropped when the list
-/// is read.
+/// DataNodes that are not listed in `dfs.hosts` cannot register. Any that are already registered
+/// are dropped when the list is loaded.
 #[test]
 fn only_included_datanodes_are_admitted() {
     let mut w = World::active(config(), &[RACK; 3]);

@@ -501,8 +501,8 @@ fn pending_deletions_agree_and_unknown_replicas_do_not() {
     assert_eq!(w.deletions(0), [gone]);
 }
 
-/// A standby's digests include reports that are waiting for edits. Otherwise, its lag would look
-/// like a mismatch.
+/// A standby's digests include the reports that it has queued until the matching edits arrive. If
+/// they were left out, the standby's lag would look like a mismatch.
 #[test]
 fn digests_include_reports_waiting_for_edits() {
     let mut w = World::new(config(), &[RACK]);
@@ -527,7 +527,8 @@ fn digests_include_reports_waiting_for_edits() {
     assert!(w.m.digests_hold());
 }
 
-/// Every round of the report must be generated after the DataNode has acknowledged the new active.
+/// The content-stale flag is cleared only if every round of the report was generated after the
+/// DataNode acknowledged the new active.
 #[test]
 fn digest_report_clears_content_stale_only_in_the_new_epoch() {
     let (mut w, mut disk) = active_with(500);
@@ -550,7 +551,7 @@ fn digest_report_clears_content_stale_only_in_the_new_epoch() {
     loop {
         let request = round(&w, 0, answer(&disk, ask.as_ref()), Vec::new());
         let Ok(Response::Digest { ask: next, .. }) = w.call(0, request) else {
-            panic!("refused");
+            panic!("the digest round was rejected");
         };
         if next.is_none() {
             break;
@@ -584,7 +585,7 @@ fn round_with_mismatched_sequence_is_rejected() {
             break request;
         }
         let Ok(Response::Digest { ask: next, .. }) = w.call(0, request) else {
-            panic!("refused");
+            panic!("the digest round was rejected");
         };
         ask = next;
     };
@@ -686,7 +687,7 @@ fn aborted_report_can_be_restarted() {
     };
     assert_eq!(report_slot, Some(w.dns[0].storages[0]));
     assert_eq!(digest(&mut w, 0, &disk).rounds.last(), Some(&"Replicas"));
-    // The same holds for a full report that is aborted after its first part.
+    // A full report that is aborted after its first part does not block the storage either.
     let first = World::packed(&finalized(&disk)).slice(..20 * 24);
     let first = w.part(0, 0, 2, first);
     w.call(0, first).unwrap();

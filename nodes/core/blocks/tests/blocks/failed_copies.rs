@@ -1,5 +1,5 @@
-//! Tests for failed transfers, caused either by corrupt replicas that only the source notices or by
-//! targets that reject the block.
+//! Tests for failed transfers. A transfer fails if the source finds that its replica is corrupt or
+//! if the target rejects the block.
 
 use crate::world::{World, config};
 use hadal_blocks::BlockConfig;

@@ -28,9 +28,9 @@ fn only(w: &mut World, alive: &[usize]) {
     }
 }
 
-/// One good replica elsewhere is enough for a node to enter maintenance, and any block without one
-/// is replicated first. While the node is dead, none of its blocks is reported missing or
-/// re-replicated. Everything returns to normal when the node comes back.
+/// A node can enter maintenance once each of its blocks has one good replica elsewhere. Blocks
+/// without one are replicated first. While the node is dead, none of its blocks is reported missing
+/// or re-replicated. Everything returns to normal when the node comes back.
 #[test]
 fn stopping_a_datanode_in_maintenance_triggers_no_replication() {
     let mut w = World::active(config(), &[RACK; 4]);

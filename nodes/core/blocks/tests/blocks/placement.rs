@@ -197,8 +197,8 @@ fn favored_datanodes_are_chosen_unless_they_are_unknown_or_excluded() {
     assert_eq!(names, ["dn2", "dn0", "dn1"]);
 }
 
-/// Two DataNodes are still in the pipeline, so "could only be written to 2 of the 1 nodes" would
-/// make no sense.
+/// Two DataNodes are still in the pipeline, so the usual message ("could only be written to 2 of
+/// the 1 nodes") would make no sense.
 #[test]
 fn failed_pipeline_replacement_has_its_own_error_message() {
     let mut w = World::active(config(), &["/a"; 3]);

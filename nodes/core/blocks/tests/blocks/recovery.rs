@@ -146,9 +146,9 @@ fn dead_datanodes_are_not_asked_to_recover() {
     assert_eq!(found[0].1.locations.len(), 1);
 }
 
-/// The pipeline is unknown here, as it is for a truncation after a restart. Restarted replicas may
-/// have lost flushed data, so they are not recovered on their own while a DataNode that has all the
-/// data could still register.
+/// The pipeline is unknown in this test, as it would be for a truncation after a restart. Replicas
+/// on restarted DataNodes may have lost flushed data, so recovery waits as long as a DataNode with
+/// all the data could still register.
 #[test]
 fn after_a_failover_restarted_replicas_wait_for_better_ones() {
     let replica = |open: Block, state, length| OpenReplica {

@@ -21,10 +21,16 @@ fn work(w: &mut World, has: &mut [Vec<Block>]) -> (usize, usize) {
                 match action {
                     Action::Transfer { work } => {
                         for item in work {
-                            assert!(has[dn].contains(&item.block), "the source has the block");
+                            assert!(
+                                has[dn].contains(&item.block),
+                                "the source should have the block"
+                            );
                             for target in item.targets {
                                 let to: usize = target.name[2..].parse().unwrap();
-                                assert!(!has[to].contains(&item.block), "copied twice");
+                                assert!(
+                                    !has[to].contains(&item.block),
+                                    "the block was copied to the same DataNode twice"
+                                );
                                 has[to].push(item.block);
                                 w.received(to, item.block);
                                 copies += 1;
@@ -115,8 +121,8 @@ fn blocks_with_one_replica_are_queued_first() {
     assert_eq!(w.m.stats().missing, 1);
 }
 
-/// Gives two DataNodes far more blocks to replicate than they can send at once. Asserts that they
-/// are assigned `each` transfers apiece, and the same number again after those time out.
+/// Gives two DataNodes far more blocks to replicate than they can send at once. Asserts that both
+/// are assigned exactly `each` transfers, and the same number again after those time out.
 fn transfers_are_limited(whole_copy_bytes: u64, blocks: usize, each: usize) {
     let mut w = World::active(
         BlockConfig {
@@ -147,8 +153,8 @@ fn transfers_per_datanode_are_limited_and_retried_on_timeout() {
     transfers_are_limited(1, 10, 2);
 }
 
-/// HDFS counts blocks regardless of their length, so it would send only two small blocks per
-/// heartbeat.
+/// HDFS limits transfers by block count regardless of block length, so it would send only two small
+/// blocks per heartbeat.
 #[test]
 fn small_blocks_count_as_partial_transfers() {
     transfers_are_limited(64 << 20, 80, 32);
@@ -178,8 +184,9 @@ fn closing_a_file_waits_for_pipeline_reports_before_replicating() {
     assert_eq!(w.m.under_replicated(9), []);
 }
 
-/// DataNodes choose the volume themselves. The NameNode must not wait for a report from the volume
-/// that it expected, and it must still create the missing replica.
+/// DataNodes choose the volume themselves, so a replica may be reported on a different volume than
+/// the NameNode expected. The NameNode must not keep waiting for the expected volume, and it must
+/// still create the missing third replica.
 #[test]
 fn replica_on_an_unexpected_volume_is_not_left_pending() {
     let mut w = World::active(config(), &[RACK; 3]);

@@ -157,7 +157,7 @@ fn malformed_reports_are_rejected_and_release_the_slot() {
     assert_eq!(w.safe().0, 50);
 }
 
-/// A rejection that looked like success would keep a DataNode from reporting for hours.
+/// If a rejection looked like success, the DataNode would not report again for hours.
 #[test]
 fn rejected_report_is_an_error_and_heartbeats_grant_slots() {
     let one = BlockConfig {
@@ -292,7 +292,8 @@ fn a_report_does_not_undo_changes_that_are_newer_than_it() {
         let there = (at < 40 && at != 5 && at != 6) || at == 50;
         assert_eq!(w.live(b.id), u16::from(there), "{at}");
     }
-    // Without a slot, later changes are not recorded, so the report must be regenerated.
+    // Without a report slot, the NameNode does not log incremental changes, so a report that
+    // predates one must be regenerated.
     let old = w.part(0, 0, 1, packed);
     w.received(0, blocks[51]);
     assert_eq!(class(w.call(0, old)), FaultClass::Retry);
@@ -361,7 +362,8 @@ fn an_append_reported_before_its_edits_corrupts_nothing() {
         let mut w = standby(1);
         let b = w.create(1, 10);
         w.received(0, b);
-        // The append happens on the active, and its edits reach the standby last.
+        // The append happens on the active. The DataNode's reports reach the standby before the
+        // edits do.
         let open = block(b.id.0, 2000, 10);
         let closed = block(b.id.0, 2000, 20);
         w.change_now(0, ChangeKind::Receiving, open);
@@ -411,7 +413,7 @@ fn only_a_report_from_the_new_epoch_clears_content_stale() {
     let part = w.part(0, 1, 2, Bytes::new());
     w.call(0, part).unwrap();
     assert_eq!(w.m.stats().content_stale_storages, 1);
-    // A report can arrive before the first heartbeat to this active.
+    // A report counts even if it arrives before the DataNode's first heartbeat to this active.
     w.report(0, &[]);
     assert_eq!(w.m.stats().content_stale_storages, 0);
     // If no report arrives, the NameNode requests one exactly once.

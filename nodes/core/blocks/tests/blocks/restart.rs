@@ -1,5 +1,5 @@
 //! Tests for NameNode restarts. Locations loaded from an image are not used until the storage's
-//! digest confirms them, which takes one small call per storage.
+//! digest confirms them. Confirmation takes one small call per storage.
 
 use crate::digest::{Disk, Random, digest, map};
 use crate::world::{EPOCH, World, block, config};
@@ -38,8 +38,8 @@ fn saved(w: &World, blocks: &[(Block, u16)]) -> Image {
     }
 }
 
-/// Creates a NameNode that has loaded the image, either as a standby or as an active that no
-/// DataNode has registered with yet.
+/// Creates a NameNode, either standby or active, that has loaded the image. No DataNode has
+/// registered with it yet.
 fn loaded(old: &World, image: &Image, config: BlockConfig, remember: bool, active: bool) -> World {
     let mut w = World::new(config, &[]);
     w.dns = old.dns.clone();
@@ -85,7 +85,8 @@ fn stored(dns: usize, blocks: u64, replication: usize) -> (World, Vec<(Block, u1
     (w, all, disks)
 }
 
-/// Confirming a storage takes one call of under 300 bytes. None of its replicas count until then.
+/// Confirming a storage takes one call of under 300 bytes. Until then, none of the storage's
+/// replicas is counted.
 #[test]
 fn one_small_call_confirms_a_storage_after_a_restart() {
     for active in [false, true] {
@@ -168,7 +169,7 @@ fn full_report_replaces_remembered_locations() {
     w.report(0, &[blocks[3].0]);
     assert_eq!(w.m.unconfirmed(), 10_000);
     assert_eq!((w.live(blocks[3].0.id), w.live(blocks[4].0.id)), (1, 0));
-    // This node has different disks with the same storage IDs.
+    // This node comes back with empty disks that have the same storage IDs as before.
     w.register(1);
     let cost = digest(&mut w, 1, &Disk::new());
     assert_eq!(cost.rounds, ["Root", "Nodes", "Leaves", "Full"]);
@@ -308,8 +309,8 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
         let active = random.one_in(2);
         let mut worlds = [true, false].map(|remember| {
             let mut w = loaded(&old, &image, config(), remember, active);
-            // Stay in safe mode so that no decisions are made. Decisions can depend on timing, but
-            // the recorded state must not.
+            // Stay in safe mode so that no replication or deletion is scheduled. Scheduling can
+            // depend on timing, but the recorded state must not.
             w.m.enter_safe_mode(w.now);
             w
         });
@@ -360,7 +361,10 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
         }
         let [ours, theirs] = &mut worlds;
         assert_eq!(ours.m.unconfirmed(), 0, "seed {seed}");
-        assert!(ours.m.digests_hold(), "seed {seed}");
+        assert!(
+            ours.m.digests_hold(),
+            "seed {seed}: the digests do not match the block map"
+        );
         for (ours, theirs) in map(ours, 130).iter().zip(map(theirs, 130)) {
             assert_eq!(*ours, theirs, "seed {seed}");
         }
@@ -371,7 +375,7 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
     );
 }
 
-/// Blocks that are looked up before the image is sorted also have no locations.
+/// A block also has no locations if it is looked up before the image's entries have been sorted.
 #[test]
 fn blocks_have_no_locations_while_the_image_is_loading() {
     let mut m = BlockManager::new(config(), crate::world::info(), 1);

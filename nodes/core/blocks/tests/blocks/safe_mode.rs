@@ -109,7 +109,10 @@ fn safe_mode_ends_after_the_threshold_and_the_extension() {
     w.run_due();
     assert!(w.m.in_safe_mode());
     w.received(0, blocks[998]);
-    assert!(w.m.in_safe_mode(), "extension");
+    assert!(
+        w.m.in_safe_mode(),
+        "safe mode should stay on during the extension"
+    );
     let due = w.now.after_ms(30_000);
     while w.now < due {
         w.now = w.m.poll_timeout().unwrap().min(due);

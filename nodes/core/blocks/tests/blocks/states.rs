@@ -97,8 +97,8 @@ fn block_stays_committed_until_it_has_minimum_replication() {
             inode: InodeId(7)
         })
     );
-    // The block that precedes a new one is always forced to COMPLETE. On a standby, so is any
-    // committed block.
+    // When a new block is allocated, the previous one is always forced to COMPLETE. A standby does
+    // the same for any committed block.
     let other = w.allocate(2);
     let txid = w.next_txid();
     w.m.completed(txid, other);
@@ -137,7 +137,8 @@ fn a_new_stamp_drops_replicas_that_missed_it() {
 
 /// A DataNode restarts in the middle of a write, and the writer continues without it. The node
 /// reported its replica before the block got a new generation stamp, and its next report is hours
-/// away. It cannot receive a good replica while it holds the old one.
+/// away. The old replica must be deleted now, because the node cannot receive a good replica while
+/// it holds the old one.
 #[test]
 fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
     for state in [ReplicaState::Finalized, ReplicaState::Rwr] {

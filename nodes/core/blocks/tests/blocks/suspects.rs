@@ -15,15 +15,15 @@ fn bad(w: &World, block: Block, dn: usize) -> BadReplica {
     }
 }
 
-/// A false report cannot get good replicas deleted. Only the DataNode that holds a replica can mark
-/// it corrupt, and it verifies the replica first.
+/// A false report cannot cause good replicas to be deleted. Only the DataNode that holds a replica
+/// can mark it corrupt, and it verifies the replica first.
 #[test]
 fn a_replica_is_corrupt_only_if_its_datanode_says_so() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(3, &[0, 1, 2]);
     let reports = [bad(&w, b, 0), bad(&w, b, 1)];
     w.m.suspect_blocks(w.now, &reports);
-    // A DataNode's report about another DataNode's replica is also only a suspicion.
+    // If one DataNode reports another's replica, that replica is also only marked as suspect.
     let request = Request::ReportBadBlocks {
         blocks: vec![bad(&w, b, 0)],
     };

@@ -47,7 +47,7 @@ fn deleted_replicas_are_kept_until_the_end_of_the_upgrade_is_committed() {
     assert_eq!(w.execute(0), [Action::EmptyTrash { upgrade }]);
 }
 
-/// Otherwise, the balancer would fill up the disks during an upgrade.
+/// If excess replicas were kept during an upgrade, the balancer would fill up the disks.
 #[test]
 fn spare_replicas_are_not_kept() {
     let mut w = World::active(config(), &[RACK, RACK]);
@@ -87,7 +87,8 @@ fn a_datanode_that_missed_rollbacks_registers_again() {
         ..GivenUpMetadata::default()
     });
     w.m.set_history(EPOCH, None, &given_up);
-    // Replicas set aside for the first upgrade matter as much as those for the last.
+    // The DataNode must re-register if its trash is from any rolled-back upgrade, not just the
+    // latest.
     for back in &rolled_back {
         w.dns[0].set_aside = vec![back.upgrade];
         assert_eq!(w.execute(0), [Action::Register]);
