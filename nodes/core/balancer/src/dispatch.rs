@@ -236,9 +236,9 @@ impl Dispatch {
 
     /// Returns whether a replica can move from the task's source to its target. The target must not
     /// already have a replica, and the block must end up on at least as many racks as before. The
-    /// target's rack can hold two replicas, or as many as any one rack held before, whichever is
-    /// greater. Otherwise, the NameNode would move the replica again to satisfy its placement
-    /// policy.
+    /// target's rack may end up with more than two replicas only if some rack already had that
+    /// many. If a move broke these rules, the NameNode would move the replica again to satisfy its
+    /// placement policy.
     fn may_move(&self, holders: &[DatanodeUuid], task: &Task) -> bool {
         if holders.contains(&task.target) || self.failed_often(task.target) {
             return false;
@@ -362,7 +362,7 @@ mod tests {
             moves_per_node: per_node,
             moves_max: 100,
         };
-        // The levels are so far apart that every move makes them more even.
+        // Set the utilization levels so far apart that every move improves the balance.
         let mut levels = Levels::new(50.0);
         for task in &tasks {
             levels.enter(task.source, 90_000, 100_000);
@@ -414,7 +414,10 @@ mod tests {
         let (first, second) = (dispatch.poll_move(), dispatch.poll_move());
         assert!(first.is_some() && second.is_some());
         assert_eq!(dispatch.poll_move(), None, "at most two concurrent moves");
-        dispatch.handle_done(first.expect("one").block.id, false);
+        dispatch.handle_done(
+            first.expect("the first move should have started").block.id,
+            false,
+        );
         assert!(dispatch.poll_move().is_some());
         assert_eq!(dispatch.running(), 2);
         assert_eq!(dispatch.failed, 1);
@@ -456,7 +459,9 @@ mod tests {
         dispatch.poll_source();
         let blocks = [candidate(1, 10, &[1]), candidate(2, 10, &[1])];
         dispatch.handle_blocks(id(1), blocks, true);
-        let running = dispatch.poll_move().expect("one");
+        let running = dispatch
+            .poll_move()
+            .expect("a move should be ready to start");
         dispatch.stop();
         assert_eq!((dispatch.poll_move(), dispatch.poll_source()), (None, None));
         assert!(!dispatch.is_finished());
@@ -547,7 +552,10 @@ mod tests {
                     break;
                 }
                 iterations += 1;
-                assert!(iterations < 50, "seed {seed}: {plan:?}");
+                assert!(
+                    iterations < 50,
+                    "seed {seed}: the balancer did not converge: {plan:?}"
+                );
                 let racks = world.nodes.iter();
                 let racks = racks.map(|node| (node.datanode, node.rack.clone()));
                 let limits = Limits {
@@ -593,11 +601,18 @@ mod tests {
                     assert_eq!(after.len(), holders.len());
                     assert!(now.len() >= before.len(), "{before:?} {now:?}");
                     if !(next.block.id.0 + iterations).is_multiple_of(7) {
-                        world.blocks.get_mut(&next.block.id.0).expect("it").1 = after;
+                        world
+                            .blocks
+                            .get_mut(&next.block.id.0)
+                            .expect("the block should exist")
+                            .1 = after;
                     }
                 }
                 let progress = dispatch.bytes_moved > 0;
-                assert!(progress, "seed {seed}, {iterations}: {plan:?}");
+                assert!(
+                    progress,
+                    "seed {seed}: iteration {iterations} moved nothing: {plan:?}"
+                );
                 moved = if iterations.is_multiple_of(2) {
                     BTreeSet::new()
                 } else {

@@ -4,9 +4,9 @@
 use alloc::collections::BTreeMap;
 use hadal_types::DatanodeUuid;
 
-/// A move can overshoot and leave the target fuller than the source, but only by this fraction of
-/// the original gap. Reported usage is never exact, so the next run would undo a move that gains
-/// almost nothing.
+/// How far a move may overshoot and leave the target fuller than the source, as a fraction of the
+/// original gap. Larger overshoots gain almost nothing, and because reported usage is never exact,
+/// the next run could undo them.
 const OVERSHOOT_MAX: f64 = 0.5;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -52,8 +52,9 @@ impl Levels {
         self.nodes.insert(node, level);
     }
 
-    /// Returns whether moving `bytes` from `source` to `target` narrows the gap between them and
-    /// brings the one that is farther from the average closer to it.
+    /// Returns whether moving `bytes` from `source` to `target` improves the balance. The move must
+    /// narrow the gap between the two DataNodes and reduce the larger of their two deviations from
+    /// the average.
     pub(crate) fn would_even_out(
         &self,
         source: DatanodeUuid,
@@ -95,12 +96,25 @@ mod tests {
         levels.enter(b, 100, 1000);
         levels.enter(c, 100, 100_000);
         assert!(levels.would_even_out(a, b, 1) && levels.would_even_out(a, b, 150));
-        assert!(!levels.would_even_out(a, b, 151), "overshoots by too much");
-        assert!(!levels.would_even_out(b, a, 1), "uphill");
-        // The large node barely fills up, but the small one would end up the emptiest of all.
+        assert!(
+            !levels.would_even_out(a, b, 151),
+            "a move that overshoots too far should be rejected"
+        );
+        assert!(
+            !levels.would_even_out(b, a, 1),
+            "a move to a fuller node should be rejected"
+        );
+        // This move would barely change the large node's utilization, but would leave the small
+        // node the emptiest of all.
         assert!(!levels.would_even_out(a, c, 299 + 101));
         levels.shift(a, b, 100);
-        assert!(!levels.would_even_out(a, b, 1), "already balanced");
-        assert!(!levels.would_even_out(a, DatanodeUuid(9), 1), "unknown");
+        assert!(
+            !levels.would_even_out(a, b, 1),
+            "the nodes are already balanced"
+        );
+        assert!(
+            !levels.would_even_out(a, DatanodeUuid(9), 1),
+            "a move to an unknown node should be rejected"
+        );
     }
 }

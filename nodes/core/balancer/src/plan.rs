@@ -102,8 +102,8 @@ fn bytes_of(percent: f64, whole: u64) -> u64 {
 ///
 /// Overutilized nodes are paired with underutilized nodes first, then with other nodes below the
 /// average. Underutilized nodes are then paired with other nodes above the average. Pairing happens
-/// within each rack first, then across racks. No node sends or receives more than it takes to reach
-/// the average.
+/// within each rack first, then across racks. No node sends or receives more data than it needs to
+/// reach the average.
 #[must_use]
 pub fn plan(nodes: &[NodeUsage], options: &PlanOptions) -> Plan {
     let used = |node: &NodeUsage| match options.policy {

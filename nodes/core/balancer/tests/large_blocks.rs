@@ -31,8 +31,8 @@ impl World {
         used().max().unwrap() - used().min().unwrap()
     }
 
-    /// Runs the balancer the same way the command does, until an iteration moves nothing. Returns
-    /// the number of bytes moved.
+    /// Runs the balancer the same way `hadal balancer` does, until an iteration moves nothing.
+    /// Returns the number of bytes moved.
     fn balance(&mut self) -> u64 {
         let options = PlanOptions {
             threshold_percent: 1.0,

@@ -54,8 +54,8 @@ impl AckTracker {
     }
 
     /// Returns whether every downstream node has acknowledged all frames up to `sequence`. A
-    /// replica is not finalized until they have, so a single finalized replica proves that every
-    /// node in the pipeline has the data.
+    /// replica is finalized only after that happens, so a single finalized replica proves that
+    /// every node in the pipeline has the data.
     pub(crate) fn downstream_has(&self, sequence: u64) -> bool {
         !self.has_downstream || self.downstream >= Some(sequence)
     }
@@ -66,8 +66,8 @@ impl AckTracker {
         !self.has_downstream || self.downstream >= self.local
     }
 
-    /// Returns whether the downstream nodes have acknowledged every frame received so far. If so,
-    /// the end of their stream is not a failure.
+    /// Returns whether the downstream nodes have acknowledged every frame received so far. If they
+    /// have, it is not an error for the downstream connection to close.
     pub(crate) fn downstream_is_complete(&self) -> bool {
         self.open
             .back()
@@ -94,9 +94,10 @@ impl AckTracker {
     }
 }
 
-/// Times the next node's acknowledgments. A writer can pause indefinitely, so silence alone is not
-/// a failure. The timer runs only while a frame is unacknowledged. It starts when that frame is
-/// sent, and restarts on each acknowledgment that leaves frames outstanding.
+/// A timeout for the next node's acknowledgments. A writer can pause indefinitely, so a lack of
+/// acknowledgments alone is not a failure. The timer runs only while a frame is unacknowledged. It
+/// starts when that frame is sent, and restarts on each acknowledgment that leaves frames
+/// outstanding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct AckTimer {
     since: Option<Tick>,
@@ -118,8 +119,8 @@ impl AckTimer {
         }
     }
 
-    /// Returns the time by which the next node must acknowledge to avoid being considered failed.
-    /// If nothing is outstanding, returns when to check again.
+    /// Returns the deadline for the next acknowledgment, after which the next node is considered
+    /// failed. If no frames are outstanding, returns when to check again.
     pub(crate) fn deadline(self, now: Tick, timeout_ms: u64) -> Tick {
         self.since.unwrap_or(now).after_ms(timeout_ms)
     }

@@ -53,7 +53,8 @@ pub struct Actor {
     storages: Vec<StorageUuid>,
     /// Storages that still need to be reported.
     due_reports: BTreeSet<StorageUuid>,
-    /// The storage that the NameNode has granted a report slot for, until that report starts.
+    /// The storage for which the NameNode has granted a report slot. Cleared when that report
+    /// starts.
     granted: Option<StorageUuid>,
     /// What the NameNode requested for the next round of the current digest report.
     next_round: Option<(StorageUuid, DigestRequest)>,
@@ -62,7 +63,7 @@ pub struct Actor {
     report_in_flight: bool,
     report_id: u64,
     heartbeat_in_flight: bool,
-    /// Only handshake messages are sent before this time.
+    /// The end of the current pause. Until then, only handshake messages are sent.
     pause_until: Tick,
     /// The earliest time to send the next error report after a failure.
     error_reports_after: Tick,
@@ -138,9 +139,9 @@ impl Actor {
         }
     }
 
-    /// Records that this NameNode and this DataNode cannot work together. Either their cluster,
-    /// namespace or block pool differs, their versions are incompatible, or the NameNode does not
-    /// allow this DataNode. Other NameNodes are not affected.
+    /// Records that this NameNode and this DataNode cannot work together. This happens if their
+    /// cluster, namespace or block pool differs, if their versions are incompatible, or if the
+    /// NameNode does not allow this DataNode. Other NameNodes are not affected.
     pub fn handle_refused(&mut self, now: Tick, reason: impl Into<String>) {
         // Add jitter, because a misconfigured NameNode rejects all DataNodes at the same time.
         let wait = self.config.refused_retry_ms
@@ -153,7 +154,7 @@ impl Actor {
         self.forget_report();
     }
 
-    /// Immediately retries a NameNode that rejected this DataNode, in case the cause has been
+    /// If the NameNode has rejected this DataNode, retries immediately in case the cause has been
     /// fixed.
     pub fn retry_refused(&mut self, now: Tick) {
         if let Phase::Refused { at, .. } = &mut self.phase {

@@ -26,8 +26,8 @@ impl WorkClass {
     const COUNT: usize = 3;
 
     /// The cost charged per nanosecond of reading. When all classes want to read, each gets disk
-    /// time in inverse proportion to its weight. Re-replication gets the most, because another
-    /// failure could lose a block before its replicas are restored.
+    /// time in inverse proportion to its weight. Re-replication gets the most time, because an
+    /// under-replicated block could be lost in another failure.
     const fn weight(self) -> u64 {
         match self {
             Self::Rereplication => 1,
@@ -130,7 +130,7 @@ impl DiskTime {
             return;
         };
         *phase = Phase::Idle;
-        // Charge even for a read that took no measurable time, or one class could starve the
+        // Charge at least 1 ns per read. If instant reads were free, one class could starve the
         // others.
         let took = now.0.saturating_sub(since.0).max(1);
         let used = &mut self.used[*class as usize];

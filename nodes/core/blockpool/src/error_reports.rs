@@ -1,4 +1,5 @@
-//! Reports to a NameNode other than block reports: corrupt replicas, errors and failed transfers.
+//! Queues reports of corrupt replicas, errors and failed transfers for a NameNode. Block reports
+//! are handled elsewhere.
 
 use crate::actor::{ActorOutput, Failure};
 use alloc::collections::VecDeque;
@@ -17,8 +18,9 @@ const COPIES_MAX: usize = 1_000;
 /// Maximum number of queued error reports. Any more are dropped, since they only inform operators.
 const ERRORS_MAX: usize = 100;
 
-/// The report queue for one NameNode. Reports lost with the connection are resent. Reports that the
-/// NameNode rejects permanently, for example because it is a standby, are dropped from its queue.
+/// The report queue for one NameNode. Reports that were in flight when the connection was lost are
+/// resent. Reports that the NameNode rejects permanently, for example because it is a standby, are
+/// dropped.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ErrorReports {
     bad: Vec<BadReplica>,
@@ -64,8 +66,8 @@ impl ErrorReports {
     }
 
     /// Returns whether a transfer failure can be reported now. Corrupt replicas are reported first,
-    /// because the transfer may have failed due to a corrupt source that the NameNode would
-    /// otherwise choose again.
+    /// because the transfer may have failed due to a corrupt source replica. If the NameNode did
+    /// not know about the corruption, it could choose the same source again.
     fn wants_copy(&self) -> bool {
         !self.copies.is_empty()
             && self.copy_in_flight.is_none()

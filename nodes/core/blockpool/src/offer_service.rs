@@ -1,9 +1,9 @@
 //! Tracks which NameNode a DataNode obeys, and the identity that all of its NameNodes must share.
 //! This is the counterpart of HDFS's `BPOfferService`.
 //!
-//! Claims to be active are ordered by epoch, then by committed txid. HDFS compares only the txid,
-//! which here would let a deposed active win over its successor if its uncommitted txids had run
-//! ahead.
+//! Claims to be active are ordered by epoch, then by committed txid. HDFS compares only the txid.
+//! In Hadal, that rule would let a deposed active with higher, uncommitted txids win over its
+//! successor.
 
 use alloc::string::{String, ToString};
 use hadal_proto::datanode::{Action, Claim, Command, Newest};
@@ -67,8 +67,8 @@ pub struct OfferService {
     durable_epoch: Epoch,
     /// The highest txid that an active NameNode has reported as committed, and the epoch of that
     /// report. Unlike `last_claim`, this does not change when a newer epoch arrives with a lower
-    /// txid. That happens only when an operator restores stale metadata, which NameNodes detect
-    /// from this value.
+    /// txid. A txid goes backward only when an operator restores stale metadata, and NameNodes use
+    /// this value to detect that.
     committed: (TxId, Epoch),
     /// The sequence number of the last command that ran in `executed_epoch`.
     executed: u64,
@@ -191,9 +191,10 @@ impl OfferService {
                 ClaimOutcome::Unchanged
             }
             (HaState::Active, false) => {
-                // While there is no active, the owner of the last epoch can return with the same
-                // claim. After this DataNode restarts, any txid qualifies, because only the epoch
-                // is on disk (`new` pairs it with txid 0).
+                // While there is no acknowledged active, the NameNode that owns the last epoch can
+                // become active again with an unchanged claim. After this DataNode restarts, any
+                // txid from that epoch is accepted, because only the epoch is stored on disk (`new`
+                // pairs it with txid 0).
                 let newer = match self.last_claim {
                     None => true,
                     Some(last) if self.active.is_none() && claim.epoch == last.0 => pair >= last,
@@ -224,8 +225,8 @@ impl OfferService {
         }
     }
 
-    /// Returns the acknowledged epoch if it still needs to be persisted. No commands from that
-    /// epoch are admitted until it is.
+    /// Returns the acknowledged epoch if it still needs to be persisted. Commands from that epoch
+    /// are not admitted until the epoch is on disk.
     #[must_use]
     pub fn poll_persist(&self) -> Option<Epoch> {
         let epoch = self.acknowledged();
@@ -341,12 +342,12 @@ mod tests {
         let mut service = OfferService::default();
         assert!(
             matches!(service.admit(1, &command(1, 1)), Admission::Refuse(_)),
-            "no active yet"
+            "commands should be rejected while there is no active"
         );
         service.handle_claim(1, &claim(HaState::Active, 1, 1));
         assert!(
             matches!(service.admit(1, &command(1, 1)), Admission::Refuse(_)),
-            "epoch not durable"
+            "commands should be rejected until the epoch is durable"
         );
         assert_eq!(service.poll_persist(), Some(Epoch(1)));
         service.handle_persisted(Epoch(1));
@@ -357,17 +358,17 @@ mod tests {
         assert_eq!(service.executed(Epoch(1)), 2);
         assert!(
             matches!(service.admit(2, &command(1, 3)), Admission::Refuse(_)),
-            "a standby"
+            "a command from a standby should be rejected"
         );
         service.handle_claim(2, &claim(HaState::Active, 2, 1));
         service.handle_persisted(Epoch(2));
         assert!(
             matches!(service.admit(1, &command(1, 3)), Admission::Refuse(_)),
-            "a deposed active"
+            "a command from a deposed active should be rejected"
         );
         assert!(
             matches!(service.admit(2, &command(1, 3)), Admission::Refuse(_)),
-            "a late command from an old epoch"
+            "a late command from an old epoch should be rejected"
         );
         assert_eq!(service.admit(2, &command(2, 1)), Admission::Run);
         let register = Command {
@@ -402,8 +403,8 @@ mod tests {
             assert_eq!(service.admit(1, &command(1, sequence)), Admission::Repeated);
         }
         assert_eq!(service.admit(1, &command(1, 4)), Admission::Run);
-        // Gaps are normal. A NameNode that has forgotten this DataNode resumes above every number
-        // it has used.
+        // Gaps in the sequence are normal. A NameNode that has discarded its state for this
+        // DataNode continues with a number higher than any it has used before.
         assert_eq!(service.admit(1, &command(1, 40)), Admission::Run);
         assert_eq!(service.admit(1, &command(1, 5)), Admission::Repeated);
     }

@@ -1,9 +1,10 @@
-//! Decides which local reads go through the page cache. Only reads of recently opened blocks do.
+//! Decides which local reads go through the page cache. Only recently opened blocks are read
+//! through it.
 //!
 //! A scan reads each block once, so caching its data wastes time and evicts data that is still
-//! needed. The first reader of a block therefore bypasses the page cache. The next reader uses it,
-//! unless more bytes were opened in between than the cache can hold, in which case the block would
-//! be evicted before its next use.
+//! needed. The first reader of a block therefore bypasses the page cache, and the next reader uses
+//! it. The exception is when the blocks opened between the two reads exceed the size of the cache,
+//! because the block would then be evicted before its next use.
 
 use alloc::collections::BTreeMap;
 
@@ -105,8 +106,8 @@ mod tests {
                 assert!(!opened.handle_opened(BlockId(block), 10));
             }
         }
-        // A block larger than the whole span is never remembered, and it leaves room for other
-        // blocks.
+        // A block larger than the whole span is never remembered, and other blocks can still be
+        // remembered afterward.
         assert!(!opened.handle_opened(BlockId(50), 101));
         assert!(!opened.handle_opened(BlockId(50), 101));
         assert!(!opened.handle_opened(BlockId(1), 10));

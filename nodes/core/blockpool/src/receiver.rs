@@ -39,8 +39,8 @@ impl PipelineError {
         }
     }
 
-    /// Creates an error for the loss of the writer or the previous node. It blames no node, since
-    /// there is nothing upstream to notify.
+    /// Creates an error for a lost connection to the writer or the previous node. It blames no
+    /// node, because there is no upstream connection on which to report the error.
     #[must_use]
     pub fn upstream(reason: impl Into<String>) -> Self {
         Self {
@@ -264,8 +264,8 @@ impl BlockReceiver {
         }
     }
 
-    /// Returns the time by which the next node must acknowledge to avoid being considered failed.
-    /// If nothing is outstanding, returns when to check again.
+    /// Returns the deadline for the next acknowledgment, after which the next node is considered
+    /// failed. If no frames are outstanding, returns when to check again.
     #[must_use]
     pub fn ack_deadline(&self, now: Tick, timeout_ms: u64) -> Tick {
         self.ack_timer.deadline(now, timeout_ms)
@@ -273,9 +273,9 @@ impl BlockReceiver {
 
     // ---- outputs
 
-    /// Returns the next acknowledgment to send to the writer, if any. If it has a sequence number,
-    /// the caller must first make all bytes before its offset visible to readers, because every new
-    /// reader must see data whose flush was acknowledged.
+    /// Returns the next acknowledgment to send to the writer, if any. Before sending one that has a
+    /// sequence number, the caller must make all bytes up to its offset visible to readers. Once a
+    /// flush is acknowledged, every new reader must see its data.
     pub fn poll_ack(&mut self) -> Option<Ack> {
         if self.set_up == SetUp::Confirmed {
             self.set_up = SetUp::Reported;

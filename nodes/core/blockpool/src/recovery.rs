@@ -1,9 +1,9 @@
-//! The primary DataNode's side of block recovery, which decides the participating replicas and the
-//! block's final length.
+//! The primary DataNode's part in block recovery: choosing which replicas participate and what the
+//! block's final length is.
 //!
-//! The primary queries every location for its replica ([`LocationResponse`]), chooses a length ([`plan`]),
-//! updates the participants and combines the results ([`conclude`]). It then sends the outcome to
-//! the active NameNode.
+//! The primary queries every location for its replica ([`LocationResponse`]), chooses a length
+//! ([`plan`]), updates the participants and combines the results ([`conclude`]). It then sends the
+//! outcome to the active NameNode.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -346,7 +346,8 @@ mod tests {
         (1..=20).map(|id| (BlockId(id), 1000 + id)).collect()
     }
 
-    /// Also checks that the next round does not start before the period ends.
+    /// Every replica is read once per period within the rate limit, and the next round does not
+    /// start before the period ends.
     #[test]
     fn every_replica_is_read_once_a_period_within_the_rate() {
         let start = Tick(0);
@@ -357,7 +358,10 @@ mod tests {
         assert_eq!(ids, (1..=20).collect::<Vec<u64>>());
         let mut bytes = 0;
         for (id, at) in &read {
-            assert!(*at >= start.after_ms(bytes), "{id} at {at:?} after {bytes}");
+            assert!(
+                *at >= start.after_ms(bytes),
+                "{id} was read too early, at {at:?}, after {bytes} bytes"
+            );
             bytes += 1000 + id.0;
         }
         let (from, to) = (start.after_ms(100_000), start.after_ms(199_999));
@@ -365,14 +369,16 @@ mod tests {
         assert_eq!(scanner.rounds(), 2);
     }
 
-    /// The round's start time also survives the restart.
+    /// A restarted scanner resumes from the saved cursor and keeps the round's original start time.
     #[test]
     fn restart_resumes_after_the_saved_cursor() {
         let start = Tick(0);
         let mut scanner = BlockScanner::new(config(), None, start, WALL);
         let first = drive(&mut scanner, &replicas(), start, start.after_ms(9_000));
         assert_eq!(scanner.poll_save(start.after_ms(9_999)), None);
-        let saved = scanner.poll_save(start.after_ms(10_000)).expect("due");
+        let saved = scanner
+            .poll_save(start.after_ms(10_000))
+            .expect("the cursor should be due for saving");
         assert_eq!(scanner.poll_save(start.after_ms(30_000)), None, "unchanged");
         let saved = Cursor::decode(&saved.encode()).expect("the cursor round-trips");
         let again = start.after_ms(12_000);
@@ -401,7 +407,10 @@ mod tests {
         let mut scanner = BlockScanner::new(config(), None, now, WALL);
         scanner.handle_read(now, 1 << 30);
         assert!(scanner.suspect(now, BlockId(7)));
-        assert!(!scanner.suspect(now, BlockId(7)), "already queued");
+        assert!(
+            !scanner.suspect(now, BlockId(7)),
+            "a suspect that is already queued should be rejected"
+        );
         assert_eq!(scanner.poll_step(now, WALL), ScanStep::Suspect(BlockId(7)));
         assert!(matches!(scanner.poll_step(now, WALL), ScanStep::Wait(_)));
         assert!(!scanner.suspect(now.after_ms(4_999), BlockId(7)));

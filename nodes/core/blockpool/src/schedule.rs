@@ -10,8 +10,8 @@ pub struct ReportSchedule {
     report_interval_ms: u64,
     next_heartbeat: Tick,
     next_report: Tick,
-    /// Whether to schedule the report after the next one at a random time within one interval, so
-    /// that DataNodes that started together drift apart.
+    /// Whether to randomize the gap between the next report and the one after it. This spreads out
+    /// the reports of DataNodes that started together.
     reset_next: bool,
 }
 
@@ -41,7 +41,7 @@ impl ReportSchedule {
     }
 
     /// Schedules the next report at a random time in `[now, now + delay)`. The report after that is
-    /// randomized again.
+    /// also scheduled at a random time.
     pub fn schedule_report(&mut self, now: Tick, delay_ms: u64, random: u64) {
         let wait = if delay_ms == 0 { 0 } else { random % delay_ms };
         self.next_report = now.after_ms(wait);

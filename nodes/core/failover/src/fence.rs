@@ -2,10 +2,10 @@
 //! respond and fencing is required. Only then is the other NameNode promoted. If fencing fails, no
 //! NameNode is promoted.
 //!
-//! If both NameNodes respond, the demotion performs a complete handover, the promotion merely
-//! confirms it, and nothing is fenced. With a quorum journal, fencing is never needed for safety,
-//! because the lease stops an unreachable old active from serving and the epoch stops it from
-//! writing. With a shared directory, fencing is the only protection.
+//! If both NameNodes respond, nothing is fenced: the demotion step performs the entire handover,
+//! and the promotion step merely confirms it. With a quorum journal, fencing is never needed for
+//! safety, because the lease stops an unreachable old active from serving and the epoch stops it
+//! from writing. With a shared directory, fencing is the only protection.
 
 use alloc::string::String;
 use thiserror::Error;
@@ -31,8 +31,9 @@ pub struct FailoverPlan {
     pub from: String,
     /// The NameNode to promote.
     pub to: String,
-    /// Set by `fence.required` or by using a shared-directory journal. If true, `to` is promoted
-    /// only after `from` has confirmed that it is a standby or has been fenced.
+    /// Whether fencing is required, because of `fence.required` or a shared-directory journal. If
+    /// so, `to` is promoted only after `from` has confirmed that it is a standby or has been
+    /// fenced.
     pub fence_required: bool,
     /// Whether `fence.command` is set.
     pub fence_configured: bool,

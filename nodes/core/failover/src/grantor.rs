@@ -18,8 +18,8 @@ pub struct GrantorConfig {
     pub name: String,
     /// The duration of a lease or reservation, in milliseconds. This is also the length of the
     /// quiet period after startup, during which nothing is granted. A NameNode must never assume a
-    /// longer duration, so raise this on the JournalNodes first and lower it on the NameNodes
-    /// first.
+    /// longer duration than the JournalNodes grant. To raise the value, change the JournalNodes
+    /// first. To lower it, change the NameNodes first.
     pub ttl_ms: u32,
 }
 
@@ -130,8 +130,9 @@ impl Grantor {
         }
     }
 
-    /// Returns this JournalNode's view of the active NameNode, and when the caller could get the
-    /// lease. This is only a hint, since only a majority of grants is authoritative.
+    /// Returns this JournalNode's view of the active NameNode, including the earliest time that the
+    /// caller could get the lease. This is only a hint, since only a majority of grants is
+    /// authoritative.
     #[must_use]
     pub fn view(&self, now: Tick, caller: &Principal, promised: Epoch) -> ActiveView {
         let lease = self.lease.as_ref().filter(|lease| lease.expires > now);
@@ -198,8 +199,9 @@ impl Grantor {
         Ok(())
     }
 
-    /// Returns the fault for a lease request that is too long. A NameNode that assumed a longer
-    /// lease than it was granted would keep serving after the lease expired.
+    /// Returns the fault for a request that asks for a longer lease than this node grants. A
+    /// NameNode that assumed a longer lease than it was granted would keep serving after the lease
+    /// expired.
     fn longer_lease(&self, requested: u32) -> Fault {
         let (name, ttl) = (&self.config.name, self.config.ttl_ms);
         Fault::new(
@@ -211,8 +213,8 @@ impl Grantor {
         .with_value(u64::from(ttl))
     }
 
-    /// Accepts a message only if it is newer than every other message from the same sender.
-    /// Otherwise, a late renewal could revive a released lease, and a late release could end a new
+    /// Accepts a message only if it is newer than every other message from the same sender. Without
+    /// this check, a late renewal could revive a released lease, and a late release could end a new
     /// one.
     fn in_order(&mut self, from: &str, number: (u64, u64)) -> Result<(), Refusal> {
         if Planted::IgnoreOrder.is_on() {
@@ -282,7 +284,7 @@ impl Grantor {
         None
     }
 
-    /// Ends the lease held by `from`, and reserves the next lease for `to` if given.
+    /// Ends the lease held by `from`, and reserves the next lease for `to` if it is set.
     fn release(&mut self, now: Tick, from: &str, number: (u64, u64), to: Option<&String>) {
         if self.in_order(from, number).is_err() {
             return;

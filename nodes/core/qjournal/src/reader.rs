@@ -1,4 +1,4 @@
-//! Reads the log from several JournalNodes, none of which has to hold all of it.
+//! Reads the log from several JournalNodes. No single node has to hold the entire log.
 //!
 //! A [`Reader`] makes a single pass. It requests a manifest from every node, and then fetches
 //! successive runs of records from any node that has the next txid. Every run is verified and must
@@ -8,8 +8,8 @@
 //!
 //! Finding the end of the committed log requires a majority. If the caller specifies the end
 //! ([`Until::End`]), no majority is needed. In that case, the reader uses only finalized segments,
-//! because their content is fixed and recovery has finalized everything up to that end on a
-//! majority.
+//! whose content never changes. Recovery has already finalized everything up to that end on a
+//! majority of nodes.
 
 use crate::{DigestFn, majority};
 use alloc::collections::VecDeque;
@@ -105,9 +105,9 @@ pub struct Reader {
     nodes: Vec<NodeStatus>,
     /// The node that the next run was requested from.
     reading: Option<usize>,
-    /// The reason for skipping each node that could not serve a run. Skipped nodes are retried only
-    /// if no other node can serve and the pass has made progress since. An unresponsive node
-    /// therefore costs one timeout rather than one per run.
+    /// For each node that failed to serve a run, the reason it is being skipped. Skipped nodes are
+    /// retried only if no other node can serve the next run and the pass has made progress since
+    /// they were skipped. An unresponsive node therefore costs one timeout rather than one per run.
     skipped: Vec<Option<String>>,
     progressed: bool,
     outputs: VecDeque<Output>,

@@ -1,8 +1,8 @@
 //! Decides which content of an in-progress segment survives recovery.
 //!
-//! Each response is ranked by an epoch: the epoch of the recovery that its node accepted, or
-//! otherwise the epoch of the writer that started the segment. A finalized segment always wins.
-//! Failing that, the highest epoch wins, and within an epoch, the longest log.
+//! Responses are ranked by epoch. If the node has accepted a recovery, the epoch of that recovery
+//! is used. Otherwise, it is the epoch of the writer that started the segment. A finalized segment
+//! always wins. Failing that, the highest epoch wins, and ties go to the longest log.
 //!
 //! An unreadable record may have been acknowledged. That record and all later ones are discarded
 //! only if a majority definitely does not have it, or if every node has responded and none can read
@@ -10,19 +10,20 @@
 //!
 //! # Bounding the doubt
 //!
-//! A node with a torn or corrupt record also reports where its data ends (`doubtful_bytes`). No
-//! record that was ever durable on that node starts at or after this offset. The bound matters when
-//! another node is a learner, because a learner never responds and recovery would otherwise wait
-//! forever. The rule is: **if no node is left to ask (each has responded or is a learner) and the
-//! longest log of the same epoch reaches the bound, the doubtful node is treated as having nothing
-//! beyond that log.** This is safe for the following reasons:
+//! A node with a torn or corrupt record is called *doubtful*. It reports the offset at which its
+//! data ends (`doubtful_bytes`), called the *bound*. No record that was ever durable on that node
+//! starts at or after this offset. The bound matters when another node is a learner, because a
+//! learner never responds and recovery would otherwise wait forever. The rule is: **if no node is
+//! left to ask (each has responded or is a learner) and the longest log of the same epoch reaches
+//! the bound, the doubtful node is treated as having nothing beyond that log.** This is safe for
+//! the following reasons:
 //!
-//! 1. *Each epoch has only one log.* Two responses have the same epoch if both nodes received the
-//!    segment from the same writer, which sends one record per txid, or if both accepted the same
-//!    recovery, which chooses one content. The two cases never occur in the same epoch, because a
-//!    writer that recovers a segment starts its own segment after it. Both logs are therefore
-//!    prefixes of the same log. Records are stored contiguously, so each record starts at the same
-//!    offset in both.
+//! 1. *Each epoch has only one log.* Two responses can have the same epoch in two ways. Either both
+//!    nodes received the segment from the same writer, which sends one record per txid, or both
+//!    accepted the same recovery, which chooses one version of the segment. The two cases never
+//!    occur in the same epoch, because a writer that recovers a segment writes its own edits to a
+//!    new segment. Both logs are therefore prefixes of the same log. Records are stored
+//!    contiguously, so each record starts at the same offset in both.
 //! 2. *Every record that the doubtful node acknowledged starts before the bound.* A record is on
 //!    disk before its ack is sent. Its header is never all zeros, because the epoch and txid are at
 //!    least 1. The bound is past the last nonzero byte in the file, whether or not that byte is
@@ -37,12 +38,12 @@
 //! flipped bit cannot lower the bound below a record's header.
 //!
 //! The bound can be too low only if a disk loses a write after syncing it, leaving zeros where
-//! acknowledged records were. For that reason, recovery does not use the bound while a node that
-//! may have those records is merely unreachable, and waits for that node instead. If all the other
-//! nodes are learners, such a loss is one more disk failure than the journal tolerates.
+//! acknowledged records were. For that reason, if a node that may have those records is merely
+//! unreachable, recovery waits for it instead of using the bound. If all the other nodes are
+//! learners, such a lost write exceeds the number of disk failures that the journal tolerates.
 //!
-//! There is no bound if the file's length is in doubt, or if the segment header is lost, in which
-//! case the epoch is only a guess.
+//! There is no bound if the file's length is in doubt. There is also none if the segment header is
+//! lost, because the epoch is then only a guess.
 
 use crate::majority;
 use alloc::format;
@@ -176,8 +177,9 @@ fn in_progress(
     epochs.sort_unstable();
     epochs.dedup();
     // Try epochs from highest to lowest. If all records from one epoch are discarded, fall back to
-    // the next lower epoch. That epoch's records were not committed either, or the writer of the
-    // higher epoch would have kept them. Keeping them is allowed but not required.
+    // the next lower epoch. The lower epoch's records cannot have been committed, because the
+    // writer of the higher epoch would then have kept them. It is safe to keep them, but not
+    // required.
     for epoch in epochs.into_iter().rev() {
         let of_epoch = || {
             answers.iter().filter_map(move |(jn, prepared)| {
@@ -417,9 +419,9 @@ mod tests {
         assert_eq!(end(&[rotted, answer(1, 1), answer(2, 1)]), 2);
     }
 
-    /// The third node is a learner and never responds. A log from the same epoch that reaches the
-    /// end of the torn node's data contains everything the two nodes could have acknowledged. A log
-    /// that is one byte shorter may be missing a record.
+    /// The third node is a learner and never responds. If the intact node's log is from the same
+    /// epoch and reaches the end of the torn node's data, it contains everything the two nodes
+    /// could have acknowledged. If it is even one byte shorter, it may be missing a record.
     #[test]
     fn doubt_is_bounded_by_the_end_of_the_data() {
         let waits = |answers: &[Prepared]| {
@@ -456,9 +458,10 @@ mod tests {
         assert_eq!(kept, Some((None, None, vec![1])));
     }
 
-    /// Tries every log from one writer, every torn or corrupt copy of it, and every log on the
-    /// other node. Given the torn node's bound, recovery never discards a record that was durable
-    /// on the torn node. It waits only if the other node's log does not reach the bound.
+    /// Tries every combination of a log from one writer, a torn or corrupt copy of it on one node,
+    /// and an intact log on the other node. Recovery must never discard a record that was durable
+    /// on the torn node. It may wait only if the other node's log does not reach the torn node's
+    /// bound.
     #[test]
     fn bounded_doubt_never_loses_durable_records() {
         let lengths = [40, 24, 513];

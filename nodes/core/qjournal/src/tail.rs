@@ -130,10 +130,10 @@ pub struct Tail {
     at: CommitMark,
     /// The highest commit mark in any response.
     committed: CommitMark,
-    /// The end of each node's log as of its first response, which is an upper bound on the edits
-    /// committed by then. Lowered if a recovery shortens the log.
+    /// The end of each node's log as of its first response. This is an upper bound on the txids
+    /// that were committed at that time. It is lowered if a recovery shortens the log.
     ends: Vec<Option<TxId>>,
-    /// For each node, whether all edits up to that end have been delivered.
+    /// For each node, whether all edits up to its entry in `ends` have been delivered.
     at_end: Vec<bool>,
     /// The ID, target node and deadline of the call in flight.
     asked: Option<(TailCallId, usize, Tick)>,
@@ -241,17 +241,18 @@ impl Tail {
         self.at
     }
 
-    /// Returns the highest txid known to be committed. Its distance from [`Tail::position`] is the
-    /// lag in txids.
+    /// Returns the highest txid known to be committed. Subtracting [`Tail::position`] gives the
+    /// tail's lag in txids.
     #[must_use]
     pub fn committed(&self) -> TxId {
         self.committed.txid.max(self.at.txid)
     }
 
-    /// Returns whether every edit committed before this tail started has been delivered, meaning
-    /// that a majority of JournalNodes had no later edits. After all JournalNodes restart, this
-    /// usually stays false until the journal has a writer, because they do not know whether their
-    /// last edits are committed.
+    /// Returns whether every edit committed before this tail started has been delivered. This is
+    /// the case once the tail has reached the end of the log on a majority of JournalNodes.
+    ///
+    /// JournalNodes that have just restarted do not know whether their last edits are committed. If
+    /// all of them have restarted, this usually stays false until the journal has a writer.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         let heard = self.at_end.iter().filter(|at_end| **at_end).count();
@@ -305,7 +306,8 @@ impl Tail {
         self.turn = jn;
         self.note_end(jn, edits.committed, edits.held);
         if self.at_end[jn] && !self.is_caught_up() {
-            // Another node may know more.
+            // This node's log has been read to its end, so query the next node, which may have
+            // later edits.
             self.turn = (jn + 1) % self.nodes.len();
         }
         self.outputs.push_back(Output::Edits(edits));
@@ -357,7 +359,8 @@ impl Tail {
         self.asked = Some((id, jn, deadline));
         let call = Call::AwaitCommitted {
             after: self.at.txid,
-            wait_ms: u32::try_from(wait_ms).expect("capped"),
+            wait_ms: u32::try_from(wait_ms)
+                .expect("the wait is capped at AWAIT_CAP_MS, which fits in a u32"),
             max_bytes: READ_CAP,
         };
         let request = Request {

@@ -15,12 +15,12 @@ pub struct ActorConfig {
     pub handshake_retry_ms: u64,
     /// Delay before retrying a failed registration.
     pub register_retry_ms: u64,
-    /// Minimum delay before retrying a NameNode that rejected this DataNode. Jitter can up to
-    /// double the delay. Retrying lets an operator fix the cause on the NameNode without restarting
-    /// the DataNodes.
+    /// Minimum delay before retrying a NameNode that rejected this DataNode. With jitter, the delay
+    /// can be up to twice as long. Retrying lets an operator fix the cause on the NameNode without
+    /// restarting the DataNodes.
     pub refused_retry_ms: u64,
-    /// Maximum number of unacknowledged changes kept for one NameNode. Beyond this limit, a block
-    /// report replaces them.
+    /// Maximum number of unacknowledged changes kept for one NameNode. If this limit is exceeded,
+    /// the changes are dropped and a block report is sent instead.
     pub pending_max: usize,
     /// Maximum number of changes per incremental report.
     pub batch_max: usize,

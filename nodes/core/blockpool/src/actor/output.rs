@@ -35,9 +35,9 @@ pub enum ActorOutput {
         /// The sequence number of the last incremental report that this report includes.
         includes: u64,
     },
-    /// Send one round of a digest report for a storage. The caller must read the digests before
-    /// doing anything else. All earlier changes have been sent, and a later change would look like
-    /// a mismatch.
+    /// Send one round of a digest report for a storage. The driver must read the digests before
+    /// doing anything else. The NameNode has been sent every change up to this point, so digests
+    /// that included a later change would look like a mismatch.
     SendDigest {
         /// The storage to report.
         storage: StorageUuid,

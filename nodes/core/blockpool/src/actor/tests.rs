@@ -89,7 +89,10 @@ fn handshake_precedes_registration() {
                 }
                 Some(ActorOutput::SendVersionRequest) => actor.handle_version_failed(now),
                 Some(ActorOutput::SendRegister) => {
-                    assert!(accepted, "seed {seed}: {before:?}");
+                    assert!(
+                        accepted,
+                        "seed {seed}: registered without a handshake in phase {before:?}"
+                    );
                     actor.handle_register_failed(now);
                 }
                 Some(other) => panic!("seed {seed}: sent {other:?} before registering"),
@@ -100,7 +103,7 @@ fn handshake_precedes_registration() {
 }
 
 /// With an initial delay of 0, the very first heartbeat requests a report slot. `has_reported`
-/// waits for every storage.
+/// returns true only once every storage has been reported.
 #[test]
 fn each_storage_is_reported_once_after_registration() {
     let mut actor = registered();

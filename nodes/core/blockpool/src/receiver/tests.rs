@@ -111,12 +111,14 @@ impl Pipeline {
             Event::NextIsSetUp => {
                 self.receiver
                     .handle_ack(NOW, &Ack::of_stream(0))
-                    .expect("no fault");
+                    .expect("the acknowledgment should carry no fault");
                 self.next_is_set_up = true;
             }
             Event::NextAcknowledges => {
                 let ack = Ack::of_frame(self.next_acked as u64, 0);
-                self.receiver.handle_ack(NOW, &ack).expect("no fault");
+                self.receiver
+                    .handle_ack(NOW, &ack)
+                    .expect("the acknowledgment should carry no fault");
                 self.next_acked += 1;
             }
             Event::ReplicaIsFinalized => {
@@ -129,7 +131,10 @@ impl Pipeline {
         }
         while let Some(ack) = self.receiver.poll_ack() {
             let Some(sequence) = ack.sequence else {
-                assert!(!self.writer_knows_set_up, "once");
+                assert!(
+                    !self.writer_knows_set_up,
+                    "setup should be acknowledged only once"
+                );
                 assert!(!self.has_next || self.next_is_set_up);
                 self.writer_knows_set_up = true;
                 continue;
@@ -177,9 +182,9 @@ impl Pipeline {
     }
 }
 
-/// For every ordering of frames, writes and acknowledgments, the writer never gets an
-/// acknowledgment for a frame that this node or the next one lacks. The replica is finalized only
-/// after every node has the data, and every frame is eventually acknowledged.
+/// For every ordering of frames, writes and acknowledgments, a frame is acknowledged to the writer
+/// only after both this node and the next one have it. The replica is finalized only after every
+/// node has the data, and every frame is eventually acknowledged.
 #[test]
 fn every_event_ordering_is_safe_and_completes() {
     assert_eq!(Pipeline::new(false).every_order(), 1);
@@ -266,7 +271,9 @@ fn the_node_that_broke_the_pipeline_is_blamed() {
             bad_node: reported_node,
             ..Ack::of_stream(0).with_fault(fault())
         };
-        let broken = node.handle_ack(NOW, &ack).expect_err("a fault");
+        let broken = node
+            .handle_ack(NOW, &ack)
+            .expect_err("an acknowledgment with a fault should fail");
         assert_eq!(
             broken,
             PipelineError {
@@ -290,7 +297,8 @@ fn slow_node_bits_are_relative_to_the_acknowledging_node() {
             slow_nodes,
             ..Ack::of_frame(sequence, 0)
         };
-        node.handle_ack(NOW, &ack).expect("no fault");
+        node.handle_ack(NOW, &ack)
+            .expect("the acknowledgment should carry no fault");
         reported.extend(node.poll_ack().map(|ack| ack.slow_nodes));
     }
     assert_eq!(reported, vec![0, 0b1, 0b10, 0b101]);

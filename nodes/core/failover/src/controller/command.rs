@@ -1,4 +1,4 @@
-//! Handles operator commands and all handovers, whatever triggered them.
+//! Handles operator commands and handovers, including handovers that no operator requested.
 
 use super::output::{CallTag, Command, CommandError, CommandId, Output, StepDownReason};
 use super::{Controller, Phase};
@@ -23,7 +23,7 @@ pub(super) enum Pending {
         peer: usize,
         force: bool,
         probe: CallTag,
-        /// Whether one probe has already failed, in which case the next one is final.
+        /// Whether one probe has already failed. If so, the next failure is not retried.
         failed: bool,
         until: Tick,
     },
@@ -34,7 +34,8 @@ pub(super) enum Pending {
         peer: usize,
         /// The call that asked the peer to stand for election, once it has been sent.
         stand_call: Option<CallTag>,
-        /// The previous value of `Controller::manually_activated`, which is restored if the handover fails.
+        /// The previous value of `Controller::manually_activated`, which is restored if the
+        /// handover fails.
         manually_activated: bool,
         until: Tick,
     },
@@ -262,8 +263,8 @@ impl Controller {
         self.outputs.push_back(Output::Handover { to, reason });
     }
 
-    /// Arranges to reserve the lease for `peer` and ask it to stand for election, once the driver
-    /// has resigned.
+    /// Begins handing the role to `peer`. Once the driver has resigned, the controller reserves the
+    /// lease for the peer and asks it to stand for election.
     pub(super) fn give_role_to(
         &mut self,
         now: Tick,
@@ -347,8 +348,8 @@ impl Controller {
             return;
         }
         if !self.has_answered(peer) && !failed && !force {
-            // Allow one retry, because the connection may have been to a process that just
-            // restarted, for example during an upgrade.
+            // Allow one retry, because the probe may have used a stale connection to a peer that
+            // just restarted, for example during an upgrade.
             self.pending = Some(Pending::Check {
                 id,
                 peer,
@@ -398,7 +399,7 @@ impl Controller {
         }
     }
 
-    /// Abandons the handover and stands for election again. This applies even if this NameNode
+    /// Abandons the handover and stands for election again. This NameNode does so even if it
     /// stepped down because it was unhealthy, since the cluster needs an active.
     fn handover_failed(&mut self, now: Tick, reason: &str) {
         let Some(Pending::Handover {
@@ -488,8 +489,8 @@ impl Controller {
         }
     }
 
-    /// Aborts an activation that has been reported as failed. The operator now assumes that this
-    /// NameNode is a standby and may make the other one active.
+    /// Aborts an activation whose failure has already been reported to the operator. The operator
+    /// now assumes that this NameNode is a standby and may make the other one active.
     fn abandon_activation(&mut self, now: Tick) {
         match self.phase {
             _ if self.config.alone => {}

@@ -3,12 +3,13 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The default duration of the lease that a JournalNode grants on the active role.
+/// The default duration of the active lease that JournalNodes grant.
 ///
-/// A killed NameNode is replaced after about this long. A shorter lease would expire on hosts where
-/// threads sometimes have long waits for a CPU.
+/// If the active NameNode is killed, another one takes over after about this long. A shorter lease
+/// would expire spuriously on hosts where threads sometimes wait a long time to be scheduled.
 pub const LEASE_TTL_MS: u32 = 250;
-/// The default interval between renewals, which lets a lease survive two lost messages.
+/// The default interval between lease renewals. It is short enough for a lease to survive two lost
+/// messages.
 pub const RENEW_INTERVAL_MS: u64 = 50;
 
 /// Settings for a [`super::Controller`].
@@ -48,12 +49,13 @@ pub struct ControllerConfig {
     /// NameNode steps down. The lease alone would not reveal a hang, because a different thread
     /// renews it.
     pub hang_ms: u64,
-    /// A peer that lags the journal by more than this is not eligible to take over.
+    /// The maximum time by which a peer may lag behind the journal and still be eligible to take
+    /// over.
     pub peer_lag_ms: u64,
     /// How long a NameNode that stepped down because it was unhealthy waits before standing for
     /// election again. The delay doubles each time this happens.
     pub rejoin_ms: u64,
-    /// The upper limit on the doubling of `rejoin_ms`.
+    /// The maximum rejoin delay. `rejoin_ms` stops doubling at this value.
     pub rejoin_max_ms: u64,
     /// The timeout for an operator command or a handover. This is shorter than the 15 s that
     /// `haadmin` waits, so that `haadmin` receives the reason for a failure.

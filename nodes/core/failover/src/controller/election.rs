@@ -8,15 +8,15 @@ use alloc::string::ToString;
 use hadal_proto::election::{Call, LeaseRequest, Request};
 use hadal_types::{Epoch, Planted, Tick};
 
-/// The window over which lease expirations are counted. The lease is much shorter than the 10 s
-/// that HDFS waits for an unresponsive NameNode. On a CPU-starved host it expires repeatedly, and
-/// only an operator can fix that.
+/// The window over which lease expirations are counted, so that frequent ones can be reported. The
+/// lease is much shorter than the 10 s that HDFS waits for an unresponsive NameNode. On a
+/// CPU-starved host it expires repeatedly, and only an operator can fix that.
 const LAPSES_MS: u64 = 600_000;
 
 impl Controller {
-    /// Steps down if the lease has expired. Every `handle_*` method calls this first. Otherwise, a
-    /// grant that arrives after the expiration would extend the lease, even though another NameNode
-    /// may have been active in between.
+    /// Steps down if the lease has expired. Every `handle_*` method calls this first. Without that
+    /// check, a grant that arrives after the expiration would extend the lease, even though another
+    /// NameNode may have been active in between.
     pub(super) fn note_lapse(&mut self, now: Tick) {
         let epoch = match self.phase {
             Phase::Claiming { epoch, .. } | Phase::Serving { epoch, .. } => epoch,
@@ -47,8 +47,8 @@ impl Controller {
         self.outputs.push_back(Output::StepDown { reason });
     }
 
-    /// Returns whether the lease should be renewed, which also means that incoming grants still
-    /// count.
+    /// Returns whether the lease should be renewed. Incoming grants are accepted only while this is
+    /// true.
     pub(super) fn wants_renewal(&self, now: Tick) -> bool {
         match self.phase {
             Phase::Asking { .. } | Phase::Claiming { .. } | Phase::Serving { .. } => true,
@@ -185,8 +185,8 @@ impl Controller {
         let Some(free) = free.get(self.lease.majority() - 1) else {
             return Tick::NEVER;
         };
-        // After an outage, the NameNode that claimed the last epoch goes first, so that the active
-        // role does not move.
+        // After an outage, the NameNode that claimed the last epoch requests the lease first, so
+        // that the active role does not move.
         let turn = if first {
             since
         } else {
@@ -267,9 +267,9 @@ impl Controller {
         }
     }
 
-    /// Releases all grants for this term, and reserves the lease for `to` if given. The message
-    /// goes to every JournalNode that received a request, because one may have granted the lease
-    /// even though its response has not arrived.
+    /// Releases all grants for this term, and reserves the lease for `to` if it is set. The message
+    /// goes to every JournalNode that was sent a lease request, because a node may have granted the
+    /// lease even though its response has not arrived.
     pub(super) fn release(&mut self, now: Tick, to: Option<&str>) {
         if self.config.leaseless() {
             return;

@@ -58,17 +58,17 @@ impl Controller {
     }
 
     /// Sets whether the driver could start a claim immediately. The default is true. A NameNode
-    /// that is still loading the namespace cannot, so it must not keep the lease from one that can.
-    /// This does not affect a role that is already held.
+    /// that is still loading the namespace is not ready, and must not take the lease while a ready
+    /// NameNode could use it. This has no effect on a NameNode that already has the active role.
     pub fn handle_ready(&mut self, now: Tick, ready: bool) {
         self.note_lapse(now);
         self.ready = ready;
         self.advance(now);
     }
 
-    /// Sets the reason that this NameNode must not become active, even by force, or `None` if it
-    /// can (`ha.not_become_active_in_safe_mode`). This does not affect a role that is already held
-    /// or being claimed.
+    /// Sets the reason that this NameNode must not become active, even by force
+    /// (`ha.not_become_active_in_safe_mode`). Pass `None` to lift the restriction. This has no
+    /// effect on a NameNode that already has the active role or is claiming it.
     pub fn handle_barred(&mut self, now: Tick, reason: Option<String>) {
         self.note_lapse(now);
         self.barred = reason;
@@ -241,10 +241,10 @@ impl Controller {
             .find(|peer| self.config.automatic && self.peer_unfit(now, *peer).is_none())
     }
 
-    /// Handles a stalled journal, in which the JournalNodes keep renewing the lease but no majority
-    /// has acknowledged an edit for a long time. The role is handed to a healthy peer, which may
-    /// have better connectivity to them. If there is no such peer, this NameNode steps down and
-    /// stands for election again. A NameNode that needs no lease stays active.
+    /// Handles a stalled journal: the JournalNodes keep renewing the lease, but no edit has been
+    /// acknowledged by a majority for a long time. The role is handed to a healthy peer, which may
+    /// have better connectivity to the JournalNodes. If there is no such peer, this NameNode steps
+    /// down and stands for election again. A NameNode that needs no lease stays active.
     pub fn handle_journal_stalled(&mut self, now: Tick) {
         self.note_lapse(now);
         if let Phase::Serving { epoch, .. } = self.phase
@@ -269,8 +269,8 @@ impl Controller {
         self.yielded_until = now.after_ms(self.config.rejoin_ms);
     }
 
-    /// Makes a NameNode that stepped down on command a normal standby again as soon as another one
-    /// is serving. Waiting any longer would slow down a failover that happens soon afterward.
+    /// Lets a NameNode that stepped down on command rejoin elections as soon as another NameNode is
+    /// serving. Waiting any longer would delay a failover if the new active failed soon afterward.
     pub(super) fn note_successor(&mut self, now: Tick) {
         let served = |it: super::ActiveHint| it.serving && it.epoch > self.last_epoch;
         if self.yielded_on_command

@@ -22,8 +22,8 @@ pub(super) struct Link {
     pub(super) asked: bool,
     /// Whether the node has rejected a request since its last grant in this term.
     pub(super) refused: bool,
-    /// Whether the rejection was only because an old lease, a reservation or the node's startup
-    /// quiet period had not ended.
+    /// Whether the request was rejected only because it came too early: before the end of an old
+    /// lease, a reservation, or the node's startup quiet period.
     pub(super) too_early: bool,
     /// The arrival time and contents of the node's last response.
     pub(super) heard: Option<(Tick, ActiveView)>,
@@ -106,9 +106,9 @@ impl Lease {
         link.refused = false;
     }
 
-    /// Returns the time until which the lease can be relied on, or `None` without a majority of
-    /// grants. The time is based on the oldest grant in the most recent majority. Until that grant
-    /// expires, a majority of JournalNodes will not grant the lease to any other NameNode.
+    /// Returns the time until which the lease can be relied on, or `None` if no majority has
+    /// granted it. This takes the most recent grants that form a majority and uses the oldest of
+    /// them. Until that grant expires, no other NameNode can get the lease from a majority.
     pub(super) fn end(&self) -> Option<Tick> {
         let mut acked: Vec<Tick> = self.links.iter().filter_map(|link| link.acked).collect();
         acked.sort_unstable_by(|a, b| b.cmp(a));

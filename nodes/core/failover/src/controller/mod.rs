@@ -12,9 +12,9 @@
 //!    [`Controller::handle_resigned`]. It does the same if it loses the role for another reason,
 //!    such as being fenced by a newer writer.
 //!
-//! An expired lease is never resumed. Another NameNode may have been active in the meantime, which
-//! invalidates the claim's promises and recovery. The next lease requires a new claim with a new
-//! epoch.
+//! An expired lease is never resumed. Another NameNode may have been active in the meantime, so the
+//! promises and the recovered log from the old claim are no longer valid. The next lease requires a
+//! new claim with a new epoch.
 
 mod command;
 mod config;
@@ -101,7 +101,8 @@ pub struct Controller {
     ask_at: Tick,
     /// When to next renew the lease.
     renew_at: Tick,
-    /// When a follower should request the lease, or `NEVER` if it does not want the role.
+    /// When this NameNode should request the lease while it is a follower, or `NEVER` if it does
+    /// not want the role.
     ready_at: Tick,
     /// The time since which a majority of JournalNodes has been continuously reachable.
     reachable_since: Option<Tick>,
@@ -122,7 +123,10 @@ impl Controller {
     /// Panics if the configuration has no JournalNodes.
     #[must_use]
     pub fn new(config: ControllerConfig, seed: u64, now: Tick) -> Self {
-        assert!(!config.journalnodes.is_empty(), "no JournalNodes");
+        assert!(
+            !config.journalnodes.is_empty(),
+            "the configuration must list at least one JournalNode"
+        );
         let lease = Lease::new(config.journalnodes.len(), config.lease_ttl_ms);
         let peers = config.peers.iter().cloned().map(Peer::new).collect();
         let mut controller = Self {
@@ -218,15 +222,15 @@ impl Controller {
         }
     }
 
-    /// Returns when another NameNode last renewed its lease, which approximates when it died, or
-    /// `None` if no other NameNode has held the lease. Used for logging.
+    /// Returns when another NameNode last renewed its lease, or `None` if no other NameNode has
+    /// held it. After a failover, this is logged as an estimate of when the old active died.
     #[must_use]
     pub fn other_renewed(&self) -> Option<Tick> {
         self.other_renewed
     }
 
-    /// Handles a rejection from a JournalNode. `is_current_request` is true if the request was for the lease
-    /// in the current term.
+    /// Handles a rejection from a JournalNode. `is_current_request` is true if the request was for
+    /// the lease in the current term.
     fn refused(&mut self, jn: Jn, is_current_request: bool, refusal: Refusal) {
         if let Refusal::Stale { term, .. } = refusal {
             if term > self.term {
@@ -408,9 +412,9 @@ impl Controller {
 
     /// Returns whether a call can be served in `epoch`.
     ///
-    /// Check this after reading the request, and evaluate the request with no `await` in between.
-    /// Otherwise, the lease could expire and another NameNode could write between the check and the
-    /// evaluation, making the response stale. The response itself can be sent later.
+    /// Check this after reading the request, and then evaluate the request without an intervening
+    /// `await`. During an `await`, the lease could expire and another NameNode could write, which
+    /// would make the response stale. The response itself can be sent later.
     #[must_use]
     pub fn may_serve(&self, now: Tick, epoch: Epoch) -> bool {
         match self.phase {

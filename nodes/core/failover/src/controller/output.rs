@@ -21,8 +21,8 @@ pub struct CommandId(pub u64);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
     /// Call a JournalNode, then pass the outcome to [`super::Controller::handle_reply`] or
-    /// [`super::Controller::handle_call_failed`] with the same ID. Calls can be reordered. Time out
-    /// after one lease duration.
+    /// [`super::Controller::handle_call_failed`] with the same ID. Calls may be reordered. Each
+    /// call should time out after one lease duration.
     Call {
         /// The JournalNode to call.
         jn: Jn,
@@ -120,8 +120,8 @@ impl fmt::Display for StepDownReason {
 /// An operator command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// Become active. This does not fence any other NameNode, and it waits for the lease like any
-    /// other candidate.
+    /// Become active. This does not fence any other NameNode. This NameNode waits for the lease
+    /// like any other candidate.
     TransitionToActive {
         /// Proceed even in automatic mode or when unhealthy, unless
         /// [`super::Controller::handle_barred`] forbids it.

@@ -1,5 +1,5 @@
 //! Measures, in virtual time, how long the cluster has no active after the active NameNode dies.
-//! The outage must be only slightly longer than the rest of its lease.
+//! The outage may last only slightly longer than the time left on the dead NameNode's lease.
 
 use crate::world::{MS, TTL, World, names};
 use hadal_failover::Command;
@@ -50,7 +50,7 @@ fn outage_ms(seed: u64, before: Before) -> u64 {
             assert!(world.run_until(15_000, moved));
         }
     }
-    // Vary the time between the last renewal and the crash by seed.
+    // Use the seed to vary the time between the last renewal and the crash.
     let then = 1_000 + world.rng.below(1_000);
     world.run_for(then);
     let active = world.serving()[0];

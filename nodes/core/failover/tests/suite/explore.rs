@@ -1,5 +1,6 @@
 //! Randomized runs with message loss, delays, crashes and partitions. The runs must find no
-//! violation normally, and must find one when a safety rule is disabled ([`planted`]).
+//! violation when all safety rules are enabled, and must find one when a rule is disabled
+//! ([`planted`]).
 
 use crate::world::{MS, NetworkConditions, World};
 use hadal_failover::Command;
@@ -81,8 +82,9 @@ fn heal(world: &mut World) {
     }
 }
 
-/// Two NameNodes never serve at the same time, and neither serves without all committed edits. Once
-/// the network recovers, a NameNode is serving within 8 s and then keeps the role.
+/// Two NameNodes never serve at the same time, and a NameNode serves only if it has applied all
+/// committed edits. Once the network recovers, a NameNode is serving within 8 s and then keeps the
+/// role.
 #[test]
 fn at_most_one_namenode_serves_and_one_eventually_does() {
     let (mut elections, mut lapses, mut handovers) = (0, 0, 0);
@@ -121,9 +123,12 @@ fn at_most_one_namenode_serves_and_one_eventually_does() {
         assert!(world.now > 30_000 * MS);
     }
     // Make sure that the runs actually exercised the behavior under test.
-    assert!(elections > 4_000, "{elections} elections");
-    assert!(lapses > 2_000, "{lapses} lapses");
-    assert!(handovers > 200, "{handovers} handovers");
+    assert!(elections > 4_000, "the runs had only {elections} elections");
+    assert!(
+        lapses > 2_000,
+        "the runs had only {lapses} lease expirations"
+    );
+    assert!(handovers > 200, "the runs had only {handovers} handovers");
 }
 
 #[cfg(planted_faults)]
@@ -132,7 +137,8 @@ mod planted {
     use crate::world::World;
     use hadal_types::{Planted, plant};
 
-    /// Returns the first of `seeds` seeds that produces a violation with these faults planted.
+    /// Plants the given faults, tries `seeds` seeds, and returns the first seed that produces a
+    /// violation.
     fn find(faults: &[Planted], seeds: u64) -> Option<(u64, String)> {
         let _planted = plant(faults);
         (0..seeds).find_map(|seed| {
@@ -159,8 +165,9 @@ mod planted {
         }
     }
 
-    /// Each of these two rules masks the absence of the other. If this test fails, that is no
-    /// longer true, and the two faults can be tested separately above.
+    /// Disabling just one of these two rules causes no violation, because the other rule covers for
+    /// it. If this test fails, that is no longer true, and the two faults can be tested separately
+    /// above.
     #[test]
     fn resumption_and_old_renewals_mask_each_other() {
         for fault in [Planted::ResumeAfterLapse, Planted::AcceptOldRenewals] {

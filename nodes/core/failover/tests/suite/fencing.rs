@@ -153,7 +153,9 @@ fn a_target_that_is_not_ready_changes_nothing() {
     };
     let (steps, outcome) = run(plan(), &outcomes);
     assert_eq!(steps, "check");
-    let message = outcome.expect_err("refused").to_string();
+    let message = outcome
+        .expect_err("the failover should be rejected")
+        .to_string();
     assert_eq!(message, "nn2 is not ready to become active: in safe mode");
     let forced = FailoverPlan {
         force_active: true,
@@ -194,7 +196,9 @@ fn failed_fencing_prevents_promotion() {
     };
     let (steps, outcome) = run(required, &outcomes);
     assert_eq!(steps, "check demote fence");
-    let message = outcome.expect_err("stops").to_string();
+    let message = outcome
+        .expect_err("the failover should stop when fencing fails")
+        .to_string();
     assert!(
         message.contains("nn1 could not be fenced") && message.contains("exit code 1"),
         "{message}"
@@ -211,12 +215,15 @@ fn the_old_active_is_restored_when_the_target_fails() {
     assert_eq!(steps, "check demote promote restore");
     assert!(
         outcome
-            .expect_err("failed")
+            .expect_err("the promotion should fail")
             .to_string()
             .ends_with("nn1 is active again")
     );
     outcomes.restores = false;
-    let message = run(plan(), &outcomes).1.expect_err("failed").to_string();
+    let message = run(plan(), &outcomes)
+        .1
+        .expect_err("the promotion should fail")
+        .to_string();
     assert!(
         message.ends_with("nn1 is not active either: no majority"),
         "{message}"
@@ -229,8 +236,8 @@ fn the_old_active_is_restored_when_the_target_fails() {
     assert_eq!(run(forced, &outcomes).0, "check demote fence promote");
 }
 
-/// Without a lease, a failed target must be back in standby or fenced before the old active serves
-/// again.
+/// When there is no lease, a target whose promotion failed must be back in standby or fenced before
+/// the old active serves again.
 #[test]
 fn a_failed_target_is_stopped_before_the_old_active_is_restored() {
     let required = || FailoverPlan {
@@ -243,17 +250,17 @@ fn a_failed_target_is_stopped_before_the_old_active_is_restored() {
     };
     let (steps, outcome) = run(required(), &outcomes);
     assert_eq!(steps, "check demote promote withdraw restore");
-    let message = outcome.expect_err("failed").to_string();
+    let message = outcome.expect_err("the promotion should fail").to_string();
     assert!(message.ends_with("nn1 is active again"), "{message}");
     outcomes.withdraws = false;
     let (steps, outcome) = run(required(), &outcomes);
     assert_eq!(steps, "check demote promote withdraw fence-target restore");
-    let message = outcome.expect_err("failed").to_string();
+    let message = outcome.expect_err("the promotion should fail").to_string();
     assert!(message.ends_with("nn1 is active again"), "{message}");
     outcomes.fences_target = false;
     let (steps, outcome) = run(required(), &outcomes);
     assert_eq!(steps, "check demote promote withdraw fence-target");
-    let message = outcome.expect_err("failed").to_string();
+    let message = outcome.expect_err("the promotion should fail").to_string();
     assert!(
         message.contains("nn1 is not active either: nn2 did not become standby again")
             && message.contains("exit code 1"),

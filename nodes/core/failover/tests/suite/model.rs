@@ -78,7 +78,7 @@ impl Harness {
         let before = self.claims[nn];
         while self.claims[nn] == before {
             self.pass(5);
-            assert!(self.now < 60_000, "never elected");
+            assert!(self.now < 60_000, "the NameNode was never elected");
         }
     }
 
@@ -154,7 +154,8 @@ fn promise_does_not_override_a_lease() {
     assert_eq!((view.left_ms, view.free_in_ms), (0, TTL));
 }
 
-/// The check applies to a specific epoch, so a call evaluated in an earlier epoch is not served.
+/// `may_serve` checks a specific epoch, so a call that was evaluated in an earlier epoch is not
+/// served.
 #[test]
 fn calls_from_an_earlier_epoch_are_not_served() {
     let mut harness = Harness::new();
@@ -197,7 +198,7 @@ fn candidate_gets_the_lease_regardless_of_promised_epoch() {
 }
 
 /// After the claim is complete, the writer may still request a promise from a JournalNode that was
-/// down. That does not affect the claim.
+/// down. That late request does not reset the claim.
 #[test]
 fn late_promises_do_not_undo_a_claim() {
     let mut harness = Harness::new();
@@ -209,8 +210,8 @@ fn late_promises_do_not_undo_a_claim() {
     assert!(harness.nns[0].may_serve(harness.tick(), Epoch(1)));
 }
 
-/// The lease is valid for 90% of its duration, measured from when the second most recent granted
-/// request was sent.
+/// The lease is valid for 90% of its duration. Of the requests that the three JournalNodes last
+/// granted, the second newest determines the start, which is the time it was sent.
 #[test]
 fn the_lease_counts_from_the_second_newest_acknowledged_send() {
     let mut harness = Harness::new();

@@ -67,17 +67,24 @@ fn a_partitioned_active_stops_within_the_lease() {
         cut(&mut world, old, true);
         world.run_for(u64::from(TTL));
         assert_eq!(world.violation, None, "seed {seed}");
-        assert!(!world.serving().contains(&old), "seed {seed}");
+        assert!(
+            !world.serving().contains(&old),
+            "seed {seed}: the partitioned NameNode is still serving"
+        );
         serves(&mut world, 1 - old);
         let hint = world.controller(1 - old).active_hint(world.local(1 - old));
-        assert_eq!(hint.expect("itself").name, crate::world::names()[1 - old]);
+        assert_eq!(
+            hint.expect("the new active should report itself as active")
+                .name,
+            crate::world::names()[1 - old]
+        );
         // Once it reconnects, the old active learns which NameNode is now active.
         cut(&mut world, old, false);
         world.run_for(1_000);
         let hint = world
             .controller(old)
             .active_hint(world.local(old))
-            .expect("told");
+            .expect("the old active should know which NameNode is active");
         assert_eq!(
             (hint.name.as_str(), hint.serving),
             (crate::world::names()[1 - old], true)
@@ -104,8 +111,8 @@ fn an_active_that_hangs_loses_the_role() {
     }
 }
 
-/// Each NameNode loses the lease twice, and then the driver reports that it lost the role. Each
-/// loss causes one election.
+/// Each NameNode loses the lease twice. Finally, the driver reports that the active has been
+/// fenced. Each of these events causes exactly one election.
 #[test]
 fn losing_the_lease_causes_a_failover() {
     let mut world = world(3);
@@ -216,9 +223,10 @@ fn only_persistent_health_failures_move_the_role() {
     serves(&mut world, 1 - active);
 }
 
-/// The more often a NameNode has been unhealthy, the longer it defers to its peers. In this test,
-/// the only peer is down. While the NameNode is deferring, it takes the role only after the lease
-/// has been free for two lease durations. Otherwise, it takes over immediately.
+/// The more often a NameNode has been unhealthy, the longer its rejoin delay. This test kills the
+/// only peer and measures how long the takeover takes. During the rejoin delay, the NameNode takes
+/// the role only after the lease has been free for two lease durations. After the delay, it takes
+/// over immediately.
 #[test]
 fn rejoin_delay_grows_for_a_repeatedly_unhealthy_namenode() {
     let mut world = world(24);
@@ -294,8 +302,8 @@ fn a_failed_promotion_releases_the_lease() {
     serves(&mut world, active);
 }
 
-/// An active that is told to become a standby confirms within a second. Its peer takes over, and it
-/// remains the standby.
+/// An active that is told to become a standby confirms within a second. Its peer takes over, and
+/// the old active remains a standby.
 #[test]
 fn transition_to_standby_lets_the_peer_take_over() {
     let mut world = world(10);
@@ -343,7 +351,8 @@ fn failed_handover_leaves_a_namenode_serving() {
     let mut world = world(12);
     let active = first(&mut world);
     world.ready[1 - active] = Err("in safe mode");
-    let error = failover(&mut world, active, 1 - active).expect_err("refused");
+    let error =
+        failover(&mut world, active, 1 - active).expect_err("the failover should be rejected");
     assert!(
         error.ends_with("is not ready to become active: in safe mode"),
         "{error}"
@@ -361,14 +370,14 @@ fn failed_handover_leaves_a_namenode_serving() {
     assert!(world.run_until(30_000, |world| world.outcome(id).is_some()));
     let error = world
         .outcome(id)
-        .expect("seen")
+        .expect("the command has finished")
         .clone()
-        .expect_err("failed");
+        .expect_err("the handover should fail");
     assert!(error.contains("did not become active"), "{error}");
     world.claims_fail[1 - active] = false;
     assert!(world.run_until(15_000, |world| !world.serving().is_empty()));
-    // In manual mode, that must be the old active, because no other NameNode can stand for
-    // election.
+    // In manual mode, the old active must be the one that resumes, because no other NameNode can
+    // stand for election.
     let mut world = manual(12);
     assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
     world.claims_fail[1] = true;
@@ -410,7 +419,7 @@ fn stuck_handover_is_abandoned() {
         world.run_for(2_000);
         world.handovers_hang[active] = true;
         let error =
-            failover(&mut world, active, 1 - active).expect_err("the handover is abandoned");
+            failover(&mut world, active, 1 - active).expect_err("the handover should be abandoned");
         assert!(error.contains("not committed in time"), "{error}");
         assert!(world.run_until(5_000, |world| !world.serving().is_empty()));
         assert_eq!(world.violation, None);
@@ -426,7 +435,7 @@ fn timed_out_activation_is_abandoned() {
     let mut world = manual(22);
     world.run_for(2_000);
     world.claims_hang[0] = true;
-    let error = run_command(&mut world, 0, ACTIVE).expect_err("timed out");
+    let error = run_command(&mut world, 0, ACTIVE).expect_err("the activation should time out");
     assert!(error.starts_with("timed out after 13000 ms"), "{error}");
     world.run_for(1_000);
     assert!(world.resigned(0));
@@ -462,8 +471,12 @@ fn journal_stall_preempts_a_requested_handover() {
     );
     world.stall(active);
     assert!(world.serving().is_empty(), "the stall was ignored");
-    let error = world.outcome(id).expect("answered").clone();
-    assert!(error.expect_err("busy").contains("in progress"));
+    let error = world.outcome(id).expect("the command has finished").clone();
+    assert!(
+        error
+            .expect_err("the command should fail as busy")
+            .contains("in progress")
+    );
     serves(&mut world, 1 - active);
 }
 
@@ -482,7 +495,8 @@ fn an_observer_never_becomes_active_directly() {
         assert_eq!(run_command(&mut world, 0, command), Ok(()));
         assert_eq!(world.states()[0], Some(state));
     }
-    let error = run_command(&mut world, 0, ACTIVE).expect_err("refused");
+    let error =
+        run_command(&mut world, 0, ACTIVE).expect_err("an observer should not become active");
     assert!(error.contains("observer cannot become active"), "{error}");
     assert_eq!(
         run_command(&mut world, 0, Command::TransitionToStandby),
@@ -492,7 +506,8 @@ fn an_observer_never_becomes_active_directly() {
         assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
         assert_eq!(world.states()[0], Some(HaState::Active));
     }
-    let error = run_command(&mut world, 0, Command::TransitionToObserver).expect_err("refused");
+    let error = run_command(&mut world, 0, Command::TransitionToObserver)
+        .expect_err("an active should not become an observer");
     assert!(error.contains("active cannot become observer"), "{error}");
     assert_eq!(world.states()[0], Some(HaState::Active));
     assert_eq!(world.elections, 1);
@@ -504,8 +519,8 @@ fn an_observer_never_becomes_active_directly() {
 fn transition_to_active_does_not_steal_the_lease() {
     let mut world = manual(14);
     assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
-    let error =
-        run_command(&mut world, 1, Command::TransitionToActive { force: true }).expect_err("held");
+    let error = run_command(&mut world, 1, Command::TransitionToActive { force: true })
+        .expect_err("the transition should fail while the lease is held");
     assert!(error.starts_with("nn1 is active"), "{error}");
     assert_eq!(world.serving(), [0]);
     world.crash(0);
@@ -519,7 +534,8 @@ fn transition_to_active_does_not_steal_the_lease() {
     // In automatic mode, a transition must be forced.
     let mut world = self::world(14);
     let active = first(&mut world);
-    let error = run_command(&mut world, 1 - active, ACTIVE).expect_err("automatic");
+    let error = run_command(&mut world, 1 - active, ACTIVE)
+        .expect_err("an unforced transition should fail in automatic mode");
     assert!(error.contains("ha.automatic"), "{error}");
 }
 
@@ -556,7 +572,8 @@ fn manual_mode_keeps_the_chosen_active() {
 fn only_the_active_hands_over() {
     let mut world = world(16);
     let active = first(&mut world);
-    let error = failover(&mut world, 1 - active, active).expect_err("standby");
+    let error =
+        failover(&mut world, 1 - active, active).expect_err("a standby should reject the handover");
     assert!(error.contains("is not active, nn"), "{error}");
     let error = run_command(
         &mut world,
@@ -566,7 +583,11 @@ fn only_the_active_hands_over() {
             force_active: true,
         },
     );
-    assert!(error.expect_err("unknown").contains("nn7"));
+    assert!(
+        error
+            .expect_err("an unknown peer should be rejected")
+            .contains("nn7")
+    );
 }
 
 /// A NameNode that has lost its start count raises its term above the one that the JournalNodes
@@ -684,7 +705,7 @@ fn handover_does_not_wait_for_the_lease_to_expire() {
         let before = world.now;
         serves(&mut world, 1 - active);
         let took = (world.now - before) / MS;
-        assert!(took < 150, "seed {seed}: {took} ms");
+        assert!(took < 150, "seed {seed}: the handover took {took} ms");
     }
 }
 
@@ -729,14 +750,16 @@ fn a_barred_namenode_never_becomes_active() {
     world.set_barred(other, Some("in safe mode"));
     let elections = world.elections;
     let forced = Command::TransitionToActive { force: true };
-    let error = run_command(&mut world, other, forced.clone()).expect_err("barred");
+    let error = run_command(&mut world, other, forced.clone())
+        .expect_err("a barred NameNode should reject the transition");
     assert!(error.contains("in safe mode"), "{error}");
     let peer = crate::world::names()[other].to_string();
     let hand_over = Command::FailoverTo {
         peer,
         force_active: true,
     };
-    let error = run_command(&mut world, active, hand_over).expect_err("barred");
+    let error = run_command(&mut world, active, hand_over)
+        .expect_err("a handover to a barred NameNode should fail");
     assert!(error.contains("in safe mode"), "{error}");
     serves(&mut world, active);
     world.crash(active);

@@ -46,7 +46,7 @@ impl Table {
         let now = Tick::from_ms(self.now);
         self.grantor
             .handle_request(now, &principal(nn), &request, voter)
-            .expect("no fault")
+            .expect("the request should not fail")
     }
 
     pub fn lease(&mut self, nn: usize, term: u64, epoch: u64) -> Result<(), Refusal> {
@@ -106,7 +106,7 @@ fn lease_is_exclusive_until_it_expires() {
     assert_eq!(table.lease(0, 1, 0), Err(Refusal::Held));
 }
 
-/// After a restart, a JournalNode grants nothing for one lease duration. For a second lease
+/// After a restart, a JournalNode grants nothing for one lease duration. For the next lease
 /// duration, it grants the lease only to the NameNode that claimed the last epoch. After that, any
 /// NameNode can get it.
 #[test]
@@ -290,7 +290,7 @@ fn request_for_a_longer_lease_is_rejected() {
     };
     let fault = grantor
         .handle_request(Tick::from_ms(9_000), &principal(0), &request, voter)
-        .expect_err("too long");
+        .expect_err("the longer lease should be rejected");
     assert_eq!(fault.class, FaultClass::InvalidArgument);
     assert!(fault.message.contains("ha.lease_ttl"), "{fault}");
 }

@@ -47,8 +47,9 @@ impl Acceptor {
             // NewEpoch compares the full identity itself and reports every mismatch.
             Call::NewEpoch { .. } => {}
             _ if from.role == Role::Journalnode => self.check_history(namespace_id)?,
-            // NameNodes identify the history when they read. Txids alone are not enough, because
-            // the edits that a rollback discarded follow the earlier ones without a gap.
+            // NameNodes pass the history ID when they read. Txids alone cannot identify the edits,
+            // because edits discarded by a rollback have txids that continue the earlier log
+            // without a gap.
             Call::GetManifest { .. }
             | Call::ReadEdits { .. }
             | Call::ReadSegment { .. }

@@ -1,8 +1,8 @@
 //! Uses incarnation counts to detect a node that may have forgotten its promises.
 //!
-//! Every node has a count that only increases, and its peers store that count durably. If a node's
-//! disk has a lower count than a peer remembers, the node is running on an old disk image. It may
-//! have forgotten promises, so it becomes a learner.
+//! Every node has a count that only increases, and its peers store that count durably. If the count
+//! on a node's disk is lower than the one a peer remembers, the node is running on an old disk
+//! image. Such a node may have forgotten promises, so it becomes a learner.
 
 use super::{Acceptor, HeldBack, Output, Ticket};
 use alloc::collections::BTreeMap;
@@ -14,7 +14,7 @@ use hadal_proto::qjournal::{Call, Counts, Incarnation, PeerCount, Request, Respo
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::Tick;
 
-/// The peers' responses to this node's count since startup.
+/// Tracks how the peers have responded to this node's count since startup.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Confirmation {
     /// Whether enough peers have confirmed the count.
@@ -32,9 +32,11 @@ impl Hash for Confirmation {
 }
 
 impl Acceptor {
-    /// At startup, asks the peers what they know about this node, if it is formatted. Sends the
-    /// count exactly as stored on disk. If the count were incremented first, a peer could not
-    /// distinguish this incarnation from one that the disk has forgotten.
+    /// At startup, asks the peers to confirm this node's count. Does nothing if this node is
+    /// unformatted.
+    ///
+    /// The count is sent exactly as stored on disk. If it were incremented first, a peer could not
+    /// distinguish this incarnation from a later one that is missing from the disk.
     pub(super) fn start_confirming(&mut self, now: Tick) {
         if self.record.info.is_none() {
             return;
@@ -77,8 +79,8 @@ impl Acceptor {
         }
         self.confirmation.retry_at = None;
         let waits = match self.standing() {
-            // A learner keeps announcing its new incarnation, and finds out when its peers promise
-            // a higher epoch.
+            // A learner keeps announcing its new incarnation. The responses also tell it when its
+            // peers have promised a higher epoch.
             Standing::Unconfirmed | Standing::Learner => true,
             Standing::Unformatted | Standing::Voter => false,
         };
@@ -121,11 +123,11 @@ impl Acceptor {
         };
         self.note_counts(peer, counts.incarnation, &counts.known);
         match counts.known_of_you {
-            // Counts never decrease, even across wipes, so the new incarnation can be distinguished
-            // from the forgotten one.
+            // The learner's count jumps past the one the peer knows. Counts never decrease, even
+            // across wipes, so peers can tell the new incarnation from the forgotten one.
             Some(known) if self.is_older_than(known) => self.become_learner(known),
-            // A peer that has never heard of this node also confirms it. Otherwise, a new cluster
-            // or one with a wiped peer could not start.
+            // A peer that has never heard of this node also counts as a confirmation. Otherwise, a
+            // new cluster could not start, and neither could a cluster with a wiped peer.
             _ => {
                 self.confirmation.answers.insert(peer.to_string(), true);
                 self.check_confirmation();
@@ -143,9 +145,9 @@ impl Acceptor {
             || (known.count == self.record.count && known.uuid != self.record.uuid)
     }
 
-    /// Starts voting once every peer has been queried, every reachable peer has confirmed, and the
-    /// number of confirmations is at least the number of failures the quorum tolerates. Waiting for
-    /// all peers would halt the journal whenever one is down.
+    /// Starts voting once every peer has either confirmed the count or been found unreachable. The
+    /// number of confirmations must be at least the number of failures that the quorum tolerates.
+    /// Requiring all peers to confirm would halt the journal whenever one of them is down.
     fn check_confirmation(&mut self) {
         let nodes = self.config.peers.len() + 1;
         let spare = nodes - crate::majority(nodes);

@@ -2,15 +2,15 @@
 //!
 //! 1. If the learner's disk is empty, its peers tell it which namespace it belongs to.
 //! 2. The peers durably record the learner's new incarnation ([`super::confirmation`]) and report
-//!    their promised epochs. Once voters that make up a majority of all nodes have reported, the
-//!    learner durably promises the highest of those epochs, and does so again whenever a peer
-//!    reports a higher one. From then on, it accepts the append stream only from the writer of that
-//!    exact epoch. The writer must first send an `EndLearning`, which shows that it is not counting
-//!    the learner's acks.
+//!    their promised epochs. The learner waits for reports from enough voters to form a majority of
+//!    all nodes. It then durably promises the highest reported epoch, and raises that promise
+//!    whenever a peer reports a higher one. From then on, it accepts the append stream only from
+//!    the writer of that exact epoch. The writer must first send an `EndLearning`, which shows that
+//!    it is not counting the learner's acks.
 //! 3. The learner copies the finalized segments from those voters ([`super::sync`]).
-//! 4. The writer ends the learning phase once the learner has acked everything that was sent before
-//!    the writer knew it was a learner. The learner's log must form a single chain from its oldest
-//!    segment to that point. The node starts voting as soon as this change is durable.
+//! 4. The writer ends the learning phase once the learner has acked every edit that was sent while
+//!    the writer still considered it a voter. The learner's log must form a single chain from its
+//!    oldest segment to that point. The node starts voting as soon as this change is durable.
 
 use super::{Acceptor, Ticket, fenced};
 use crate::majority;
@@ -21,9 +21,9 @@ use hadal_proto::qjournal::{Incarnation, JournalState, Standing};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, NamespaceInfo, Planted, Tick, TxId};
 
-/// How far a learner's count jumps above the highest count that its peers know. The previous
-/// incarnation may have incremented the count a few more times (on each promise and once per
-/// second) without any peer finding out. The new counts must be higher than those.
+/// How far a learner's count jumps above the highest count that its peers know. The count is
+/// incremented on each promise and once per second, so the previous incarnation may have reached
+/// counts that no peer heard about. The new incarnation's counts must be higher than those.
 const COUNT_GAP: u64 = 1 << 20;
 
 /// The information a learner has collected since the process started.
@@ -63,8 +63,8 @@ impl Acceptor {
         self.sync.complete.clear();
     }
 
-    /// Records a peer's promised epoch, along with the incarnation of this node that the peer has
-    /// stored durably.
+    /// Records a peer's promised epoch. The promise counts only if the peer is a voter and has
+    /// durably stored this node's new incarnation, as shown by `knows_me_as`.
     pub(super) fn note_peer_promise(
         &mut self,
         peer: &str,
@@ -93,8 +93,8 @@ impl Acceptor {
         }
     }
 
-    /// Returns whether voters making up a majority of nodes have reported their promises. If so,
-    /// the record holds the highest one.
+    /// Returns whether enough voters to form a majority of all nodes have reported their promises.
+    /// If so, the promise record holds the highest reported epoch.
     fn has_adopted(&self) -> bool {
         self.learning.promises.len() >= majority(self.config.peers.len() + 1)
     }
@@ -198,9 +198,10 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Joins the peers' namespace if this node's disk is empty. Voters making up a majority of
-    /// nodes must report the same namespace, and an epoch must have been claimed in it. Otherwise,
-    /// the cluster is still being formatted, and that process will format this node too.
+    /// Joins the peers' namespace if this node's disk is empty. Enough voters to form a majority of
+    /// all nodes must report the same namespace, and a writer must have claimed an epoch in it. If
+    /// no epoch has been claimed, the cluster's initial format is still in progress and will
+    /// include this node.
     pub(super) fn join_namespace(&mut self, now: Tick, peer: usize, state: JournalState) {
         let peer = self.config.peers[peer].clone();
         match state.info {

@@ -1,9 +1,9 @@
 //! The JournalNode side of the protocol, for a single journal.
 //!
-//! The acceptor decides every request immediately against its in-memory state, which runs ahead of
-//! the disk. It emits the resulting changes as an ordered series of [`StoreOp`]s, and holds each
-//! reply until all earlier changes are durable. A reply therefore describes the state at the time
-//! of the decision, and that state is on disk by the time the reply is sent.
+//! The acceptor processes every request immediately against its in-memory state, which can be ahead
+//! of the state on disk. It emits the resulting changes as an ordered series of [`StoreOp`]s, and
+//! holds each reply until all earlier changes are durable. A reply therefore describes the state at
+//! the time the request was processed, and that state is on disk by the time the reply is sent.
 
 mod admit;
 mod confirmation;
@@ -531,9 +531,9 @@ impl Acceptor {
         }
     }
 
-    /// Turns a reply to a deposed writer into a rejection, even if its write became durable. The
-    /// newer writer has already been told what this node holds, and may have made its decision
-    /// without those edits.
+    /// Turns a reply to a deposed writer into a rejection, even if the edits it acknowledges became
+    /// durable. The newer writer has already been told what this node holds, and may have decided
+    /// the outcome of recovery without those edits.
     fn reject_deposed(&self, epoch: Epoch, output: Output) -> Output {
         let fault = fenced(epoch, self.record.promised);
         match output {

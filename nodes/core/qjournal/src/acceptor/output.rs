@@ -137,9 +137,9 @@ pub enum Output {
         held: TxId,
     },
     /// Copy a segment from another JournalNode into a temporary file, sync it, verify its last txid
-    /// and digest, and then call [`super::Acceptor::handle_fetched`]. A newer fetch supersedes this
-    /// one, which may then be abandoned. Unless a [`StoreOp::Install`] immediately follows that
-    /// call, the copy can be discarded.
+    /// and digest, and then call [`super::Acceptor::handle_fetched`]. If the acceptor requests
+    /// another fetch in the meantime, the driver may abandon this one. The driver can discard the
+    /// copy unless `handle_fetched` immediately produces a [`StoreOp::Install`].
     Fetch {
         /// The ID to use when reporting the outcome.
         fetch: FetchId,

@@ -34,7 +34,7 @@ wire_struct! {
         pub learner: bool,
         /// The highest epoch promised.
         pub promised: Epoch,
-        /// The ID of the claim that received the promise.
+        /// The ID of the writer's claim to which the `promised` epoch was granted.
         pub promised_to: u64,
         /// The epoch of the most recently started segment.
         pub writer: Epoch,
@@ -51,8 +51,8 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An accepted recovery: in `epoch`, this node made the segment that starts at `first` end at
-    /// `last` with the given digest.
+    /// An accepted recovery. In `epoch`, this node agreed that the segment starting at `first` ends
+    /// at `last` with the given digest.
     #[derive(Hash)]
     pub struct Accepted {
         /// The segment's first txid.
@@ -83,7 +83,7 @@ impl AcceptorRecord {
     pub(super) fn accept(&mut self, accepted: Accepted) {
         self.forget_accepted(accepted.first);
         if self.accepted.len() >= ACCEPTED_CAP {
-            // The oldest segment's recovery was settled long ago.
+            // Evict the oldest entry. That segment's recovery was settled long ago.
             self.accepted.remove(0);
         }
         let at = self

@@ -20,7 +20,7 @@ pub(super) struct PendingFetch {
 /// The reason a segment is being copied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
-    /// For a recovery. The call is answered once the copy is done.
+    /// A recovery needs the segment. The `AcceptRecovery` call is answered once the copy is done.
     Recovery { ticket: Ticket, epoch: Epoch },
     /// The local segment is missing or corrupt.
     Sync,
@@ -34,8 +34,8 @@ impl Acceptor {
     ) -> Result<Response, Fault> {
         self.check_epoch(epoch)?;
         let segment = self.segments.get(first).map(|segment| segment.state);
-        // An acceptance applies only to the content it was given for, not to content from a later
-        // writer.
+        // An acceptance applies only to the content that was accepted. Ignore it if a later writer
+        // has rewritten the segment.
         let accepted_in = match (segment, self.record.accepted_for(first)) {
             (Some(state), Some(accepted)) if !state.finalized && accepted.epoch > state.epoch => {
                 accepted.epoch

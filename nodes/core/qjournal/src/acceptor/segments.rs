@@ -7,8 +7,8 @@ use hadal_types::{Planted, TxId};
 /// Maximum number of batch boundaries, with their digests, to remember after the last verified
 /// mark.
 const ENDS_CAP: usize = 1024;
-/// Maximum number of commit marks to remember that are ahead of this node or cannot be verified
-/// yet.
+/// Maximum number of pending commit marks to keep. A mark is pending if it is ahead of this node's
+/// log or cannot be verified yet.
 const MARKS_CAP: usize = 64;
 
 /// A segment as found by scanning the disk.
@@ -25,8 +25,8 @@ pub struct LoadedSegment {
     pub damaged: bool,
 }
 
-/// A segment's in-memory state. `last` and the digests run ahead of the disk while appends are
-/// being written.
+/// A segment's in-memory state. While appends are being written, `last` and the digests are ahead
+/// of the state on disk.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Segment {
     pub(super) state: SegmentState,
@@ -137,8 +137,9 @@ impl Segments {
         self.iter().next_back()
     }
 
-    /// Returns the last txid in the log, counting an unreadable record. Older segments may extend
-    /// further, but those records belong to a different log.
+    /// Returns the last txid in the newest segment, including an unreadable record. Older segments
+    /// may contain higher txids, but those records were abandoned and are not part of the current
+    /// log.
     pub(super) fn end(&self) -> TxId {
         self.newest().map_or(TxId(0), |segment| {
             let state = &segment.state;
@@ -151,8 +152,8 @@ impl Segments {
     }
 
     /// Returns the newest segment that starts at or before `txid`, and the last txid that may be
-    /// read from it. That limit is just below the start of the next segment, because any later
-    /// records in an abandoned segment belong to a different log.
+    /// read from it. That limit is just below the start of the next segment, because any records
+    /// past that point were abandoned and are not part of the current log.
     pub(super) fn holding(&self, txid: TxId) -> Option<(&Segment, TxId)> {
         let (_, segment) = self.by_first.range(..=txid).next_back()?;
         let next = self.by_first.range(txid.next()..).next();
@@ -240,9 +241,9 @@ impl Segments {
                 return mark.txid > segment.state.last;
             }
             match segment.digest_at(mark.txid) {
-                // This node holds a different record at that txid, written in an older epoch that
-                // lost. That record is never served. Keep the mark, because the segment may later
-                // be replaced with the correct one.
+                // This node holds a different record at that txid, left over from a deposed writer.
+                // That record is never served. Keep the mark, because the segment may later be
+                // replaced with the correct one.
                 Some(digest) if digest != mark.digest => true,
                 Some(_) => {
                     segment.commit(*mark);

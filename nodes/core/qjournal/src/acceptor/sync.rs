@@ -22,7 +22,7 @@ pub(super) struct SegmentSync {
     pub(super) at: Option<Tick>,
     pending_request: Option<(AskId, usize)>,
     turn: usize,
-    /// Peers whose finalized segments were all present locally as of the last query.
+    /// The peers that had no finalized segments missing from this node when they were last queried.
     pub(super) complete: BTreeSet<String>,
     /// Number of segments copied since startup.
     pub(super) copied: u64,
@@ -244,7 +244,8 @@ impl Acceptor {
                 self.sync.copied += 1;
                 self.sync.at = Some(now);
             }
-            // The writer or a recovery changed the segment first, so compare again.
+            // The writer or a recovery changed the local segment during the copy, so compare with
+            // the peer again.
             Ok(()) => self.sync.at = Some(now),
             Err(_) => {
                 self.sync.turn += 1;

@@ -7,8 +7,8 @@ use hadal_proto::qjournal::{AWAIT_CAP_MS, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Tick, TxId};
 
-/// Maximum number of waiting calls. Each NameNode has one, plus possibly a few left over from an
-/// earlier process.
+/// Maximum number of waiting calls. Each NameNode normally has one waiting call, and a few more may
+/// be left over from before it restarted.
 const WAITERS_CAP: usize = 64;
 
 /// A call that is waiting for committed edits past `after`.

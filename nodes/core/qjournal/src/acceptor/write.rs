@@ -50,9 +50,9 @@ impl Acceptor {
         self.schedule_raise(now);
     }
 
-    /// Handles a claim from a NameNode with a later history of the namespace, which means that this
-    /// node was down when a rolling upgrade was rolled back. The rollback discarded the edits this
-    /// node holds, so it starts over as if it had lost its disk.
+    /// Resets this node if the claiming NameNode has a later history of the namespace. That happens
+    /// when this node was down while a rolling upgrade was rolled back. The rollback invalidated
+    /// the edits stored here, so the node starts over as if it had lost its disk.
     pub(super) fn follow_history(&mut self, now: Tick, info: &NamespaceInfo) {
         let own = self.record.info.as_ref();
         if !self.stopped && own.is_some_and(|own| info.replaces(own)) {
@@ -231,8 +231,8 @@ impl Acceptor {
             && segment.state.doubtful_from.is_none()
             && head.last() <= segment.state.last
         {
-            // The segment has since been copied from a peer. Each txid has exactly one record
-            // within an epoch, so these edits are already present.
+            // The segment has been copied from a peer since this batch was sent. Each txid has
+            // exactly one record within an epoch, so these edits are already present.
             self.note_mark(head.committed);
             return Ok(Some(head.last()));
         }
@@ -416,8 +416,8 @@ impl Acceptor {
     }
 }
 
-/// Drops the first `skip` records of a batch. They are already stored if the batch was partially
-/// written before a crash and then resent.
+/// Drops the first `skip` records of a batch. When a batch that was partially written before a
+/// crash is resent, its first records are already stored.
 fn skip_records(records: Bytes, first: TxId, skip: u64) -> Result<Bytes, Fault> {
     let total = records.len();
     let mut walk = Records::new(records.clone());

@@ -82,10 +82,12 @@ impl Claim {
             .is_none_or(|newest| incarnation.count >= newest.count)
     }
 
-    /// Drops outdated responses so that they are requested again. A count also increases without a
-    /// wipe (on every promise, and every second while acknowledging), and only the node itself can
-    /// tell the difference. If it remembers its promise, it responds again. If it was wiped, it
-    /// rejects the request as a learner.
+    /// Drops outdated responses so that they are requested again.
+    ///
+    /// A higher count does not prove that the node was wiped, because the count also increases on
+    /// every promise and once per second while the node acknowledges batches. Only the node itself
+    /// can tell the difference. If it remembers its promise, it responds again. If it was wiped, it
+    /// rejects the request because it is now a learner.
     fn drop_outdated(&mut self, names: &[String]) {
         for (jn, name) in names.iter().enumerate() {
             if let Some(promise) = &self.promises[jn]
@@ -209,8 +211,8 @@ impl Writer {
             }
             Step::Prepare => {
                 claim.follow_newest_segment();
-                // A response may have revealed that a promise predates a wipe. That node's promise
-                // is then requested again.
+                // A response may have revealed that a node was wiped after making its promise. In
+                // that case, the promise was dropped and must be requested again.
                 if count(&claim.promises) < enough {
                     return Ok(false);
                 }
@@ -272,8 +274,8 @@ impl Writer {
             }
             Decision::Wait(_) if troubles.contains(&None) => Ok(false),
             Decision::Wait(_) => {
-                // No more nodes will respond to this claim, but they all might respond to one with
-                // a higher epoch.
+                // The remaining nodes will not respond to this claim, so fail it. A new claim with
+                // a higher epoch may get responses from all of them.
                 Err(self.claim_error(self.why_no_majority()))
             }
             Decision::Contradiction(message) => Err(ClaimError::Contradiction {

@@ -18,9 +18,9 @@ pub struct WriterConfig {
     pub slow_quorum_ms: u64,
     /// Maximum number of unacknowledged batches per JournalNode.
     pub max_in_flight: usize,
-    /// Total size of the batches kept in memory for lagging JournalNodes, in bytes. At most half of
-    /// it may be uncommitted. Otherwise, the commit that ends a stall would immediately evict
-    /// batches that a lagging node still needs.
+    /// The total size of the batches kept in memory for lagging JournalNodes, in bytes. Uncommitted
+    /// batches may use at most half of this window. If they could fill it, the first commit after a
+    /// stall would immediately evict batches that a lagging node still needs.
     pub window_bytes: usize,
     /// Whether to resend missed batches to a JournalNode from memory. If disabled, the node is left
     /// out until the next segment, as in HDFS.

@@ -3,10 +3,11 @@
 //!
 //! A learner receives the newest segment like any other node, but its acks are not counted. The
 //! writer sends an `EndLearning` before any edits, because a learner only accepts a stream from a
-//! writer that knows it is a learner. The writer sends another once the learner has acked
-//! everything that was sent to any node before it was identified as a learner. It then retries
-//! every half second until the learner has copied the older segments from its peers and starts
-//! voting.
+//! writer that knows it is a learner.
+//!
+//! At that point, the writer also notes the last txid it has sent to any node. Once the learner has
+//! acked that txid, the writer sends `EndLearning` again. It repeats the call every half second
+//! until the learner has copied the older segments from its peers and starts voting.
 
 use super::link::{CallKind, Stage};
 use super::{Jn, Phase, Writer};
@@ -36,8 +37,9 @@ impl Writer {
                 link.announced = true;
                 link.ask_to_vote_at = Some(now.after_ms(LEARNER_RETRY_MS));
             }
-            // An old disk image already holds part of the segment. The node's rejection on the
-            // stream will say which txid to resume from.
+            // The learner was restored from an old disk image that already holds part of the
+            // segment. Open the stream anyway. If the node rejects a batch, its fault will say
+            // which txid to resume from.
             (CallKind::StartSegment(number), FaultClass::AlreadyExists | FaultClass::OutOfSync)
                 if link.learner && link.segment == number && self.config.catch_up =>
             {
@@ -61,8 +63,8 @@ impl Writer {
         }
     }
 
-    /// Sends `EndLearning` to a learner that has caught up, or that has not yet been told that this
-    /// writer knows it is a learner. Returns `false` if there is nothing to send.
+    /// Sends `EndLearning` to a learner, either because the learner has caught up or to announce
+    /// that this writer knows it is a learner. Returns `false` if there is nothing to send.
     pub(super) fn ask_to_vote(&mut self, jn: Jn) -> bool {
         let Phase::Writing(log) = &self.phase else {
             return false;
@@ -108,8 +110,8 @@ impl Writer {
             return false;
         }
         let _ = log.roll(now);
-        // This happens only once, because the window keeps batches that a learner has not
-        // acknowledged.
+        // The log is rolled only once per learner, because from now on the window keeps every batch
+        // that the learner has not acknowledged.
         self.skip_to_newest(jn);
         true
     }

@@ -65,7 +65,7 @@ impl CallKind {
     }
 }
 
-/// A JournalNode's progress in the segment that it is being sent.
+/// A JournalNode's progress in the segment that the writer is sending to it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) enum Stage {
     /// The node still has to be told to start the segment.
@@ -89,7 +89,7 @@ pub(super) struct Link {
     pub(super) trouble: Option<Trouble>,
     /// Whether the node has promised the current epoch.
     pub(super) promised: bool,
-    /// The number of the segment that the node is receiving.
+    /// The sequence number of the segment that the node is receiving.
     pub(super) segment: u64,
     pub(super) stage: Stage,
     pub(super) stream: Option<StreamId>,
@@ -101,16 +101,16 @@ pub(super) struct Link {
     pub(super) acked: TxId,
     /// The last commit mark sent.
     pub(super) marked: TxId,
-    /// The number of the last segment that the node finalized, plus one.
+    /// One more than the sequence number of the last segment that the node finalized.
     pub(super) finalized: u64,
     /// Whether the node missed part of the current segment while catch-up is disabled.
     pub(super) out_of_sync: bool,
     /// Whether the node is a learner, which receives all batches but whose acks are not counted.
     pub(super) learner: bool,
-    /// The last txid submitted when the node was first seen as a learner. The node may vote again
-    /// once it has this txid. The last *committed* txid would be too low, because a batch can reach
-    /// a majority, and its client can get a reply, before any JournalNode knows that it is
-    /// committed.
+    /// The txid that a learner must have before it may vote again. This is the last txid submitted
+    /// when the writer first found out that the node was a learner. The last *committed* txid would
+    /// be too low, because a batch can reach a majority and be acknowledged to the client before
+    /// any JournalNode knows that it is committed.
     pub(super) goal: Option<TxId>,
     /// Whether the node was sent an `EndLearning`, which tells it that this writer is not counting
     /// its acks.

@@ -33,13 +33,15 @@ pub(super) struct Log {
     window: Window,
     /// Segments that a JournalNode may still need. The last one is being written.
     segments: VecDeque<Segment>,
-    /// The number of the first entry in `segments`. Numbering starts at 0 with [`Writer::begin`].
+    /// The sequence number of the first entry in `segments`. The segment started by
+    /// [`Writer::begin`] is number 0.
     oldest: u64,
     pub(super) appended: CommitMark,
     pub(super) committed: CommitMark,
-    /// The number of the last segment reported as started, plus one.
+    /// One more than the sequence number of the last segment reported as started.
     reported: u64,
-    /// All segments with a lower number are finalized on a majority, so this one may start.
+    /// The number of segments that are finalized on a majority. This is also the sequence number of
+    /// the newest segment that may start.
     finalized: u64,
     /// When a majority last made progress, or when the writer started waiting for one.
     progress_at: Tick,
@@ -84,7 +86,7 @@ impl Log {
         self.appended.txid > self.committed.txid || self.reported <= self.newest() || self.finishing
     }
 
-    /// Returns the number of the first segment that should not be finalized yet.
+    /// Returns the sequence number of the first segment that should not be finalized yet.
     fn to_finalize(&self) -> u64 {
         let rolled = self.segments.iter().filter(|s| s.end.is_some()).count();
         self.oldest + rolled as u64
@@ -147,8 +149,8 @@ impl Log {
         Ok(())
     }
 
-    /// Ends the current segment. If it is empty, returns an event that reports its start again
-    /// instead.
+    /// Ends the current segment. An empty segment is not ended, and its `SegmentStarted` event is
+    /// returned again instead.
     pub(super) fn roll(&mut self, now: Tick) -> Option<Event> {
         let newest = self.newest();
         let waiting = self.is_waiting();
@@ -172,8 +174,8 @@ impl Log {
         None
     }
 
-    /// Returns the commit mark that a majority has acknowledged, if it is higher than the current
-    /// one.
+    /// Returns the highest mark that a majority has acknowledged, if it is past the current commit
+    /// mark.
     fn next_mark(&self, links: &[Link], majority: usize) -> Option<CommitMark> {
         let mut acked: Vec<TxId> = links.iter().map(Link::counted).collect();
         acked.sort_unstable_by(|a, b| b.cmp(a));
@@ -287,7 +289,7 @@ impl Writer {
             }
             log.finalized += 1;
             moved = true;
-            // A new segment gives nodes that had problems in the previous one another chance.
+            // Give nodes that had problems in the previous segment another chance in the new one.
             for (jn, link) in self.links.iter_mut().enumerate() {
                 link.trouble = None;
                 if core::mem::take(&mut link.out_of_sync) {

@@ -118,8 +118,8 @@ impl Writer {
     }
 
     /// Makes the next claim use an epoch higher than `epoch`, regardless of what the JournalNodes
-    /// have promised. This is needed when DataNodes have seen a higher epoch than a restored or
-    /// newly formatted journal has.
+    /// have promised. This is needed when the journal was restored or reformatted, so that
+    /// DataNodes have seen a higher epoch than the JournalNodes.
     pub fn claim_above(&mut self, epoch: Epoch) {
         self.highest = self.highest.max(epoch);
     }
@@ -160,11 +160,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes an empty journal start after `mark`, because an image covers everything up to that
-    /// point. Used by `namenode -initializeSharedEdits`. Call [`Writer::begin`] next.
-    ///
-    /// # Errors
-    /// Returns [`AppendError::NotWriting`] unless the claim found an empty journal.
+    /// Makes an empty journal start after `mark`, for a namespace whose image already covers all
+    /// edits up to that point. Used by `namenode -initializeSharedEdits`. Call [`Writer::begin`]
+    /// next.
     pub fn begin_after(&mut self, mark: CommitMark) -> Result<(), AppendError> {
         match self.phase {
             Phase::Recovered(end) if end.txid == TxId(0) => {

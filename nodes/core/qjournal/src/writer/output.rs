@@ -67,12 +67,12 @@ pub enum Output {
 /// An event that the writer reports to the NameNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// The claim succeeded, and the existing log is settled and ends at `end`. Read and apply any
-    /// missing edits up to that point (the resulting digest must be `end.digest`), then call
+    /// The claim succeeded. The existing log has been recovered and ends at `end`. Read and apply
+    /// any missing edits up to that point (the resulting digest must be `end.digest`), then call
     /// [`super::Writer::begin`].
     ///
-    /// A newer writer may already exist and have committed further edits. This only becomes
-    /// apparent when the segment fails to start on a majority. Do not serve any requests before
+    /// A newer writer may already exist and have committed further edits. This writer finds out
+    /// only when its first segment fails to start on a majority. Do not serve any requests before
     /// [`Event::SegmentStarted`], unless a lease guarantees that no other NameNode is active.
     Recovered {
         /// The epoch to write in, which is stored in every record.
@@ -85,9 +85,9 @@ pub enum Event {
         /// The reason the claim failed.
         error: ClaimError,
     },
-    /// A segment is open on a majority. This follows [`super::Writer::begin`] for the first segment
-    /// and [`super::Writer::roll`] for later ones. After a roll, the previous segment is also
-    /// finalized on a majority.
+    /// A segment is open on a majority. This event is emitted after [`super::Writer::begin`] for
+    /// the first segment and after [`super::Writer::roll`] for later ones. After a roll, the
+    /// previous segment is also finalized on a majority.
     SegmentStarted {
         /// The segment's first txid.
         first: TxId,
@@ -111,8 +111,8 @@ pub enum Event {
         /// The newer writer's epoch.
         by: Epoch,
     },
-    /// Too many JournalNodes have failed permanently for the current segment to continue. The
-    /// NameNode must step down. A new claim starts a new segment.
+    /// The current segment cannot continue, because too many JournalNodes have failed permanently.
+    /// The NameNode must step down. A new claim starts a new segment.
     QuorumFailed {
         /// Each JournalNode's name and status.
         reasons: Vec<(String, String)>,

@@ -53,8 +53,9 @@ fn message_counts() -> BTreeMap<(usize, bool), usize> {
     world.counts.clone()
 }
 
-/// For every pair (a, b), rejects message a of JN0 and message b of JN1, or loses them along with
-/// their connections. Covers both requests and replies, with and without catch-up.
+/// For every pair (a, b), fails the a-th message on JN0's connection and the b-th message on JN1's,
+/// either by rejecting them or by breaking the connections. Covers both requests and replies, with
+/// and without catch-up.
 #[test]
 fn nothing_is_lost_with_any_pair_of_message_faults() {
     let counts = message_counts();
@@ -88,7 +89,7 @@ fn nothing_is_lost_with_any_pair_of_message_faults() {
             }
         }
     }
-    assert!(runs > 400, "{runs} pairs");
+    assert!(runs > 400, "only {runs} pairs were tested");
 }
 
 /// Returns the range of disk operations that each JournalNode performs after formatting in a
@@ -182,8 +183,8 @@ impl Random {
     }
 }
 
-/// Runs a series of writers with broken connections, purges, and nodes that stop, start and lose
-/// power. Returns a hash of the run's history, for comparing runs.
+/// Runs a series of writers, mixed with purges, broken connections, node restarts and power
+/// failures. Returns a hash of the run's history, for comparing runs.
 pub fn randomized(seed: u64, writers: u64, mut world: World) -> u64 {
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     world.catch_up = random.below(2) == 0;

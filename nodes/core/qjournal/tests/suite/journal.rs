@@ -173,7 +173,7 @@ fn commit_mark_is_adopted_only_if_its_digest_matches() {
         "a mark from a different log must not be adopted"
     );
     let Ok(Response::State { state }) = world.call(0, Call::GetState) else {
-        panic!("state");
+        panic!("expected the node's state");
     };
     assert_eq!(
         state.committed.txid,
@@ -582,7 +582,7 @@ fn a_failed_write_stops_the_node() {
     }
 }
 
-/// An unformatted node reports that it is unformatted. It then joins as a learner, which cannot
+/// A wiped node first reports that it is unformatted. It then joins as a learner, which cannot
 /// vote.
 #[test]
 fn a_wiped_node_is_a_learner() {

@@ -22,8 +22,8 @@ fn pass(world: &mut World, ms: u64) {
     world.run(|world| world.now >= end);
 }
 
-/// Creates five three-edit segments that are finalized on every node, and leaves a writer in the
-/// sixth.
+/// Creates five finalized segments of three edits each on every node, and leaves the writer active
+/// in a sixth segment.
 fn written() -> (World, usize) {
     let mut world = World::with(3, true);
     let w = world.active();
@@ -83,7 +83,8 @@ fn missed_segments_are_copied_from_peers() {
     assert_eq!(finalized(&world, 2), finalized(&world, 0));
     assert_eq!(finalized(&world, 2).len(), 8);
     assert!(world.acceptor(2).segments_synced() >= 6);
-    // The node counts toward the quorum while another one is down, and its log matches.
+    // With another node down, the caught-up node counts toward the quorum, and recovery finds that
+    // its log matches.
     world.set_up(0, false);
     assert!(world.write(w, 2));
     world.kill_writer(w);
@@ -97,7 +98,9 @@ fn missed_segments_are_copied_from_peers() {
 fn purged_segments_do_not_come_back() {
     let (mut world, w) = written();
     world.set_up(2, false);
-    world.writers[w].purge(TxId(10)).expect("writes");
+    world.writers[w]
+        .purge(TxId(10))
+        .expect("the writer should be in the writing phase");
     world.drain_writer(w);
     world.quiesce();
     world.set_up(2, true);
@@ -118,7 +121,10 @@ fn rot_is_repaired_from_a_peer() {
         let (mut world, _) = written();
         world.crash(1);
         let segments = &mut world.nodes[1].disk.segments;
-        segments.get_mut(&TxId(first)).expect("there").bad = Some(TxId(bad));
+        segments
+            .get_mut(&TxId(first))
+            .expect("the segment should exist")
+            .bad = Some(TxId(bad));
         world.start(1);
         assert_ne!(finalized(&world, 1), all_segments());
         pass(&mut world, 20_000);
@@ -207,7 +213,9 @@ fn claims_without_enough_voters_name_the_learners() {
             initial: false,
             force: false,
         };
-        world.call(jn, call).expect("joins");
+        world
+            .call(jn, call)
+            .expect("the node should join as a learner");
     }
     pass(&mut world, 10_000);
     let w = world.writer();
@@ -226,9 +234,10 @@ fn claims_without_enough_voters_name_the_learners() {
     }
 }
 
-/// JournalNode 2 is down while a rolling upgrade is rolled back. When it returns with the discarded
-/// edits, no peer copies them, and a NameNode that was also down cannot continue from them. The
-/// next writer makes the node start over, after which it votes again.
+/// JournalNode 2 is down while a rolling upgrade is rolled back, so it comes back with edits that
+/// the rollback discarded. No peer copies those edits, and a NameNode that also missed the rollback
+/// cannot continue from them. The next writer resets the node, which then catches up and votes
+/// again.
 #[test]
 fn edits_discarded_by_a_rollback_do_not_return() {
     let (mut world, w) = written();
@@ -244,7 +253,7 @@ fn edits_discarded_by_a_rollback_do_not_return() {
             initial: true,
             force: true,
         };
-        world.call(jn, call).expect("formats");
+        world.call(jn, call).expect("the format should succeed");
     }
     world.acked.clear();
     world.decided.clear();
@@ -286,8 +295,8 @@ fn edits_discarded_by_a_rollback_do_not_return() {
     assert_eq!(end.expect("a majority is available").txid, TxId(4));
 }
 
-/// Wipes each node at each message of a workload. No acknowledged edit is lost, and the node votes
-/// again.
+/// Wipes each node at every point in a workload's message sequence. No acknowledged edit is lost,
+/// and the node votes again.
 #[test]
 fn nothing_is_lost_with_a_wipe_at_any_message() {
     let run = |jn: usize, at: usize| -> bool {
@@ -332,7 +341,9 @@ fn nothing_is_lost_with_a_wipe_at_any_message() {
         let w = world.writer();
         assert!((0..3).any(|_| world.recover(w).is_ok()), "({jn}, {at})");
         assert!(world.begin(w) && world.write(w, 1));
-        let (log, _) = world.read(TxId(0), Until::Held).expect("readable");
+        let (log, _) = world
+            .read(TxId(0), Until::Held)
+            .expect("the log should be readable");
         assert!(log.len() >= world.acked.len());
         true
     };

@@ -23,7 +23,9 @@ fn join_as_learner(world: &mut World, jn: usize) {
         initial: false,
         force: false,
     };
-    world.call(jn, call).expect("joins");
+    world
+        .call(jn, call)
+        .expect("the node should join as a learner");
     assert_eq!(world.acceptor(jn).standing(), Standing::Learner);
 }
 
@@ -50,7 +52,7 @@ fn promises_do_not_outlive_a_wipe() {
     assert!(!events.any(|event| matches!(event, Event::Recovered { .. })));
 }
 
-/// A node running on an old disk image is detected by its count.
+/// A node running on an old disk image is detected by its outdated incarnation count.
 #[test]
 fn a_node_on_an_old_disk_image_is_a_learner() {
     let mut world = World::with(3, true);
@@ -174,7 +176,10 @@ fn torn(lengths: [u64; 3], bad: u64) -> World {
     world.only(&[0, 1, 2]);
     world.crash(2);
     let segments = &mut world.nodes[2].disk.segments;
-    segments.get_mut(&TxId(1)).expect("started").bad = Some(TxId(bad));
+    segments
+        .get_mut(&TxId(1))
+        .expect("the first segment should have been started")
+        .bad = Some(TxId(bad));
     world.start(2);
     world
 }
@@ -200,17 +205,18 @@ fn doubt_bound_allows_recovery_with_a_torn_node_and_a_learner() {
     }
 }
 
-/// JN1 and JN2 acknowledged edit 3, but JN0 does not have it. JN2 cannot read edit 2, but edit 3
-/// left data after it. Recovery must therefore never discard edit 3, whether JN1 is a learner or
-/// merely down. A bound that was one edit too low would lose it.
+/// JN1 and JN2 acknowledged edit 3, but JN0 does not have it. JN2 cannot read edit 2, but its file
+/// still contains data from edit 3. Recovery must therefore never discard edit 3, whether JN1 is a
+/// learner or merely down. If JN2's bound were one edit too low, edit 3 would be lost.
 #[test]
 fn doubt_bound_never_drops_an_acknowledged_edit() {
     let mut world = torn([2, 3, 3], 2);
     join_as_learner(&mut world, 1);
     let w = world.writer();
     assert!(world.recover(w).is_err());
-    // Recovery waits for a node that is merely down even if the bound is reached, because the node
-    // may have edits that a lost write has hidden.
+    // If a node is merely down, recovery waits for it even when another node's log reaches the
+    // bound. A lost write could have made the bound too low, and the node that is down may have the
+    // missing edits.
     for lengths in [[2, 3, 3], [3, 3, 3]] {
         let mut world = torn(lengths, 2);
         world.only(&[0, 2]);
@@ -227,7 +233,11 @@ fn doubt_bound_never_drops_an_acknowledged_edit() {
 fn doubt_outlives_an_interrupted_repair() {
     let mut world = rotted([2, 2, 2], [None, None, Some(1)]);
     let doubtful = |world: &World| {
-        let segment = world.acceptor(2).segments().next().expect("one");
+        let segment = world
+            .acceptor(2)
+            .segments()
+            .next()
+            .expect("the node should have a segment");
         segment.doubtful_from
     };
     world.auto_restart = false;
@@ -273,7 +283,8 @@ fn recovery_compares_content_and_not_length() {
         world.kill_writer(w);
     }
     assert_eq!(world.ends(), [1, 0, 1]);
-    // W2 chooses JN2's edit using {JN1, JN2}. JN0 accepts it late, and JN1 never does.
+    // W2 recovers using JN1 and JN2, and chooses JN2's edit. JN0 accepts that choice late, and JN1
+    // never does.
     world.only(&[1, 2]);
     let w = world.writer();
     let swallow = |message: &Message, _| match &message.wire {
@@ -309,13 +320,15 @@ fn recovery_compares_content_and_not_length() {
     // W3 recovers using {JN0, JN1}.
     world.only(&[0, 1]);
     let w = world.writer();
-    let end = world.recover(w).expect("recovers");
-    let (log, _) = world.read(TxId(0), Until::End(end)).expect("readable");
+    let end = world.recover(w).expect("recovery should succeed");
+    let (log, _) = world
+        .read(TxId(0), Until::End(end))
+        .expect("the log should be readable");
     assert_eq!(log, decided, "a decision was undone");
 }
 
-/// A node that missed a recovery may hold a different edit n. When it hears that n is committed, it
-/// must not serve its own version.
+/// A node that missed a recovery may hold a different edit at some txid. When it hears that this
+/// txid is committed, it must not serve its own version.
 #[test]
 fn marks_are_compared_before_edits_are_served() {
     let mut world = World::with(3, false);
@@ -330,7 +343,9 @@ fn marks_are_compared_before_edits_are_served() {
     let w = world.active();
     assert!(world.write(w, 2));
     world.run(|_| false);
-    let mark = world.writers[w].committed().expect("writes");
+    let mark = world.writers[w]
+        .committed()
+        .expect("the writer should be in the writing phase");
     // JN0 receives the mark, but its edit 2 differs from the committed one.
     world.set_up(0, true);
     let epoch = world.writers[w].epoch();
@@ -339,10 +354,12 @@ fn marks_are_compared_before_edits_are_served() {
         epoch,
         claim: 1,
     };
-    world.call(0, call).expect("promises");
+    world
+        .call(0, call)
+        .expect("the node should promise the epoch");
     world
         .call(0, Call::CommitMark { epoch, mark })
-        .expect("hears");
+        .expect("the node should accept the commit mark");
     let call = Call::ReadEdits {
         from: TxId(2),
         max_bytes: 100,
@@ -367,7 +384,7 @@ fn longest_log_of_an_older_epoch_loses() {
     world.kill_writer(w);
     world.only(&[0, 1]);
     let w = world.writer();
-    world.recover(w).expect("recovers");
+    world.recover(w).expect("recovery should succeed");
 }
 
 /// A learner responds but never votes. If it voted, a committed edit could be lost because of the
@@ -408,7 +425,10 @@ fn acceptance_is_durable() {
     }
     world.only(&[1, 2]);
     let w = world.writer();
-    assert_eq!(world.recover(w).expect("recovers").txid, TxId(1));
+    assert_eq!(
+        world.recover(w).expect("recovery should succeed").txid,
+        TxId(1)
+    );
 }
 
 /// Bit rot in a committed, finalized segment is reported, and the data is served from another
@@ -425,7 +445,7 @@ fn rot_is_reported_and_another_node_serves() {
         .disk
         .segments
         .get_mut(&TxId(1))
-        .expect("there"));
+        .expect("the segment should exist"));
     world.start(0);
     let call = Call::GetManifest {
         from: TxId(1),
@@ -440,10 +460,10 @@ fn rot_is_reported_and_another_node_serves() {
     assert_eq!(log.len(), 5);
 }
 
-/// Dropping responses from older incarnations must not block a claim. Here, a JournalNode
-/// increments its count after responding, and a second node that has heard the new count responds
-/// later. The first node is queried again, and the claim succeeds on the first attempt with two of
-/// three nodes.
+/// Dropping responses from older incarnations must not block a claim. In this test, JN0 increments
+/// its count after responding. JN1 responds later and mentions the new count, which makes JN0's
+/// response outdated. The writer queries JN0 again, and the claim succeeds on the first attempt
+/// with two of three nodes.
 #[test]
 fn node_whose_count_increases_during_a_claim_is_queried_again() {
     for stage in ["NewEpoch", "PrepareRecovery"] {

@@ -31,7 +31,7 @@ fn state(lengths: [u64; 3]) -> World {
 fn recover_with(world: &mut World, up: &[usize]) -> u64 {
     world.only(up);
     let w = world.writer();
-    world.recover(w).expect("recovers").txid.0
+    world.recover(w).expect("recovery should succeed").txid.0
 }
 
 /// Claims the journal using only these nodes, and starts writing.
@@ -140,8 +140,8 @@ fn empty_segment_is_restarted() {
 }
 
 /// One node has edit 4, one has an empty segment, and one does not have the segment at all. The
-/// edit was never committed, so it survives only if its sole holder responds. Otherwise, its txid
-/// is reused.
+/// edit was never committed, so it survives only if the node that has it takes part in recovery.
+/// Otherwise, its txid is reused.
 #[test]
 fn an_uncommitted_edit_survives_if_its_holder_answers() {
     for (up, expected) in [([0, 1], 4), ([0, 2], 4), ([1, 2], 3)] {
@@ -569,9 +569,9 @@ fn a_majority_of_journalnodes_is_enough() {
     }
 }
 
-/// There is only one writer at a time. A second writer takes over the journal with all committed
-/// edits. From then on, the first writer cannot commit, no matter how many nodes it reaches, and
-/// only the second writer's edits are added to the log.
+/// There is only one writer at a time. A second writer takes over the journal and keeps all
+/// committed edits. From then on, the first writer cannot commit, no matter how many nodes it
+/// reaches, and only the second writer's edits are added to the log.
 #[test]
 fn a_new_writer_takes_the_journal_from_the_old_one() {
     for up in [[0, 1], [1, 2], [0, 2]] {
@@ -605,8 +605,8 @@ fn a_new_writer_takes_the_journal_from_the_old_one() {
     }
 }
 
-/// An unresponsive majority is reported once, and so is its return. Nothing is lost in the
-/// meantime.
+/// The writer reports once that a majority has stopped responding, and once that it is back.
+/// Nothing is lost in the meantime.
 #[test]
 fn a_silent_majority_is_reported_once() {
     let mut world = World::new(3);
@@ -642,7 +642,8 @@ fn window_is_bounded() {
     world.only(&[0, 1, 2]);
     world.run(|world| world.writers[w].committed().unwrap().txid == TxId(taken));
     assert!(world.writers[w].can_append());
-    // A node that lags beyond the window waits for the next segment and rejoins there.
+    // A node that needs batches that have already left the window waits for the next segment and
+    // rejoins there.
     world.set_up(0, false);
     for _ in 0..100 {
         assert!(world.write(w, 1));
@@ -662,7 +663,7 @@ fn window_is_bounded() {
     assert_eq!(world.ends()[0], taken + 101);
 }
 
-/// A claim that cannot reach a majority lists the nodes responsible.
+/// A claim that cannot reach a majority fails with an error that lists the unavailable nodes.
 #[test]
 fn failed_claim_names_the_unavailable_nodes() {
     let mut world = World::new(3);
@@ -696,7 +697,9 @@ fn a_writer_that_finishes_leaves_nothing_to_recover() {
         // These edits are still in flight when the writer starts finishing.
         assert!(world.append(w, 2));
         world.events[w].clear();
-        world.writers[w].finish(world.now).expect("writes");
+        world.writers[w]
+            .finish(world.now)
+            .expect("the writer should be in the writing phase");
         world.drain_writer(w);
         assert!(!world.append(w, 1) && world.writers[w].roll(world.now).is_err());
         assert!(!world.writers[w].can_append());
@@ -717,13 +720,15 @@ fn a_writer_that_finishes_leaves_nothing_to_recover() {
     }
 }
 
-/// Finishing has nothing to wait for if no edits were written, or none since the last roll. Without
-/// a majority, it does not complete.
+/// Finishing completes immediately if no edits have been written since the start or since the last
+/// roll. If edits are pending, it does not complete until a majority is available.
 #[test]
 fn finishing_without_edits_and_without_a_majority() {
     let mut world = World::new(3);
     let w = world.active();
-    world.writers[w].finish(world.now).expect("writes");
+    world.writers[w]
+        .finish(world.now)
+        .expect("the writer should be in the writing phase");
     world.drain_writer(w);
     assert!(world.wait(
         w,
@@ -731,7 +736,9 @@ fn finishing_without_edits_and_without_a_majority() {
     ));
     let w = world.active();
     assert!(world.write(w, 1) && world.roll(w));
-    world.writers[w].finish(world.now).expect("writes");
+    world.writers[w]
+        .finish(world.now)
+        .expect("the writer should be in the writing phase");
     world.drain_writer(w);
     assert!(world.wait(
         w,
@@ -740,7 +747,9 @@ fn finishing_without_edits_and_without_a_majority() {
     let w = world.active();
     world.only(&[1]);
     world.append(w, 1);
-    world.writers[w].finish(world.now).expect("writes");
+    world.writers[w]
+        .finish(world.now)
+        .expect("the writer should be in the writing phase");
     world.drain_writer(w);
     assert!(
         !world.wait(w, |event| matches!(event, Event::Finished { .. })),

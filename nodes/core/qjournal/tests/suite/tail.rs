@@ -67,7 +67,8 @@ fn standby_switches_to_a_healthy_journalnode() {
         match round % 3 {
             // The node dies with the tail's call in flight.
             0 => world.crash(last),
-            // The node's segments fall behind, but its connections stay up.
+            // The node is cut off from the writer and falls behind, but the tail's call to it stays
+            // open.
             1 => world.set_up(last, false),
             _ => {}
         }
@@ -87,8 +88,8 @@ fn standby_switches_to_a_healthy_journalnode() {
     assert_eq!(world.standby.as_ref().unwrap().missing, 0);
 }
 
-/// When all JournalNodes restart while the writer is idle, they verify the mark again, so a new
-/// standby sees every edit.
+/// If all JournalNodes restart while the writer is idle, the writer resends the commit mark. The
+/// nodes verify it again, so a new standby sees every edit.
 #[test]
 fn commit_mark_is_resent_to_restarted_nodes() {
     let mut world = World::new(3);
@@ -137,7 +138,9 @@ fn a_standby_is_told_that_edits_were_purged() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 3) && world.roll(w) && world.write(w, 3));
-    world.writers[w].purge(TxId(4)).expect("writes");
+    world.writers[w]
+        .purge(TxId(4))
+        .expect("the writer should be in the writing phase");
     world.drain_writer(w);
     world.quiesce();
     world.follow();
@@ -163,10 +166,10 @@ fn divergent_logs_and_corrupt_responses_are_skipped() {
         },
     };
     let Ok(answer) = world.call_as(0, &namenode(), request) else {
-        panic!("edits");
+        panic!("the node should return edits");
     };
     let hadal_proto::qjournal::Response::Edits { edits } = answer.clone() else {
-        panic!("edits");
+        panic!("expected an edits response");
     };
     let damage: [fn(&mut hadal_proto::qjournal::Edits); 5] = [
         |edits| edits.digest_before = LogDigest([1; 16]),
@@ -181,7 +184,7 @@ fn divergent_logs_and_corrupt_responses_are_skipped() {
         let now = Tick::from_ms(1);
         tail.handle_timeout(now);
         let Some(Output::Call { jn: 0, id, .. }) = tail.poll_output() else {
-            panic!("asks");
+            panic!("expected a call to the first node");
         };
         let mut bad = edits.clone();
         damage(&mut bad);
@@ -208,8 +211,8 @@ fn divergent_logs_and_corrupt_responses_are_skipped() {
     }
 }
 
-/// A wait always times out, its duration is capped regardless of the request, and the number of
-/// waiting calls is limited.
+/// A long poll always times out, because the node caps the requested wait. The number of waiting
+/// calls is also limited.
 #[test]
 fn waits_are_bounded() {
     let mut world = World::new(1);
@@ -236,7 +239,13 @@ fn waits_are_bounded() {
     assert_eq!(fault.class, FaultClass::Retry);
     assert!(fault.message.contains("wait"), "{fault}");
     let cap = world.now.after_ms(u64::from(AWAIT_CAP_MS));
-    assert!(world.acceptor(0).poll_timeout().expect("waits") <= cap);
+    assert!(
+        world
+            .acceptor(0)
+            .poll_timeout()
+            .expect("the waiting calls should have a deadline")
+            <= cap
+    );
     world.now = cap;
     world.pass_time(0);
     assert!(

@@ -59,7 +59,12 @@ impl World {
                 if claim.states.len() != 2 || claim.epoch > 0 {
                     return;
                 }
-                let epoch = claim.states.values().max().expect("two") + 1;
+                let epoch = claim
+                    .states
+                    .values()
+                    .max()
+                    .expect("two JournalNodes have responded")
+                    + 1;
                 claim.epoch = epoch;
                 self.with(nn, |it, now| it.handle_claiming(now, Epoch(epoch)));
                 for jn in 0..3 {

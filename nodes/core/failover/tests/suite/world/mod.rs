@@ -17,8 +17,8 @@ use hadal_types::{Epoch, HaState, Principal, Role, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 pub const MS: u64 = 1_000_000;
-/// This is longer than the default lease, because simulated storms delay messages by hundreds of
-/// milliseconds.
+/// The lease duration in milliseconds. It is longer than the default because simulated storms delay
+/// messages by hundreds of milliseconds.
 pub const TTL: u32 = 600;
 
 pub fn names() -> [&'static str; 2] {
@@ -111,7 +111,7 @@ struct Namenode {
     starts: u64,
     paused_until: u64,
     parked: VecDeque<Event>,
-    /// When the queued timer event fires. This prevents duplicate timers.
+    /// When the queued timer event fires. Tracked to avoid queuing duplicate timer events.
     timer: u64,
 }
 
@@ -303,7 +303,8 @@ impl World {
         it.driver = Driver::default();
         let parked = std::mem::take(&mut it.parked);
         it.paused_until = 0;
-        // Health checks must resume after the next restart.
+        // If a health check was parked during a pause, reschedule it so that checks resume after
+        // the next restart.
         if parked
             .iter()
             .any(|event| matches!(event, Event::Probe { .. }))

@@ -1,11 +1,11 @@
-//! State space exploration with nodes that forget. A node's disk is lost or restored from an old
-//! image, and the node comes back as a learner.
+//! State space exploration with nodes that lose their state. A node's disk is lost or restored from
+//! an old image, and the node comes back as a learner.
 //!
 //! JournalNodes that can reach each other exchange counts and promises instantly, but a partition
 //! may temporarily separate two of them. All interaction between a learner and its peers is a
 //! single step ([`Action::RunTimers`]), which a power failure may interrupt at any point. Each
-//! exploration starts from a state reached by running the same code, so that rare states are only a
-//! few steps away.
+//! exploration starts from a state prepared by a scripted run of the real code, so that rare states
+//! are only a few steps away.
 
 use super::{Budget, Explorer, Fuse, NOW, State};
 use crate::world::disk::Disk;
@@ -178,9 +178,9 @@ impl Explorer {
         state
     }
 
-    /// Wipes the last node while the writer is active. The node hears from its peers and rejects
-    /// the next edit. In the resulting state, the writer is about to tell it that its acks are not
-    /// counted.
+    /// Wipes the last node while the writer is active. The node hears from its peers, becomes a
+    /// learner, and rejects the next edit. In the resulting state, the writer is about to tell the
+    /// learner that its acks are not counted.
     fn wipe_last_node(&self, state: &mut State) {
         state.budget = Budget {
             wipes: 1,
@@ -196,9 +196,9 @@ impl Explorer {
         assert_eq!(state.nodes[2].acceptor.standing(), Standing::Learner);
     }
 
-    /// Continues from [`Self::accepting`]. The second and third nodes have accepted, the second has
-    /// finalized, and the third has a finalize request pending. The requests in flight to the first
-    /// node are lost.
+    /// Continues from [`Self::accepting`]. The second and third nodes have accepted the recovery.
+    /// The second has also finalized the segment, and the third has a finalize request pending. The
+    /// requests in flight to the first node are lost.
     pub(super) fn finalizing(&self) -> State {
         let mut state = self.accepting();
         state.wires.remove(&(1, 0, true));
@@ -220,8 +220,12 @@ impl Explorer {
         self.deliver_all(&mut state, 0, to);
         assert!(state.decided_ends.contains_key(&TxId(3)));
         let segments = &mut Rc::make_mut(&mut state.nodes[2]).disk.segments;
-        segments.get_mut(&TxId(1)).expect("started").bad = Some(TxId(2));
-        self.restart(&mut state, 2).expect("starts");
+        segments
+            .get_mut(&TxId(1))
+            .expect("the first segment should have been started")
+            .bad = Some(TxId(2));
+        self.restart(&mut state, 2)
+            .expect("the node should restart");
         state.budget.wipes = 1;
         self.step(&mut state, super::Action::Forget(Action::Wipe(1)));
         self.step(&mut state, super::Action::Forget(Action::RunTimers(1)));
@@ -247,8 +251,8 @@ impl Explorer {
         state
     }
 
-    /// Builds a state in which a learner is catching up while a rival claimant holds a promise that
-    /// the node made before it was wiped.
+    /// Builds a state in which a learner is catching up while a rival writer is claiming the
+    /// journal. The rival holds a promise that the learner made before it was wiped.
     fn rivals(&self) -> State {
         let mut state = self.writing(0);
         state.budget.writers = 1;
@@ -291,8 +295,8 @@ fn pause() -> Tick {
     NOW.after_ms(WRITER_PAUSE_MS)
 }
 
-/// Returns whether the image predates the last count that the peers know. Newer images are not
-/// covered by the guarantee.
+/// Returns whether the image's count is lower than the one that the peers have recorded for this
+/// node. The protocol does not guarantee that it detects the restore of a more recent image.
 fn is_older_than_known(state: &State, jn: u8, image: &Disk) -> bool {
     let count = |disk: &Disk| disk.record.as_ref().map_or(0, |record| record.count);
     let name = super::name(usize::from(jn));
@@ -325,7 +329,7 @@ fn run_timers(state: &mut State, jn: u8) -> Result<(), String> {
         }
         let after = all(state);
         still = if after == before { still + 1 } else { 0 };
-        // Both peers have been queried.
+        // Two rounds without a change mean that both peers have been queried.
         if still == 2 {
             return Ok(());
         }

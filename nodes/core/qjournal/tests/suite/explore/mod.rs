@@ -1,6 +1,6 @@
-//! Bounded, breadth-first exploration of the real code. It covers all delivery orders, writers that
-//! claim while others are still writing, lost connections, and power failures between any two disk
-//! operations of a delivery.
+//! Bounded, breadth-first state space exploration of the real code. It covers all delivery orders,
+//! writers that claim while others are still writing, lost connections, and power failures between
+//! any two of the disk operations that a message triggers.
 //!
 //! Requests on a connection arrive in order or not at all, because a broken connection loses
 //! everything in flight. Requests from a deposed writer may arrive at any later time. Responses
@@ -152,7 +152,7 @@ impl Explorer {
             state.nodes.push(Rc::new(node));
         }
         for jn in 0..3 {
-            state.run_acceptor(jn).expect("starts");
+            state.run_acceptor(jn).expect("the node should start");
         }
         state
     }
@@ -379,13 +379,13 @@ mod planted {
             state.budget = *budget;
             let violation = explorer.explore(state, 200_000);
             println!("{fault:?}: {violation:?}");
-            assert!(violation.is_err(), "{fault:?} is not found");
+            assert!(violation.is_err(), "the exploration did not find {fault:?}");
         }
     }
 
     #[test]
     fn the_exploration_finds_every_fault() {
-        // Disable peers, because they would use their counts to detect that a node forgot.
+        // Run without peers, because their count exchange would detect that a node has lost state.
         let explorer = Explorer { peers: false };
         let cases: [Case; 4] = [
             (

@@ -157,7 +157,10 @@ impl State {
     }
 
     pub(super) fn pop(&mut self, w: u8, jn: u8, request: bool) -> Wire {
-        let queue = self.wires.get_mut(&(w, jn, request)).expect("there");
+        let queue = self
+            .wires
+            .get_mut(&(w, jn, request))
+            .expect("the wire should have messages in flight");
         let wire = queue.pop_front().expect("the queue is not empty");
         if queue.is_empty() {
             self.wires.remove(&(w, jn, request));
@@ -187,7 +190,9 @@ impl State {
 
     pub(super) fn append(&mut self, w: u8) -> Result<(), String> {
         let writer = Rc::make_mut(&mut self.writers[usize::from(w)]);
-        let before = writer.appended().expect("writes");
+        let before = writer
+            .appended()
+            .expect("the writer should be in the writing phase");
         let first = before.txid.next();
         let records: Bytes = framing::frame(writer.epoch(), first, b"op");
         let (_, digest_end) = framing::digest_of(before.digest, first, &records);
@@ -275,9 +280,10 @@ impl State {
         }
     }
 
-    /// Checks that the recovered log contains everything committed in lower epochs. Higher epochs
-    /// are exempt, because a claim may get its last promise from a node that no newer claim has
-    /// reached yet. Its recovery is then outdated, and it cannot start a segment.
+    /// Checks that the recovered log contains everything committed in lower epochs. Edits from
+    /// higher epochs are exempt, because an older claim can still succeed if its last promise comes
+    /// from a node that no newer claim has reached. That claim's recovery is outdated, but its
+    /// writer cannot start a segment.
     fn recovered(&mut self, end: CommitMark, by: Epoch) -> Result<(), String> {
         for (txid, (digest, epoch)) in &self.decided_ends {
             if *epoch >= by {

@@ -45,8 +45,8 @@ impl DiskSegment {
         self.records[..records].iter().map(|r| r.len() as u64).sum()
     }
 
-    /// Returns the segment's state. If it has a bad record, its data ends as early as possible, one
-    /// byte into the last record.
+    /// Returns the segment's state. If the segment has an unreadable record, the bound
+    /// (`doubtful_bytes`) is as low as possible, which is one byte into the last record.
     pub fn state(&self) -> SegmentState {
         let last = self.readable_last();
         let readable = (last.0 + 1 - self.first.0) as usize;
@@ -121,7 +121,10 @@ impl Disk {
                 digest_before,
                 digest_end,
             } => {
-                let segment = self.segments.get_mut(&segment).expect("started");
+                let segment = self
+                    .segments
+                    .get_mut(&segment)
+                    .expect("the segment should have been started");
                 assert_eq!(segment.last().next(), first, "appends must be contiguous");
                 assert!(!segment.finalized && segment.bad.is_none());
                 assert_eq!(segment.digest_at(segment.last()), digest_before);
@@ -131,7 +134,10 @@ impl Disk {
             }
             StoreOp::Finalize { first, last } => {
                 assert!(first <= last, "an empty segment must not be finalized");
-                let segment = self.segments.get_mut(&first).expect("exists");
+                let segment = self
+                    .segments
+                    .get_mut(&first)
+                    .expect("the segment should exist");
                 assert_eq!(segment.last(), last);
                 assert!(segment.bad.is_none());
                 segment.finalized = true;
@@ -176,7 +182,10 @@ impl Disk {
         if let StoreOp::Append { segment, first, .. } = &op {
             let (segment, first) = (*segment, *first);
             self.apply(op);
-            self.segments.get_mut(&segment).expect("started").bad = Some(first);
+            self.segments
+                .get_mut(&segment)
+                .expect("the segment should have been started")
+                .bad = Some(first);
         }
     }
 }

@@ -60,7 +60,7 @@ pub fn split(records: &Bytes) -> Vec<Bytes> {
     let mut out = Vec::new();
     let mut start = 0;
     while let Some(record) = walk.next() {
-        record.expect("well-formed");
+        record.expect("the record should be well-formed");
         let end = records.len() - walk.left();
         out.push(records.slice(start..end));
         start = end;

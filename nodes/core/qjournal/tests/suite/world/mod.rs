@@ -33,7 +33,8 @@ pub fn namenode() -> Principal {
     }
 }
 
-/// Returns an arbitrary digest, except before the first edit, where it returns the correct one.
+/// Returns a digest for the log before txid `first`. This is the real digest if `first` is 1, and
+/// an arbitrary one otherwise.
 pub fn digest_before(first: u64) -> LogDigest {
     if first == 1 {
         LogDigest::default()
@@ -159,7 +160,7 @@ impl World {
                         force: false,
                     },
                 )
-                .expect("formats");
+                .expect("the format should succeed");
         }
         world
     }
@@ -287,7 +288,10 @@ impl World {
     }
 
     pub fn acceptor(&self, jn: usize) -> &Acceptor {
-        self.nodes[jn].acceptor.as_ref().expect("runs")
+        self.nodes[jn]
+            .acceptor
+            .as_ref()
+            .expect("the node should be running")
     }
 
     /// Processes all pending outputs of an acceptor.
@@ -312,7 +316,7 @@ impl World {
                         return;
                     }
                     node.disk.apply(op);
-                    let acceptor = node.acceptor.as_mut().expect("runs");
+                    let acceptor = node.acceptor.as_mut().expect("the node should be running");
                     acceptor.handle_stored(write, Ok(()));
                 }
                 acceptor::Output::Reply { ticket, outcome } => self.answer(jn, ticket, outcome),
@@ -423,7 +427,7 @@ impl World {
                 max_bytes: 100,
             };
             let Response::Edits { edits } = self.call(source, call)? else {
-                panic!("edits");
+                panic!("expected an edits response");
             };
             for record in framing::split(&edits.records) {
                 if next <= target.last {
@@ -507,7 +511,7 @@ impl World {
     ) -> Result<u64, Fault> {
         let now = self.now;
         let node = &mut self.nodes[jn];
-        let acceptor = node.acceptor.as_mut().expect("runs");
+        let acceptor = node.acceptor.as_mut().expect("the node should be running");
         acceptor.handle_batch(now, stream, 0, head, records);
         let mut outcome = None;
         while let Some(output) = acceptor.poll_output() {

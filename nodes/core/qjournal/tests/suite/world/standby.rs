@@ -100,7 +100,10 @@ impl World {
     /// Runs until the standby has read up to `last`. Returns false if it never gets that far.
     pub fn followed(&mut self, last: u64) -> bool {
         self.run(|world| {
-            let standby = world.standby.as_ref().expect("follows");
+            let standby = world
+                .standby
+                .as_ref()
+                .expect("the world should have a standby");
             standby.read.len() as u64 >= last
         })
     }

@@ -149,7 +149,9 @@ impl World {
     /// Starts the first segment. Returns true if a majority started it.
     pub fn begin(&mut self, w: usize) -> bool {
         self.events[w].clear();
-        self.writers[w].begin(self.now).expect("recovered");
+        self.writers[w]
+            .begin(self.now)
+            .expect("the writer should have recovered the log");
         self.drain_writer(w);
         self.wait(w, |event| matches!(event, Event::SegmentStarted { .. }))
     }
@@ -178,7 +180,9 @@ impl World {
 
     /// Builds a batch of the writer's next `count` records.
     pub fn batch(&mut self, w: usize, count: u64) -> EditBatch {
-        let before = self.writers[w].appended().expect("writes");
+        let before = self.writers[w]
+            .appended()
+            .expect("the writer should be in the writing phase");
         let epoch = self.writers[w].epoch();
         let first = before.txid.next();
         let mut all = Vec::new();
@@ -247,7 +251,7 @@ impl World {
     /// Adds a writer that has claimed an epoch and started a segment.
     pub fn active(&mut self) -> usize {
         let w = self.writer();
-        self.recover(w).expect("claims");
+        self.recover(w).expect("the claim should succeed");
         assert!(self.begin(w));
         w
     }
