@@ -48,8 +48,8 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
         }
         let accepted = empty.iter().map(|dir| hadal_datanode::accept_volume(dir));
         let (accepted, refused): (Vec<_>, Vec<_>) = accepted.partition(Result::is_ok);
-        // With several nameservices, some may still have a volume here, so fail only if none was
-        // accepted.
+        // With several nameservices, some may still have a volume in this directory, which cannot
+        // be accepted as new. Fail only if no volume was accepted at all.
         if let Some(Err(reason)) = refused.into_iter().next().filter(|_| accepted.is_empty()) {
             return Err(anyhow::Error::msg(reason));
         }
@@ -152,7 +152,8 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
     Rc::new(move |nameservice: &str| {
         let config = load(&args).map_err(|error| format!("{error:#}"))?;
         let all = config.of_each_nameservice();
-        // A lone nameservice may have been given a name since startup, so do not compare names.
+        // If there is only one nameservice, it may have been given a name since startup, so do not
+        // compare names.
         if let ([only], [_]) = (&all[..], &served[..]) {
             return Ok(peers(only));
         }

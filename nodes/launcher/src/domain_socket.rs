@@ -32,7 +32,8 @@ pub(crate) fn open<E: Env>(env: &E) -> Option<LocalReads> {
     let name = format!("hadal-{:016x}{:016x}", env.random_u64(), env.random_u64());
     match bind(&name) {
         Ok(listener) => {
-            // Allow the page cache half of the memory, and leave the other half for processes.
+            // Assume that half of the memory is available to the page cache and the other half goes
+            // to processes.
             let reads = LocalReads::new(&name, (machine_memory_bytes() / 2) as u64);
             env.spawn(
                 "short-circuit reads",

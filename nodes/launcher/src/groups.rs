@@ -22,9 +22,9 @@ const CACHE_MAX: usize = 10_000;
 /// A function that reloads the group mappings.
 pub type GroupRefresh = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
-/// Returns a lookup backed by the `cluster.groups` file, which is reloaded when it changes, or by
-/// the operating system if the path is empty. The second return value refreshes the lookup's cached
-/// data.
+/// Returns a group lookup and a function that refreshes its cached data. The lookup uses the
+/// `cluster.groups` file and reloads it when it changes. If the path is empty, the lookup queries
+/// the operating system instead.
 pub fn lookup(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
     if file.as_os_str().is_empty() {
         return Ok(from_os());

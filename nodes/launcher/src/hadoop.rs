@@ -1,5 +1,5 @@
-//! Sets up the front ends for Hadoop clients. They run on a node's shards and listen on the TCP
-//! port that has the same number as the node's UDP port.
+//! Sets up the front ends for Hadoop clients. They run on a node's shards and listen on TCP, using
+//! the same port number as the node's UDP port.
 
 use crate::{groups, host_names};
 use anyhow::{Context, Result};
@@ -119,8 +119,8 @@ pub(crate) fn cannot_listen(address: SocketAddr) -> String {
     )
 }
 
-/// As in HDFS, a DataNode identifies superusers from its own configuration, so it can be shut down
-/// even when no NameNode is reachable.
+/// Builds the DataNode's superuser check. As in HDFS, a DataNode identifies superusers from its own
+/// configuration, so it can be shut down even when no NameNode is reachable.
 fn superuser_check(config: &Config) -> Option<SuperuserCheck> {
     let cluster = config.cluster.clone();
     let check = move |user: &str| {

@@ -164,9 +164,9 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
     })
 }
 
-/// Serves `routes` for the lifetime of the process, and returns once the server is listening. The
-/// node only starts afterward, so a port conflict aborts startup instead of stopping a running
-/// node.
+/// Serves `routes` for the lifetime of the process, and returns once the server is listening.
+/// Callers start the node only after this returns, so a port conflict aborts startup instead of
+/// stopping a running node.
 fn start(
     node: &str,
     address: SocketAddr,

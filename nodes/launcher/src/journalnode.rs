@@ -24,7 +24,7 @@ struct Journal {
 }
 
 impl Journal {
-    /// `view` is the nameservice's view of `config`.
+    /// Prepares one nameservice's journal. `view` is that nameservice's view of `config`.
     fn new(config: &Config, view: &Config, member: &Member, identity: &Identity) -> Result<Self> {
         let peers = view.cluster.journalnodes.iter();
         let peers = peers
@@ -80,8 +80,9 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
         let mut members = view.cluster.journalnodes.iter();
         members.any(|member| Some(&member.id) == args.id.as_ref())
     };
-    // Without an ID, use the first nameservice's only JournalNode. The same fallback produces the
-    // error message for an unknown ID.
+    // If no ID was given, use the first nameservice, which must then list exactly one JournalNode.
+    // An unknown ID also falls back to the first nameservice, where the lookup below reports the
+    // error.
     let first = all.iter().find(is_named).unwrap_or(&config);
     let members = &first.cluster.journalnodes;
     let id = &member(members, args.id.as_deref(), "journalnode")?.id;

@@ -1,7 +1,8 @@
 //! Runs nodes as processes, turning a configuration into a daemon that runs until SIGTERM.
 //!
 //! The node crates are generic over their environment so that they can run in the simulator. This
-//! crate instantiates them for the real environment, once, on behalf of all binaries and tests.
+//! crate instantiates them for the real environment, so that all binaries and tests share a single
+//! instantiation.
 
 mod audit;
 mod client;

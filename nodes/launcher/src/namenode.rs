@@ -200,8 +200,8 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
 
 /// Maximum number of threads that accept client and DataNode connections.
 const NETWORK_SHARDS_MAX: u8 = 15;
-/// Upper bound on the default shard count. The namespace runs on a single thread, which this many
-/// shards already saturate.
+/// Upper bound on the default shard count. The namespace runs on a single thread, and this many
+/// shards are enough to saturate that thread.
 const DEFAULT_SHARDS_MAX: usize = 8;
 /// Maximum number of streams queued for the namespace shard.
 const ARRIVALS_MAX: usize = 1024;

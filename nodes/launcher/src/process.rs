@@ -27,8 +27,8 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     Ok(hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)?.config)
 }
 
-/// Like [`load`], but returns the view of this NameNode's nameservice. Nodes with other roles may
-/// have the same ID.
+/// Like [`load`], but returns the view of this NameNode's nameservice. Only NameNodes are searched
+/// for the ID, because a node with another role may have the same one.
 pub(crate) fn load_for_namenode(args: &NodeArgs) -> Result<Config> {
     let config = load(args)?;
     Ok(match &args.id {
@@ -69,7 +69,7 @@ pub(crate) fn identity(config: &Config, role: Role, id: &str) -> Result<Identity
         );
     }
     // Start the thread that watches the certificate files now, before a shard pins the current
-    // thread. It also warns right away if the certificate is about to expire.
+    // thread to a CPU. The watcher also warns right away if the certificate is about to expire.
     identity.refresh_soon();
     Ok(identity)
 }
@@ -117,7 +117,7 @@ pub fn transport(cluster: &Cluster) -> TransportOptions {
 /// Maximum number of streams a user may open per connection to an RPC-only node. A client needs
 /// just one.
 const USER_STREAMS_MAX: u32 = 64;
-/// Maximum number of unread bytes across all of those streams.
+/// Maximum number of unread bytes across all of a user connection's streams.
 const USER_WINDOW: u32 = 8 << 20;
 
 /// Returns the transport settings for an RPC-only node, that is, a NameNode or a JournalNode.
@@ -238,7 +238,7 @@ impl Drop for SideShard {
 }
 
 /// Runs a daemon component on a shard with a dedicated thread, and creates the component's endpoint
-/// on that thread. Returns once the endpoint exists.
+/// on that thread. Returns once the endpoint has been created.
 pub(crate) fn spawn_side_shard<F>(
     shard: ShardOptions,
     endpoint: impl FnOnce() -> Result<QuicNet> + Send + 'static,
@@ -283,8 +283,8 @@ pub(crate) fn is_stopping() -> bool {
 async fn close_connections(net: &QuicNet) {
     IS_STOPPING.store(true, Ordering::Relaxed);
     net.close(0, "stopping");
-    // Each connection's task sends its final datagram the next time it is polled. The endpoint only
-    // becomes idle much later, so just wait briefly.
+    // Each connection's task sends its final datagram the next time it is polled. That is all that
+    // matters here, so wait only briefly. The endpoint would take much longer to become idle.
     drop(tokio::time::timeout(CLOSE_WAIT, net.wait_idle()).await);
 }
 

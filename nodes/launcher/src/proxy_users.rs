@@ -36,7 +36,7 @@ fn networks(service: &str, host: &str) -> Vec<IpNet> {
     }
     match (host, 0).to_socket_addrs() {
         Ok(addresses) => addresses.map(|address| address.ip().into()).collect(),
-        // A retired host must not prevent the NameNode from starting.
+        // A host name that no longer resolves must not prevent the NameNode from starting.
         Err(error) => {
             tracing::warn!(
                 "hadoop.proxy_users: {service} cannot connect from `{host}', which is not an IP \

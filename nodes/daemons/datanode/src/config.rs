@@ -55,11 +55,11 @@ pub struct DatanodeConfig {
     /// The maximum number of open block streams (writes, reads, and transfers). Additional streams
     /// are rejected (HDFS `dfs.datanode.max.transfer.threads`).
     pub streams_max: u32,
-    /// The longest an upgrade restart may take for writers to still be able to resume their open
-    /// replicas.
+    /// How long writers can still resume their open replicas after a restart for an upgrade, in
+    /// milliseconds. If the restart takes longer, the replicas cannot be resumed.
     pub restart_replica_expiration_ms: u64,
-    /// If a write or flush takes longer than this, the DataNode reports itself as slow to the
-    /// writer. 0 disables this.
+    /// If a write or flush takes longer than this many milliseconds, the DataNode reports itself as
+    /// slow to the writer. 0 disables these reports.
     pub slow_write_ms: u64,
     /// The balancer bandwidth in bytes per second, until a NameNode sets a different limit. At
     /// least 1.

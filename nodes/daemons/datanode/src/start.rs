@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// The first shard of a DataNode. It opens the volumes and talks to the NameNodes on behalf of all
 /// shards.
 pub struct FirstShard<E: Env> {
-    /// One per nameservice.
+    /// The shard's state for each nameservice.
     parts: Vec<FirstPart<E>>,
 }
 
@@ -36,7 +36,7 @@ struct FirstPart<E: Env> {
 /// Any shard other than the first. The caller moves it to its own thread.
 pub struct OtherShard<E: Env> {
     index: u16,
-    /// One per nameservice.
+    /// The shard's state for each nameservice.
     parts: Vec<OtherPart<E>>,
 }
 
@@ -127,8 +127,8 @@ fn check(config: &DatanodeConfig) -> Result<(), RunError> {
 
 impl<E: Env> FirstShard<E> {
     /// Returns a function that reports whether `dfsadmin -shutdownDatanode` is in progress. If it
-    /// is, the DataNode exits on its own within seconds, and its writers depend on that shutdown
-    /// running to completion.
+    /// is, the DataNode exits on its own within seconds. It should not be stopped sooner, because
+    /// its writers depend on the shutdown running to completion.
     pub fn is_shutting_down(&self) -> impl Fn() -> bool + use<E> {
         let shutdown = self
             .parts

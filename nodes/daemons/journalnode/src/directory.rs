@@ -19,8 +19,8 @@ use std::rc::Rc;
 use store_journal::{Batch, InstallAs, Journal, JournalError, SegmentCopy, Start};
 use store_record::Record;
 
-/// The directory's format version, which follows that of the namespace. Every edit starts with its
-/// format version, so the version can be derived from the edits.
+/// The directory's format version, which tracks the namespace's format version. Every edit starts
+/// with its format version, so the directory's version can be derived from the edits.
 #[derive(Clone, Copy)]
 pub(crate) struct Version {
     present: FormatVersion,
@@ -36,7 +36,7 @@ impl Version {
         }
     }
 
-    /// Advances to the version of the first of these records.
+    /// Raises the version to that of the first record in `records`, if that is newer.
     fn follow(self, records: &Bytes) -> Self {
         let first = Records::new(records.clone()).next().and_then(Result::ok);
         let found = first.and_then(|record| peek_version(&record.op).ok());
@@ -54,10 +54,10 @@ pub struct Directory<D: Disk> {
     dir: PathBuf,
     segment_bytes: u64,
     version: Cell<Version>,
-    /// `None` while unformatted.
+    /// The segment store, or `None` if the directory is not formatted.
     journal: RefCell<Option<Rc<Journal<D>>>>,
-    /// The promises record. `None` while it is being written, and permanently if that write was
-    /// canceled.
+    /// The promises record. This is `None` while the record is being written, and stays `None` if
+    /// that write was canceled.
     record: RefCell<Option<Record<D>>>,
     /// Fetched segments that are complete but not installed yet. There is at most one per fetch,
     /// and only one fetch runs at a time.
@@ -128,10 +128,10 @@ impl<D: Disk> Directory<D> {
         self.journal().ok_or_else(|| "no journal is open".into())
     }
 
-    /// Performs one write for the acceptor. The write is durable when this returns, except for a
-    /// purge, whose files are removed by the end of the next [`Directory::sweep`]. Appends to the
-    /// open segment may run concurrently, in which case they share a sync. Every other operation
-    /// must run exclusively.
+    /// Performs one write for the acceptor. The write is durable when this returns. A purge is the
+    /// exception, because its files may remain until the next [`Directory::sweep`] finishes.
+    /// Appends to the open segment may run concurrently, in which case they share a sync. Every
+    /// other operation must run exclusively.
     ///
     /// # Errors
     /// Returns a description of the failure. The durable state is then unknown, so the caller must
@@ -274,8 +274,8 @@ impl<D: Disk> Directory<D> {
     }
 }
 
-/// Stores a payload in a record. The slot is empty during the write. It stays empty if the caller
-/// drops this future, because the state on disk is then unknown.
+/// Stores a payload in the record held by `slot`. The slot is empty during the write. It stays
+/// empty if the caller drops this future, because the state on disk is then unknown.
 ///
 /// # Errors
 /// Returns a description of the failure.

@@ -9,9 +9,11 @@ use hadal_proto::qjournal::Standing;
 use hadal_types::Principal;
 use std::rc::Rc;
 
-/// Handles an election request. The response is immediate because leases are not persisted.
-/// Instead, a restarted node grants no leases until any old ones have expired. Promises take effect
-/// here before they are durable, which only makes the node reject requests earlier.
+/// Handles an election request. The response is immediate, because leases are not persisted. To
+/// make up for that, a restarted node grants no leases until any old ones have expired.
+///
+/// The request is checked against the promised epoch even if that promise is not durable yet. This
+/// is safe, because it can only cause a request to be rejected sooner.
 pub(crate) fn answer<E: Env>(
     node: &Rc<Node<E>>,
     from: &Principal,

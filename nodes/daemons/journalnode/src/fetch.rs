@@ -1,4 +1,5 @@
-//! Fetches a segment from a peer into a file next to the existing segment.
+//! Fetches a segment from a peer. The copy is written to a separate file next to the existing
+//! segment.
 
 use crate::node::Node;
 use crate::peers;

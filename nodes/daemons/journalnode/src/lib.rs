@@ -57,8 +57,9 @@ pub async fn run<E: Env>(env: E, config: JournalnodeConfig) -> Result<(), RunErr
         env.spawn("journalnode peer", peers::run(Rc::clone(&node), peer));
     }
     node.pump();
-    // The node grants no leases before this time, so do not report readiness earlier. If a rolling
-    // restart moved on to the next JournalNode too soon, the active NameNode would lose its lease.
+    // The node grants no leases before `grants_at`, so do not report readiness earlier. If a
+    // rolling restart moved on to the next JournalNode too soon, the active NameNode would lose its
+    // lease.
     let grants_at = env.now().after_ms(lease_ttl_ms.into());
     let later = env.clone();
     env.spawn("journalnode readiness", async move {

@@ -38,7 +38,7 @@ pub fn promises_path(dir: &Path) -> PathBuf {
 pub struct Promises {
     /// The acceptor's durable state.
     pub record: AcceptorRecord,
-    /// The record's format version, which follows that of the namespace.
+    /// The record's format version, which tracks the namespace's format version.
     pub version: FormatVersion,
 }
 
@@ -102,8 +102,8 @@ pub(crate) async fn open<E: Env>(
     open_directory(env.disk(), &config.dir, config.segment_bytes, readable).await
 }
 
-/// How far ahead of the records the file is zero-filled, in multiples of the initial segment size.
-/// This is usually 4 MiB.
+/// How much of a segment file is zero-filled beyond its last record, in multiples of the initial
+/// segment size. This usually comes to 4 MiB.
 const RUNWAY_SEGMENTS: u64 = 4;
 
 /// Returns the file layout options for a JournalNode's journal.
@@ -185,8 +185,8 @@ pub fn loaded(info: &SegmentInfo) -> LoadedSegment {
         Some(End::Clean | End::Gap(_)) | None => (None, false),
     };
     let written = info.last.unwrap_or(TxId(info.first.0 - 1));
-    // The file name of a finalized segment gives its last txid, even if only part of the segment is
-    // readable.
+    // For a finalized segment, `info.last` comes from the file name, even if only part of the
+    // segment is readable. Limit it to the readable part.
     let last = doubtful_from.map_or(written, |from| written.min(TxId(from.0 - 1)));
     LoadedSegment {
         state: SegmentState {

@@ -24,9 +24,9 @@ use std::rc::Rc;
 
 pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
 
-/// The maximum number of queued writes. This covers in-flight frames from the current writer and
-/// from one that does not yet know it was deposed, plus calls and reports from peers. The simulator
-/// checks this bound.
+/// The maximum number of queued writes. It allows for in-flight frames from the current writer and
+/// from one deposed writer that has not noticed yet, plus calls and reports from peers. The
+/// simulator checks this bound.
 const WRITES_MAX: usize = 64;
 /// The maximum number of queued acks per append stream: the newest ack and a rejection.
 const ACKS_MAX: usize = 2;
@@ -211,7 +211,7 @@ impl<E: Env> Node<E> {
             .queue_length("acks of an append stream", length, ACKS_MAX);
     }
 
-    /// Counts the rejection if it was caused by a newer writer.
+    /// Increments the "fenced writes" counter if the fault was caused by a newer writer.
     pub(crate) fn count_if_fenced(&self, fault: &Fault) {
         if fault.class == FaultClass::Fenced {
             self.env.count_event("fenced writes");

@@ -14,8 +14,8 @@ pub fn log_digest(before: LogDigest, first: TxId, records: &Bytes) -> Option<(Tx
     Some((batch.last(), LogDigest(batch.digest())))
 }
 
-/// Builds the response for a range of records, on behalf of a node that holds nothing past
-/// `committed`.
+/// Builds the response for a range of records. The response reports `committed` as the end of this
+/// node's log.
 #[must_use]
 pub fn edits(batch: &Batch, committed: CommitMark) -> Edits {
     let count = batch.last().0 + 1 - batch.first().0;

@@ -80,8 +80,8 @@ pub struct NamenodeConfig {
     /// A directory that all NameNodes share for their edits instead of using JournalNodes
     /// (`cluster.shared_edits_dir`). If set, failover is manual only.
     pub shared_edits_dir: Option<PathBuf>,
-    /// Identifies this host until it reboots. A lock in the shared directory only excludes
-    /// NameNodes on the same host.
+    /// An ID that identifies this host until it reboots. It is needed because a lock in the shared
+    /// directory only excludes NameNodes on the same host.
     pub boot_id: String,
     /// The other NameNodes. Empty for a standalone NameNode.
     pub peers: Vec<NamenodePeer>,
@@ -93,7 +93,8 @@ pub struct NamenodeConfig {
     pub blocks: BlockConfig,
     /// The minimum lifetime of a block token in milliseconds, or `None` if block tokens are
     /// disabled (`cluster.block_tokens`). A DataNode that has not sent a heartbeat for this long
-    /// must be considered dead, or clients would get tokens signed with keys that it does not know.
+    /// must be considered dead. If it were not, clients would be sent to it with tokens signed with
+    /// keys that it has never received.
     pub token_life_ms: Option<u64>,
     /// Looks up a user's groups.
     pub groups: GroupLookup,
@@ -109,8 +110,8 @@ pub struct NamenodeConfig {
     pub software: String,
     /// The number of images to keep. Older ones are deleted.
     pub images_retained: usize,
-    /// The number of edits to keep in the journal from before the oldest retained image (HDFS:
-    /// 1,000,000).
+    /// The number of extra edits to keep in the journal, counting back from the oldest retained
+    /// image (HDFS: 1,000,000).
     pub extra_edits_retained: u64,
     /// Controls when a standby saves images.
     pub checkpoint: CheckpointConfig,
@@ -123,6 +124,7 @@ pub struct NamenodeConfig {
     pub audit: Option<AuditLog>,
     /// Helper threads for processing large block reports, if any.
     pub helpers: Option<Arc<dyn Helpers>>,
-    /// Client calls that take at least this many milliseconds are logged. 0 disables this.
+    /// Client calls that take at least this many milliseconds are logged. 0 disables slow call
+    /// logging.
     pub slow_call_ms: u64,
 }

@@ -1,4 +1,5 @@
-//! Connections to JournalNodes. Each thread that talks to them keeps its own.
+//! Connections to JournalNodes. Each thread that talks to the JournalNodes maintains its own
+//! connections.
 
 use crate::config::JournalnodePeer;
 use hadal_env::{Env, Expect, Net, NetError, Runtime, pause};

@@ -154,9 +154,9 @@ pub enum FormatError {
     },
 }
 
-/// An error from recovering a corrupt namespace. Nothing was changed, except in the case of
-/// [`Self::NotBegun`], where the image has been saved and `-initializeSharedEdits -force` completes
-/// the recovery.
+/// An error from recovering a corrupt namespace. Nothing was changed unless the error is
+/// [`Self::NotBegun`]. In that case, the image has been saved, and running
+/// `-initializeSharedEdits -force` completes the recovery.
 #[derive(Debug, Error)]
 pub enum RecoverError {
     /// The directory cannot be used, no image passes verification, or the journal ends before the
@@ -214,7 +214,8 @@ pub enum RollbackError {
     NotBegun(#[from] InitializeError),
 }
 
-/// An error from starting a journal after an image. The journal is either empty or unchanged.
+/// An error from starting a new journal that continues from an image. After the error, the journal
+/// is either empty or unchanged.
 #[derive(Debug, Error)]
 pub enum InitializeError {
     /// The directory cannot be used.

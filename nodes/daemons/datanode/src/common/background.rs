@@ -1,5 +1,6 @@
 //! Schedules background reads across all shards: re-replication, balancer moves, and scans. While
-//! clients are using this DataNode, background reads take turns as determined by [`DiskTime`].
+//! clients are using this DataNode, each disk serves one background read at a time, as scheduled by
+//! [`DiskTime`].
 
 use hadal_blockpool::background::TaskId;
 use hadal_blockpool::{DiskTime, WorkClass};
@@ -21,13 +22,14 @@ pub(crate) struct Background {
     percent: u8,
     /// The [`Tick`] until which clients are considered active.
     clients_until: AtomicU64,
-    /// Keyed by disk number. All nameservices with a volume on a disk share that disk's time.
+    /// The scheduling state of each disk, keyed by disk number. All nameservices with a volume on a
+    /// disk share that disk's time.
     disks: Mutex<BTreeMap<usize, Disk>>,
 }
 
 struct Disk {
     time: DiskTime,
-    /// Wakes a task when its turn may have come.
+    /// One notifier per task, signaled when the task may be next to read.
     wake: BTreeMap<TaskId, Notify>,
 }
 

@@ -3,8 +3,8 @@
 use hadal_types::Tick;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The most transfer time that a single charge may cover. Small steps let a new rate take effect
-/// quickly.
+/// The maximum transfer time that a single charge may cover, in milliseconds. Charging in small
+/// steps lets a new rate take effect quickly.
 const STEP_MS: u64 = 100;
 
 /// The balancer bandwidth budget, shared by all of a DataNode's incoming and outgoing transfers.
@@ -12,7 +12,8 @@ pub(crate) struct BalanceBudget(Mutex<Budget>);
 
 struct Budget {
     bytes_per_s: u64,
-    /// The time at which all bytes charged so far are paid off at the configured rate.
+    /// The time at which all bytes charged so far will have been transferred at the configured
+    /// rate.
     free_at: Tick,
 }
 
@@ -36,8 +37,8 @@ impl BalanceBudget {
         self.budget().bytes_per_s = bytes_per_s.max(1);
     }
 
-    /// Charges up to `bytes`, capped at one step. Returns the number of bytes charged and the time
-    /// until which the caller must wait.
+    /// Charges up to `bytes` against the budget, but no more than can be transferred in `STEP_MS`.
+    /// Returns the number of bytes charged and the time until which the caller must wait.
     pub(crate) fn charge(&self, now: Tick, bytes: u64) -> (u64, Tick) {
         let mut budget = self.budget();
         let rate = budget.bytes_per_s;

@@ -5,7 +5,7 @@ use hadal_env::Notify;
 use hadal_proto::{Fault, FaultClass};
 use std::sync::Arc;
 
-/// Asks the writers of one shard to continue without this DataNode.
+/// Signals the writers on one shard to continue without this DataNode.
 pub(crate) struct Eviction {
     common: Arc<Common>,
     evicted: Notify,

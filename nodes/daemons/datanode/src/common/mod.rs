@@ -18,7 +18,8 @@ use tokens::Keys;
 pub(crate) struct Common {
     /// Open block streams.
     pub(crate) streams: Counter,
-    /// Writers that may still need a response, such as the reason this node closed their stream.
+    /// Writers that may still be waiting for a response, for example to learn why this node closed
+    /// their stream.
     pub(crate) writers: Counter,
     /// Transfers requested by a NameNode.
     pub(crate) copies: Counter,
@@ -113,7 +114,9 @@ mod tests {
     #[test]
     fn dropping_a_guard_decrements_the_count() {
         let counter = Counter::default();
-        let one = counter.count_below(2).expect("room");
+        let one = counter
+            .count_below(2)
+            .expect("the counter should be below its limit");
         let two = counter.count();
         assert!(counter.count_below(2).is_none());
         drop(one);

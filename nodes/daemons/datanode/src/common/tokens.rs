@@ -13,8 +13,9 @@ use hadal_token::{Access, Refusal, Verifier};
 use hadal_types::{BlockId, Principal, Role, Tick};
 use std::sync::{PoisonError, RwLock};
 
-/// How long a request waits for its token's key. A NameNode sends clients to a DataNode as soon as
-/// it has registered it, so they can arrive before the registration response that carries the keys.
+/// How long a request waits for the key that signed its token. A NameNode starts sending clients to
+/// a DataNode as soon as it has processed the registration. Those clients can arrive before the
+/// DataNode has received the registration response, which carries the keys.
 const KEY_WAIT_MS: u64 = 1_000;
 /// How often a waiting request checks for the key.
 const KEY_PAUSE_MS: u64 = 20;

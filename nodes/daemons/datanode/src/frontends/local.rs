@@ -27,7 +27,8 @@ const START_POLL_MS: u64 = 20;
 /// take a block fail with `WrongShard` unless this shard owns it (see [`Self::owner_of`]).
 pub struct LocalShard<E: Env> {
     pools: Pools<E>,
-    /// The DataNode itself, which may present any user's token.
+    /// The principal used for all requests. This is the DataNode itself, which may present any
+    /// user's token.
     caller: Principal,
 }
 
@@ -54,8 +55,8 @@ impl<E: Env> LocalShard<E> {
         Some(shard_of(block, shard.config.shards)).filter(|owner| *owner != shard.index)
     }
 
-    /// Waits while the DataNode is still starting up and might end up serving this pool. HDFS does
-    /// the same, and its clients would otherwise give up on a node that has just restarted.
+    /// Waits for the DataNode to finish starting up if it might serve this pool. HDFS also waits,
+    /// because Hadoop clients would otherwise give up on a node that has just restarted.
     pub async fn await_pool(&self, pool: &BlockPoolId) {
         for _ in 0..START_TIMEOUT_MS / START_POLL_MS {
             if self.pools.of(pool).is_open() {
@@ -78,7 +79,8 @@ impl<E: Env> LocalShard<E> {
     }
 
     /// Receives a block as the first node in its pipeline and reports the outcome to `acks`. This
-    /// future must not be canceled, because it preserves the replica for recovery after a failure.
+    /// future must not be canceled. After a failure, it has to run to completion to preserve the
+    /// replica for recovery.
     pub async fn write(
         &self,
         header: &WriteBlock,
@@ -173,12 +175,9 @@ impl<E: Env> LocalShard<E> {
         .await
     }
 
-    /// Returns the name in the certificate of the DataNode at `address`. This pool's pipelines use
-    /// the same connection. The caller must apply a timeout, because a paused node is redialed
-    /// until it responds.
-    ///
-    /// # Errors
-    /// Fails if the peer at that address is not a DataNode in this cluster.
+    /// Returns the name in the certificate of the DataNode at `address`. The connection is shared
+    /// with this pool's pipelines. The caller must apply a timeout, because a paused node is
+    /// redialed until it responds.
     pub async fn peer_name(
         &self,
         pool: &BlockPoolId,

@@ -110,7 +110,7 @@ async fn serve<E: Env>(
         let now = service.env.now();
         let mark = slot.wake.mark();
         // Pass all changes reported by the shards to the actor before polling it. A digest report
-        // must not be newer than the changes sent ahead of it.
+        // must not reflect replica changes that have not been sent to the NameNode yet.
         notices::handle_pending(service);
         loop {
             let output = slot.actor.borrow_mut().poll_output(now);
@@ -152,7 +152,7 @@ async fn serve<E: Env>(
         }
     }
     // Drain the responses that arrived before the connection closed, since they may explain why it
-    // did. A rejection must not be mistaken for a lost connection.
+    // closed. A rejection must not be mistaken for a lost connection.
     while let Some(outcome) = calls.next().await {
         handle_outcome(service, slot, outcome).await;
     }

@@ -31,8 +31,9 @@ pub(crate) async fn serve_forwarded<E: Env>(service: Rc<BlockPoolService<E>>) {
     }
 }
 
-/// Returns a shard's first replicas whose keys are greater than `after`, sorted by key. Returns up
-/// to `limit + 1` of them, so that the caller can tell whether there are more.
+/// Returns the next page of a shard's replicas, sorted by key (the hash of the block ID) and
+/// starting after the key `after`. Returns up to `limit + 1` replicas, so that the caller can tell
+/// whether there are more.
 fn replicas<E: Env>(
     shard: &Rc<Shard<E>>,
     after: u64,

@@ -18,8 +18,8 @@ const CONCURRENT_DELETIONS: usize = 32;
 /// Commands that take longer than this are logged (HDFS: `dfs.datanode.processcommands.threshold`).
 const SLOW_MS: u64 = 2_000;
 
-/// Starts, in order, the commands that this NameNode is allowed to issue. They run independently:
-/// no command waits for another, and one failure does not stop the rest.
+/// Starts the commands in order, skipping any that this NameNode is not allowed to issue. The
+/// commands run independently: none waits for another, and one failure does not stop the rest.
 pub(crate) fn run_all<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     slot: &ActorSlot,
@@ -156,8 +156,8 @@ async fn invalidate_one<E: Env>(
                 tracing::warn!("cannot free the space used by {block}: {error}");
             }
         }
-        // A replica with a newer generation stamp is a different version, which has already been
-        // reported.
+        // The replica is already gone, or it has a newer generation stamp. A newer replica is kept,
+        // and has already been reported.
         Err(StoreError::NotFound { .. } | StoreError::StaleStamp { .. }) => {}
         Err(error) => {
             tracing::warn!("cannot delete {block}: {error}");

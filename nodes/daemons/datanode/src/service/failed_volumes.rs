@@ -45,8 +45,8 @@ pub(crate) async fn watch<E: Env>(service: Rc<BlockPoolService<E>>) {
     }
 }
 
-/// Returns the failures that are not yet in `known`, and adds them to it. The list is in
-/// configuration order, so a new failure can appear anywhere in it.
+/// Returns the failures that are not yet in `known`, and adds them to it. `failed` is in
+/// configuration order, so a new failure is not necessarily at the end.
 fn take_new(known: &mut BTreeSet<PathBuf>, failed: &[(PathBuf, String)]) -> Vec<(PathBuf, String)> {
     let failed = failed.iter();
     let new = failed.filter(|(dir, _)| known.insert(dir.clone()));
@@ -73,7 +73,8 @@ fn drop_failed<E: Env>(service: &Rc<BlockPoolService<E>>, new: &[(PathBuf, Strin
 }
 
 /// Takes failed disks out of service for the other nameservices too, since they all share the same
-/// disks. A directory that was lost before startup does not imply that its disk has failed.
+/// disks. Directories that were already missing at startup are skipped, because a missing directory
+/// does not imply that its disk has failed.
 fn fail_for_others<E: Env>(service: &Rc<BlockPoolService<E>>, new: &[(PathBuf, String)]) {
     let is_volume = |dir: &Path| service.dirs().iter().any(|known| volume_dir(known) == dir);
     for other in service

@@ -92,8 +92,8 @@ pub(crate) fn report(volume: VolumeStatus) -> StorageReport {
     }
 }
 
-/// Returns round-trip times to a sample of the connected DataNodes. Each DataNode's sample starts
-/// after its own address, so together they cover all nodes.
+/// Returns round-trip times to a sample of the connected DataNodes. Each DataNode samples the peers
+/// that follow it in address order, so together the samples cover all nodes.
 fn round_trips<E: Env>(service: &BlockPoolService<E>) -> Vec<RoundTrip> {
     let open = service
         .first

@@ -9,8 +9,8 @@ use hadal_proto::transfer::{DatanodeInfo, FailedVolume, PoolInfo, ServedNamenode
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Describes all nameservices that have been in contact with this DataNode, regardless of which
-/// service is passed in.
+/// Describes this DataNode, including every nameservice whose NameNodes it has reached. The result
+/// is the same regardless of which service is passed in.
 pub(crate) fn datanode_info<E: Env>(
     service: &Rc<BlockPoolService<E>>,
 ) -> Result<DatanodeInfo, Fault> {
@@ -54,9 +54,9 @@ pub(crate) fn datanode_info<E: Env>(
     })
 }
 
-/// Describes what this DataNode stores for a nameservice and adds its replicas to the totals in
-/// `volumes`, which is in configuration order. Returns `None` if the nameservice has not been in
-/// contact with this DataNode yet.
+/// Describes what this DataNode stores for a nameservice, and adds the nameservice's usage to the
+/// per-disk totals in `volumes`. Returns `None` if this DataNode has not reached any of the
+/// nameservice's NameNodes yet.
 fn pool<E: Env>(
     service: &BlockPoolService<E>,
     volumes: &mut BTreeMap<Option<usize>, VolumeInfo>,

@@ -77,7 +77,7 @@ pub(crate) struct BlockPoolService<E: Env> {
     pub(crate) offer_service: RefCell<OfferService>,
     actors: RefCell<BTreeMap<usize, Rc<ActorSlot>>>,
     next_actor: Cell<usize>,
-    /// `None` while a task is writing the record.
+    /// The on-disk record of the acknowledged epoch, or `None` while a task is writing it.
     pub(crate) epoch_record: RefCell<Option<EpochRecord<E::Disk>>>,
     /// The namespace format version recorded in the data directories.
     pub(crate) format: Cell<Option<FormatVersion>>,
@@ -102,7 +102,7 @@ pub(crate) struct BlockPoolService<E: Env> {
     known_volumes: KnownVolumes,
     /// Whether an actor is currently opening the volumes.
     opening: Cell<bool>,
-    /// Held while restoring replicas from the trash.
+    /// A lock that is held while restoring replicas from the trash.
     pub(crate) restore_lock: Mutex<()>,
     /// Reloads the list of NameNodes from the configuration.
     namenodes: Option<NamenodeList>,
@@ -248,7 +248,7 @@ impl<E: Env> BlockPoolService<E> {
         self.actors.borrow().values().cloned().collect()
     }
 
-    /// Adds a NameNode for `actors` to serve.
+    /// Adds a NameNode and returns its slot, which the `actors` module then uses to serve it.
     pub(crate) fn add_namenode(&self, peer: NamenodePeer) -> Rc<ActorSlot> {
         let index = self.next_actor.get();
         self.next_actor.set(index + 1);

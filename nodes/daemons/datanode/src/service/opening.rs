@@ -1,4 +1,4 @@
-//! Opens the volumes once the first NameNode has identified the namespace they must belong to.
+//! Opens the volumes once the first NameNode has responded with the identity of its namespace.
 
 use super::{BlockPoolService, alive_storages};
 use crate::config::volume_dir;

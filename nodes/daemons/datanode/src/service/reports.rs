@@ -1,6 +1,6 @@
-//! Builds full block reports and the rounds of digest reports. Each shard contributes its part of a
-//! storage. Blocks are sorted by the same key that assigns them to shards, so the parts can simply
-//! be concatenated.
+//! Builds full block reports and the rounds of digest reports. Each shard reports the replicas that
+//! it owns on a storage. Blocks are sorted by the same key that assigns them to shards, so the
+//! shards' parts can simply be concatenated.
 //!
 //! A replica is omitted as soon as its deletion is accepted, even though it still exists. A newly
 //! active NameNode deletes excess replicas only after every DataNode has reported to it. If a
@@ -51,8 +51,8 @@ fn open_replicas<E: Env>(store: &ReplicaStore<E::Disk>, storage: StorageUuid) ->
 }
 
 /// Builds the next round of a digest report. All shards are queried before this function returns,
-/// not when its future is first polled. The round must not reflect later changes, because they are
-/// not in the incremental report that it `includes`.
+/// not when its future is first polled. The round claims to be current as of the incremental report
+/// numbered `includes`, so it must not reflect any later changes.
 pub(crate) fn round<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     storage: StorageUuid,
@@ -144,7 +144,8 @@ fn digest<E: Env>(
 /// replicas.
 type LeafLists = (Vec<(u16, Vec<u8>)>, Vec<OpenReplica>);
 
-/// Lists as many of the requested leaves owned by this shard as fit in one call.
+/// Lists the replicas in the requested leaves that this shard owns. Stops when the next leaf would
+/// not fit in one call.
 fn list_leaves<E: Env>(
     shard: &Rc<Shard<E>>,
     storage: StorageUuid,
@@ -172,8 +173,8 @@ fn list_leaves<E: Env>(
 }
 
 /// Merges the leaves from all shards in the order they were requested, keeping as many as fit in
-/// one call. The open replicas are sent with the last leaf. Returns `None` if even the first leaf
-/// does not fit.
+/// one call. The open replicas are included only if all the leaves fit. Returns `None` if even the
+/// first leaf does not fit.
 fn join_leaves(leaves: Vec<u16>, parts: Vec<LeafLists>) -> Option<(DigestRound, Vec<OpenReplica>)> {
     let (lists, open): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
     let mut lists: Vec<_> = lists

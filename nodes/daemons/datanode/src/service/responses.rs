@@ -28,7 +28,8 @@ pub(crate) enum Outcome {
     TransferFailed(Result<Response, CallError>),
 }
 
-/// Handles a response. If the NameNode rejected this DataNode, its commands are no longer accepted.
+/// Handles a NameNode's response. If the NameNode rejected this DataNode, stops accepting commands
+/// from that NameNode.
 pub(crate) async fn handle_outcome<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     slot: &Rc<ActorSlot>,
@@ -50,8 +51,9 @@ pub(crate) async fn handle_outcome<E: Env>(
     let served_in = service.served_in();
     if service.last_served_in.replace(served_in) != served_in && served_in > Epoch(0) {
         // The active NameNode has registered this DataNode. Another NameNode may have rejected it
-        // because a clone of its directories was using the same ID. This registration settles which
-        // one is the real DataNode, so retry with that NameNode now.
+        // earlier because a clone of this DataNode was using the same UUID. The active's
+        // registration settles which of the two is the real one, so retry the rejected
+        // registrations now.
         let now = service.env.now();
         let slots = service.slots();
         for slot in slots.iter().filter(|slot| slot.foreign.borrow().is_none()) {
@@ -88,7 +90,8 @@ async fn handle_response<E: Env>(
     if matches!(outcome, Outcome::Registered(_))
         && let Some(reason) = slot.foreign.borrow().as_deref()
     {
-        // Treat any response as a rejection, because the volumes may not be open.
+        // This NameNode belongs to a different cluster. Treat the registration as rejected whatever
+        // it responded, because the volumes may not be open.
         return slot.actor.borrow_mut().handle_refused(now, reason);
     }
     match outcome {
@@ -327,9 +330,10 @@ fn log_failure(slot: &ActorSlot, what: &str, error: Option<&CallError>) {
     }
 }
 
-/// Applies a NameNode's claim. A newly acknowledged epoch is persisted before this returns, and
-/// therefore before any command from that epoch runs. Otherwise, a restarted DataNode could accept
-/// commands from the deposed NameNode and delete replicas that the new one relies on.
+/// Applies a NameNode's claim to be active. A newly acknowledged epoch is persisted before this
+/// returns, and therefore before any command from that epoch runs. If the epoch were not persisted,
+/// a restarted DataNode could accept commands from the deposed NameNode and delete replicas that
+/// the new active relies on.
 async fn apply_claim<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, claim: &Claim) {
     let outcome = service
         .offer_service
@@ -364,8 +368,9 @@ async fn apply_claim<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot
     let Some(epoch) = service.offer_service.borrow().poll_persist() else {
         return;
     };
-    // Another actor is writing the record, so the epoch is not durable yet and commands are
-    // rejected. The next heartbeat retries, and the NameNode resends its commands.
+    // If the record is taken, another actor is writing it. The epoch is not durable yet, so
+    // commands are rejected for now. The next heartbeat retries, and the NameNode resends its
+    // commands.
     let Some(mut record) = service.epoch_record.borrow_mut().take() else {
         return;
     };

@@ -21,7 +21,7 @@ use store_replica::VolumeStatus;
 const WRITERS_WAIT_MS: u64 = 1_500;
 /// How often to check whether all writers have been notified.
 const POLL_MS: u64 = 20;
-/// How long to wait for the final messages to leave this host.
+/// How long to wait before exiting, so that the final messages have time to leave this host.
 const FLUSH_MS: u64 = 300;
 
 impl<E: Env> BlockPoolService<E> {

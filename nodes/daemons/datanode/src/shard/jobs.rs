@@ -13,9 +13,9 @@ pub(crate) struct JobSender<T>(Sender<Job<T>>);
 /// Receives jobs on the thread that owns a `T`.
 pub(crate) struct JobReceiver<T>(Receiver<Job<T>>);
 
-/// Creates a job queue. Sending never blocks, because jobs must arrive in the order that events
-/// occurred. The queue length is bounded by the number of commands and reports that NameNodes
-/// request at once.
+/// Creates a job queue. Sending never blocks, because jobs must arrive in the order of the events
+/// that caused them. The queue length is bounded by the number of commands and report requests that
+/// NameNodes send at once.
 pub(crate) fn jobs<T>() -> (JobSender<T>, JobReceiver<T>) {
     let (sender, receiver) = async_channel::unbounded();
     (JobSender(sender), JobReceiver(receiver))

@@ -112,8 +112,8 @@ impl<E: Env> Shard<E> {
         })
     }
 
-    /// Rate-limits log messages that clients can trigger repeatedly. Returns the suffix to append
-    /// if the message may be logged.
+    /// Rate-limits log messages that clients can trigger repeatedly. Returns `None` if the message
+    /// must be suppressed, and otherwise a suffix to append to it.
     pub(crate) fn may_log(&self) -> Option<LeftOut> {
         self.log_limit.admit(self.env.now())
     }
@@ -233,7 +233,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// Like [`Self::report_change`], but also identifies the DataNode whose replica should be
-    /// deleted in exchange.
+    /// deleted now that this one exists.
     pub(crate) async fn report_with_hint(
         &self,
         storage: StorageUuid,

@@ -58,8 +58,8 @@ pub(crate) struct NoticeSender(Sender<Notice>);
 #[derive(Clone)]
 pub(crate) struct NoticeReceiver(Receiver<Notice>);
 
-/// Creates a notice queue. Sending never blocks, because notices must arrive in the order that
-/// events occurred. [`NoticeSender::wait_for_room`] keeps the queue bounded.
+/// Creates a notice queue. Sending never blocks, because notices must arrive in the order of the
+/// events that caused them. [`NoticeSender::wait_for_room`] keeps the queue bounded.
 pub(crate) fn notices() -> (NoticeSender, NoticeReceiver) {
     let (sender, receiver) = async_channel::unbounded();
     (NoticeSender(sender), NoticeReceiver(receiver))

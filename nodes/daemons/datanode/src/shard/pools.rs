@@ -1,6 +1,7 @@
-//! The block pools served by a DataNode thread. Each nameservice has one pool, with its own
-//! [`Shard`] on every thread for its replicas, NameNode connections, and tokens. This ensures that
-//! a replica is never looked up by block ID alone, since IDs are only unique within a pool.
+//! The block pools served by a DataNode thread. Each nameservice has one pool. On every thread,
+//! each pool has its own [`Shard`], which holds the pool's replicas, NameNode connections, and
+//! tokens. Block IDs are only unique within a pool, and this design ensures that a replica is never
+//! looked up by block ID alone.
 
 use super::Shard;
 use hadal_env::{Conn, Env};
@@ -29,8 +30,8 @@ impl<E: Env> Pools<E> {
     }
 
     /// Returns the shard that serves this pool. If there is none, returns a shard that will reject
-    /// the request, preferring one that has not reached its NameNodes yet so that the caller
-    /// retries.
+    /// the request. A shard that has not reached its NameNodes yet is preferred, because its error
+    /// tells the caller to retry.
     pub(crate) fn of(&self, pool: &BlockPoolId) -> &Rc<Shard<E>> {
         let serving = self.0.iter().find(|shard| shard.serves(pool));
         let not_open = || self.0.iter().find(|shard| !shard.is_open());

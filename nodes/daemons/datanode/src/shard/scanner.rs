@@ -18,7 +18,8 @@ use std::rc::Rc;
 use store_record::{Contents, Record, RecordError};
 use store_replica::{StoreError, VerifyOutcome};
 
-/// The minimum number of bytes charged per replica, which accounts for reading its headers.
+/// The minimum number of bytes that each replica counts toward the scan rate limit. This accounts
+/// for reading its headers.
 const MIN_BYTES: u64 = 4096;
 /// How long the directory scanner pauses between batches of file names.
 const NAMES_PAUSE_MS: u64 = 1;
@@ -45,8 +46,8 @@ pub(crate) fn scan_all<E: Env>(shard: &Rc<Shard<E>>) {
     }
 }
 
-/// Has the scanner check a replica next, because a read of it failed. If the volume's scanner has
-/// not started yet, checks the replica immediately.
+/// Moves a replica to the front of the scanner's queue after a failed read. If the volume's scanner
+/// has not started yet, checks the replica immediately.
 pub(crate) fn suspect<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
     shard.suspect_volumes();
     let Some(info) = shard.store().ok().and_then(|store| store.get(id)) else {

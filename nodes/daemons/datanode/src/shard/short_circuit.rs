@@ -37,7 +37,8 @@ pub struct LocalReads {
 
 struct Issued {
     tickets: BTreeMap<u128, Ticket>,
-    /// The key includes the storage, because block IDs are only unique within a block pool.
+    /// Recently opened replicas. The key includes the storage, because block IDs are only unique
+    /// within a block pool.
     opened: OpenedBlocks<(StorageUuid, BlockId)>,
 }
 

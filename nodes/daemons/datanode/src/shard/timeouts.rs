@@ -23,8 +23,8 @@ impl<E: Env> Shard<E> {
         (self.config.stream_timeout_ms / 2).max(1)
     }
 
-    /// Returns how long a reader may take to accept one part of its data. The limit is generous
-    /// because an application may pause its reads, but there has to be one because the data
+    /// Returns how long a reader may take to accept one part of its data. The timeout is generous
+    /// because an application may pause its reads. It cannot be unlimited, because the unsent data
     /// occupies buffers that other streams need.
     pub(crate) fn send_timeout_ms(&self) -> u64 {
         self.config.stream_timeout_ms.saturating_mul(8)

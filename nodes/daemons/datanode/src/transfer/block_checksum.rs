@@ -1,6 +1,7 @@
 //! Computes HDFS block checksums, which clients combine into a file checksum (HDFS:
-//! `BlockChecksumHelper`). The result depends on the CRC settings that the writer chose. The store
-//! keeps different CRCs, so the checksum is computed from the data.
+//! `BlockChecksumHelper`). The result depends on the CRC settings that the writer chose. The
+//! replica store uses its own CRC settings, so the checksum is computed from the data rather than
+//! from the stored CRCs.
 
 use crate::error::fault_of;
 use crate::shard::Shard;
@@ -83,8 +84,8 @@ fn matches_checksums(part: &ReadPart, chunk: usize) -> bool {
 
 /// Computes a checksum incrementally. The data must arrive in order, but pieces can be any size.
 struct BlockDigest {
-    /// `None` for a composite CRC. HDFS composes it from the chunk CRCs, which gives the same
-    /// result as a single CRC over all the data.
+    /// The MD5 of the chunk CRCs so far, or `None` for a composite CRC. HDFS builds a composite CRC
+    /// from the chunk CRCs, which gives the same result as a single CRC over all the data.
     md5: Option<Md5>,
     crc_type: CrcType,
     /// The number of bytes covered by each CRC.
@@ -120,7 +121,8 @@ impl BlockDigest {
                     hasher.finalize()
                 }
                 CrcType::Crc32c => crc32c_append(self.crc, now),
-                // HDFS hashes the stored checksums, and this type has none.
+                // HDFS hashes the stored checksums. The `Null` type stores none, so there is
+                // nothing to hash.
                 CrcType::Null => return,
             };
             self.filled += now.len() as u64;

@@ -28,8 +28,8 @@ const COPY_WAIT_MS: u64 = 20;
 enum CopyFailure {
     /// The local replica is corrupt or unreadable.
     Source(StoreError),
-    /// The first target found the data corrupt, although it was valid when sent. The local replica
-    /// is rechecked.
+    /// The first target found the data corrupt, although it was valid when sent. The caller
+    /// verifies the local replica again.
     CorruptAtTarget(Fault),
     /// The target at this index failed or is unreachable. The index is `None` if it is unknown
     /// which target failed.
@@ -151,9 +151,10 @@ pub(crate) async fn copy_block<E: Env>(
             let target = Some(0);
             Err(CopyError { fault, target })
         }
-        // The target has already finalized this block, but the NameNode offered it to the client
-        // because its report had not arrived yet. The target can join with its existing replica,
-        // since pipeline setup rejects any replica that is missing bytes.
+        // The target has already finalized this block. The NameNode offered it to the client
+        // anyway, because the target's report had not arrived yet. The target can join the pipeline
+        // with its existing replica, since pipeline setup rejects any replica that is missing
+        // bytes.
         Err(CopyFailure::Target(Some(0), fault))
             if stage == WriteStage::TransferRbw
                 && targets.len() == 1
@@ -167,8 +168,8 @@ pub(crate) async fn copy_block<E: Env>(
     }
 }
 
-/// Sends a replica. A cached connection breaks if the process at the other end has exited, in which
-/// case this retries once on a new connection.
+/// Sends a replica. If the cached connection turns out to be broken because the process at the
+/// other end has exited, retries once on a new connection.
 async fn send<E: Env>(
     shard: &Rc<Shard<E>>,
     block: Block,
@@ -270,7 +271,7 @@ async fn send_once<E: Env>(
             sender.reset(0);
             return Err(CopyFailure::Source(error));
         }
-        // The target may have sent the reason before it closed the stream.
+        // The target may have sent a fault that explains why it closed the stream.
         Err(broken) => return Err(read_fault(shard, &mut acks).await.unwrap_or(broken)),
     };
     let lost = |error: hadal_env::NetError| CopyFailure::lost(error.to_string());
@@ -294,8 +295,8 @@ async fn send_once<E: Env>(
     }
 }
 
-/// Sends all bytes and returns the sequence number of the last frame. If `reads` is set, waits for
-/// a turn before reading each part.
+/// Sends all bytes and returns the sequence number of the last frame. If `reads` is set, each read
+/// waits until the background scheduler allows it.
 async fn stream<E: Env, C: Conn>(
     shard: &Shard<E>,
     reads: Option<&BackgroundTask<'_>>,

@@ -83,9 +83,9 @@ pub(crate) async fn redial<T, F: Future<Output = Result<T, NetError>>>(
     }
 }
 
-/// Drops the connection to the next node after a pipeline failure. If that node was killed, a
-/// pause-tolerant connection would otherwise linger, probing the restarted process at ever longer
-/// intervals.
+/// Drops the connection to the next node after a pipeline failure. A pause-tolerant connection has
+/// a long idle timeout. If it were kept after the next node was killed, it would go on probing the
+/// restarted process at ever longer intervals.
 pub(crate) fn forget_downstream<E: Env>(shard: &Shard<E>, header: &WriteBlock) {
     let next = header.targets.first().filter(|_| header.tolerates_pauses);
     if let Some(address) = next.and_then(|next| next.address_for(header.block.id)) {

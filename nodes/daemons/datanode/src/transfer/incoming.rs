@@ -209,9 +209,9 @@ async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: Gener
     }
 }
 
-/// Reports a finalized replica that is blocking a transfer, since the NameNode that requested the
-/// transfer does not know about it. The replica is not removed here, because only a NameNode can
-/// tell whether an outdated replica is still needed.
+/// Reports a finalized replica that is blocking a transfer to this node. The NameNode that
+/// requested the transfer evidently does not know about the replica. The replica is not removed
+/// here, because only a NameNode can tell whether an outdated replica is still needed.
 async fn report_again<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
     let Ok(store) = shard.store() else { return };
     let here = store.get(id).filter(|info| {
@@ -224,8 +224,8 @@ async fn report_again<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
     }
 }
 
-/// Removes a copy that could not be finalized. Otherwise, later transfers of the block would be
-/// rejected.
+/// Removes a copy that could not be finalized. A leftover copy would cause later transfers of the
+/// block to be rejected.
 pub(crate) async fn discard_copy<E: Env>(shard: &Rc<Shard<E>>, header: &WriteBlock) {
     let Ok(store) = shard.store() else { return };
     let block = header.block;

@@ -54,9 +54,9 @@ pub(crate) async fn begin<E: Env>(
 }
 
 /// Waits until the whole pipeline has the generation stamp in `header`, then has the NameNode
-/// record it in place of the one in `kept`. No bytes may be acknowledged before this completes,
-/// because until then a replica that missed the append could report the old length to readers and
-/// block recovery.
+/// record it in place of the stamp in `kept`. No bytes may be acknowledged before this completes.
+/// Until the NameNode has the new stamp, readers and block recovery could still get the old length
+/// from a replica that missed the append.
 pub(crate) async fn confirm<E: Env>(
     shard: &Shard<E>,
     kept: Block,
@@ -87,8 +87,8 @@ pub(crate) async fn confirm<E: Env>(
     call_active(shard, request).await.map(drop)
 }
 
-/// Calls the active NameNode, retrying across a failover. The Go client cannot recover from a
-/// failed setup.
+/// Calls the active NameNode, retrying across a failover. The retry has to happen here, because the
+/// Go client cannot recover from a failed pipeline setup.
 async fn call_active<E: Env>(
     shard: &Shard<E>,
     request: Request,

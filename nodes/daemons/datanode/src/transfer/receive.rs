@@ -88,7 +88,8 @@ pub(crate) async fn receive_from<E: Env>(
     let Err(broken) = outcome.await else { return };
     traced.record("otel.status_description", &broken.fault.message);
     match broken.fault.class {
-        // Rejections by this node do not indicate a problem with the connection.
+        // Drop the connection only for a `Retry` fault. A rejection by this node does not indicate
+        // a problem with the connection.
         FaultClass::Retry => forget_downstream(shard, header),
         FaultClass::DiskFailed => shard.suspect_volumes(),
         _ => {}
@@ -223,8 +224,8 @@ async fn set_up<E: Env>(
             if !header.tolerates_pauses {
                 return dial.await;
             }
-            // This kind of writer sends no frames during setup. It closes the stream if it finds
-            // that the next node is dead.
+            // A writer that tolerates pauses sends no frames during setup, but closes the stream if
+            // it finds that the next node is dead. Stop dialing when that happens.
             match select(dial, pin!(frames.next_frame())).await {
                 Either::Left((downstream, _)) => downstream,
                 Either::Right(_) => Err(PipelineError::upstream(
@@ -376,8 +377,9 @@ async fn frame_loop<E: Env>(
                 &mut pieces,
             );
             if let Err(error) = sending.await {
-                // A node that stops accepting frames reports the reason and the node at fault. Give
-                // `ack_loop` time to read that report, which also ends this loop.
+                // A node that stops accepting frames sends an error ack with the reason and the
+                // node at fault. Give `ack_loop` time to read that ack. If it does, this loop is
+                // canceled.
                 let error_ack_deadline = shard.env.now().after_ms(ERROR_ACK_WAIT_MS);
                 shard.env.sleep_until(error_ack_deadline).await;
                 return Err(PipelineError::next(error.to_string()));
@@ -480,8 +482,8 @@ async fn ack_loop<E: Env>(
         let give_up = deadline(shard.env.now());
         let Some(ack) = until(&shard.env, give_up, acks.next()).await else {
             let now = shard.env.now();
-            // The ack timer started after this wait began, because nothing was outstanding at that
-            // point.
+            // No ack was outstanding when this wait began. If a frame has been sent since, its
+            // deadline is later, so keep waiting.
             if deadline(now) > now {
                 continue;
             }

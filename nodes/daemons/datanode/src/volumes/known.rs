@@ -1,6 +1,6 @@
 //! Keeps a list of this DataNode's volumes, stored on each volume and in `datanode.state_dir`. The
-//! list distinguishes an unmounted disk from a new one. Without it, the DataNode would write to the
-//! empty mount point and thus to the underlying disk.
+//! list distinguishes an unmounted disk from a new one. Without the list, the DataNode would treat
+//! an empty mount point as a new volume and write replicas to the parent file system.
 
 use crate::config::{DatanodeConfig, volume_dir};
 use hadal_env::{Disk, DiskError, File, OpenOptions};
@@ -18,7 +18,7 @@ const ACCEPTED: &str = "accepted_as_new";
 /// The maximum size of the list, enough for a few thousand volumes.
 const BYTES_MAX: usize = 256 << 10;
 
-/// The storage in each data directory.
+/// Maps each data directory to the ID of the storage that it holds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct KnownVolumes(BTreeMap<PathBuf, StorageUuid>);
 
@@ -147,8 +147,8 @@ impl KnownVolumes {
         }
     }
 
-    /// Writes the list of the volumes currently in each directory. A directory whose volume has
-    /// failed keeps its entry, because the volume may come back.
+    /// Records which volume is currently in each directory, and writes the list. A directory whose
+    /// volume has failed keeps its entry, because the volume may come back.
     pub(crate) async fn remember<D: Disk>(
         mut self,
         disk: &D,
@@ -190,8 +190,8 @@ fn state_file(config: &DatanodeConfig) -> Option<PathBuf> {
     Some(dir.join(format!("{}.volumes", config.name)))
 }
 
-/// Accepts an empty data directory that used to hold a volume as a new volume. The DataNode creates
-/// the volume the next time it starts.
+/// Marks an empty data directory so that the DataNode accepts it as a new volume, even though it
+/// used to hold another one. The DataNode creates the volume the next time it starts.
 ///
 /// # Errors
 /// Returns a message if the directory holds a volume or is not writable.

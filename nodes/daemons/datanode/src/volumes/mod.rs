@@ -21,9 +21,9 @@ pub(crate) struct EpochRecord<D: Disk> {
 }
 
 impl<D: Disk> EpochRecord<D> {
-    /// Persists the epoch in every directory. Returns each directory that failed and the reason,
-    /// and the caller must take those directories out of service. Fails with the last error if no
-    /// directories remain.
+    /// Persists the epoch in every directory. Returns the directories where the write failed, each
+    /// with the reason. The caller must take them out of service. If the write failed in all
+    /// directories, returns the last error instead.
     pub(crate) async fn store(&mut self, epoch: Epoch) -> Result<Vec<(PathBuf, String)>, String> {
         let mut failed = Vec::new();
         let mut kept = Vec::new();
@@ -188,7 +188,8 @@ async fn open_all<D: Disk>(
     let mut has_epoch = false;
     let mut owner: Option<(PathBuf, VolumeIdentity)> = None;
     for (dir, space) in config.dirs.iter().zip(spaces) {
-        // The disk is probably not mounted. Anything written here now would be hidden once it is.
+        // The disk is probably not mounted. Anything written to the mount point now would be hidden
+        // once the disk is mounted.
         if let Some(missing) = missing.iter().find(|missing| missing.dir == *dir) {
             found.failed.push((dir.clone(), missing.reason.clone()));
             continue;

@@ -8,7 +8,7 @@ use store_record::{Contents, Record, RecordError, peek};
 use store_replica::ReplicaStore;
 
 /// The maximum number of open replicas recorded per data directory, which is as many as fit in one
-/// record. After the restart, any others wait for block recovery (RWR).
+/// record. Replicas beyond this limit become RWR after the restart and wait for block recovery.
 pub(crate) const REPLICAS_MAX: usize = 160;
 /// The size of one replica entry in bytes.
 const ENTRY_LEN: usize = 24;
@@ -78,8 +78,9 @@ pub(crate) async fn save<D: Disk>(
     write_record(disk, dir, &encode(expires_ms, &open)).await
 }
 
-/// After an upgrade restart, returns previously open replicas to RBW so that their writers can
-/// resume. Does nothing if the restart took too long, because the writers will have given up.
+/// After a restart for an upgrade, moves previously open replicas back to the RBW state so that
+/// their writers can resume. Does nothing if the restart took too long, because the writers will
+/// have given up.
 pub(crate) async fn resume<E: Env>(env: &E, dirs: &[PathBuf], store: &ReplicaStore<E::Disk>) {
     for dir in dirs {
         let (expires_ms, open) = match take_record(env.disk(), dir).await {

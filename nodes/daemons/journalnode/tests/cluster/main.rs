@@ -73,7 +73,7 @@ impl Cluster {
                     initial: true,
                     force: false,
                 };
-                nn.call(jn, call).await.expect("formats");
+                nn.call(jn, call).await.expect("the format should succeed");
             }
         });
         cluster
@@ -99,11 +99,15 @@ impl Cluster {
 }
 
 async fn claimed(nn: &mut Namenode) -> u64 {
-    // Retry, because a node that has just started waits for its peers first, and an epoch promised
-    // to a dead writer takes a higher claim to supersede.
+    // Retry, because the first claim can fail. A node that has just started must hear from its
+    // peers before it votes, and a node that promised an epoch to a dead writer requires a higher
+    // one.
     for _ in 0..3 {
         if let Ok(end) = nn.claim().await {
-            let (ops, _) = nn.read(Until::End(end)).await.expect("readable");
+            let (ops, _) = nn
+                .read(Until::End(end))
+                .await
+                .expect("the log should be readable");
             for (n, op) in ops.iter().enumerate() {
                 let wanted = format!("edit {} ", n + 1);
                 assert!(
@@ -258,9 +262,9 @@ fn unformatted_and_foreign_nodes_return_specific_errors() {
     });
 }
 
-/// Fails each of a JournalNode's disk operations in turn, or interrupts it with a power failure.
-/// After a failure, the node exits with the dedicated exit code and the others continue. No
-/// acknowledged edits are missing after a restart.
+/// Injects an error or a power failure at each of a JournalNode's disk operations in turn. After an
+/// error, the node exits with the dedicated exit code and the others continue. No acknowledged
+/// edits are missing after a restart.
 #[test]
 fn acked_edits_survive_a_failure_of_any_disk_operation() {
     let count = {
@@ -270,7 +274,10 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
         cluster.run(11, workload);
         disk.operations() - before
     };
-    assert!(count > 20, "{count} operations");
+    assert!(
+        count > 20,
+        "the workload performed only {count} disk operations"
+    );
     let mut stopped = 0;
     for fault in [
         DiskFault::Eio,
@@ -293,7 +300,7 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
                     stopped += 1;
                 }
                 Status::Up | Status::Down => {}
-                Status::Paused => panic!("paused"),
+                Status::Paused => panic!("the node should not be paused"),
             }
             let disk = cluster.world.disk_of(jn1);
             disk.forget_planned();
@@ -306,7 +313,7 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
             });
         }
     }
-    assert!(stopped > 10, "{stopped} stopped");
+    assert!(stopped > 10, "only {stopped} runs stopped the node");
 }
 
 async fn workload(mut nn: Namenode) {
@@ -328,7 +335,7 @@ fn node_restored_from_old_disk_image_is_a_learner() {
     cluster.world.run_for(Duration::from_secs(5));
     cluster.run(22, |mut nn| async move {
         let Ok(Response::State { state }) = nn.call(2, Call::GetState).await else {
-            panic!("expected a state");
+            panic!("expected the node's state");
         };
         assert_eq!(state.standing, Standing::Learner);
         assert_eq!(claimed(&mut nn).await, 6);
@@ -408,7 +415,7 @@ fn wiped_journalnode_votes_again() {
                     initial: true,
                     force: false,
                 };
-                nn.call(jn, call).await.expect("formats");
+                nn.call(jn, call).await.expect("the format should succeed");
             }
         });
         let world = cluster.world.handle();

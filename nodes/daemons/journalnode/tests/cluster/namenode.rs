@@ -245,7 +245,9 @@ impl Namenode {
     }
 
     pub async fn begin(&mut self) -> bool {
-        self.writer.begin(self.env.now()).expect("recovered");
+        self.writer
+            .begin(self.env.now())
+            .expect("the writer should have recovered the log");
         self.started().await
     }
 
@@ -255,13 +257,18 @@ impl Namenode {
     }
 
     pub async fn roll(&mut self) -> bool {
-        self.writer.roll(self.env.now()).expect("writes");
+        self.writer
+            .roll(self.env.now())
+            .expect("the writer should be in the writing phase");
         self.started().await
     }
 
     /// Appends edits and waits until they are committed.
     pub async fn write(&mut self, count: u64) -> bool {
-        let before = self.writer.appended().expect("writes");
+        let before = self
+            .writer
+            .appended()
+            .expect("the writer should be in the writing phase");
         let first = before.txid.next();
         let ops =
             (0..count).map(|n| format!("edit {} {}", first.0 + n, "x".repeat(n as usize * 700)));
@@ -274,7 +281,9 @@ impl Namenode {
             records: batch.bytes().clone(),
             digest_end: LogDigest(batch.digest()),
         };
-        self.writer.append(self.env.now(), edits).expect("room");
+        self.writer
+            .append(self.env.now(), edits)
+            .expect("the writer should have room for the batch");
         let committed = |event: &Event| match event {
             Event::Committed { mark } if mark.txid >= last => Some(()),
             _ => None,
@@ -304,7 +313,8 @@ impl Namenode {
                 }
                 reader::Output::Edits(edits) => {
                     let before = edits.digest_before.0;
-                    let batch = Batch::verify(edits.records, edits.first, before).expect("good");
+                    let batch = Batch::verify(edits.records, edits.first, before)
+                        .expect("the records should pass verification");
                     ops.extend(batch.records().map(|record| record.payload));
                 }
                 reader::Output::Done(end) => return Ok((ops, end)),

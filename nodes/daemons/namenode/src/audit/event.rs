@@ -19,8 +19,8 @@ pub(crate) enum Origin<'a> {
     Node,
 }
 
-/// A user and the preformatted prefix of their audit lines. It is built once per user stream, and
-/// once per call for calls that a node relays.
+/// A user and the preformatted prefix of their audit lines. It is built once per stream when a user
+/// connects directly, and once per call when a node relays the calls.
 #[derive(Clone)]
 pub(crate) struct AuditUser {
     /// The user name, followed by the part of the line from `ugi` to `cmd`.
@@ -70,10 +70,11 @@ impl AuditUser {
     }
 }
 
-/// A user operation. It is displayed in HDFS's format, with tab-separated fields.
+/// The audit record of one user operation. It is displayed in HDFS's format, with tab-separated
+/// fields.
 ///
-/// Every call pays for building one, so the text is appended to a single string as soon as it is
-/// known, without formatting macros.
+/// An event is built for every call, so this must be cheap. Each piece of text is appended to a
+/// single string as soon as it is known, without formatting macros.
 #[derive(Debug)]
 pub(crate) struct AuditEvent {
     /// The time of the response, in milliseconds since the Unix epoch.
@@ -83,8 +84,12 @@ pub(crate) struct AuditEvent {
     command: Audit,
     is_of_node: bool,
     protocol: &'static str,
-    /// Four parts, in order: the file whose owner and permissions the line shows (if any), the
-    /// user, the line from `ugi` to `perm`, and the owner and permissions once they are known.
+    /// The event's text, which consists of four consecutive parts:
+    ///
+    /// 1. The path of the file whose owner and permissions the line shows, if any.
+    /// 2. The user name.
+    /// 3. The part of the line from `ugi` to `perm`.
+    /// 4. The owner and permissions, once they are known.
     text: String,
     user_at: usize,
     line_at: usize,
@@ -145,7 +150,7 @@ impl AuditEvent {
         }
     }
 
-    /// Appends the paths, up to the start of the owner and permissions.
+    /// Appends the `src` and `dst` fields, followed by the `perm=` label.
     fn put_paths(&mut self, source: Paths<'_>, target: Paths<'_>) {
         self.text.push_str("\tsrc=");
         put_path(&mut self.text, source);

@@ -125,8 +125,8 @@ impl AuditLog {
         let shared = &*self.shared;
         let mut queue = self.queue();
         let length = queue.lines.count();
-        // With `Wait`, calls that were already in progress when the queue filled up can push it
-        // past the limit.
+        // With `OnFull::Wait`, events are never dropped. Calls that were already in progress when
+        // the queue filled up can therefore push it past its capacity.
         if length >= shared.capacity && shared.on_full == OnFull::Drop {
             queue.dropped += 1;
             shared.lost.fetch_add(1, Ordering::Relaxed);
@@ -161,8 +161,8 @@ impl AuditLog {
     }
 
     /// Waits for events and swaps them into `written`, whose memory the queue then reuses. Called
-    /// by the writer. Returns the number of events that were dropped after these, or `None` once
-    /// [`Self::end`] has been called and the queue is empty.
+    /// by the writer thread. Returns the number of events that were dropped since the previous
+    /// call, or `None` once [`Self::end`] has been called and the queue is empty.
     pub fn take(&self, written: &mut AuditText) -> Option<u64> {
         written.clear();
         let shared = &*self.shared;

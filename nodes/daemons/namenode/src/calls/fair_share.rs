@@ -9,38 +9,42 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long one user's calls may run without yielding when no other user is active. Each yield lets
-/// the shard's other tasks run and sends the pending edits to the JournalNodes. Small batches are
-/// expensive: with a limit of 0.25 ms, 64 callers created half as many directories.
+/// the shard's other tasks run and sends the pending edits to the JournalNodes. Small batches of
+/// edits are expensive: with a limit of 0.25 ms, directory creation with 64 callers ran at half the
+/// rate.
 const ALONE: Duration = Duration::from_millis(5);
-/// The same limit while other users are active. It is shorter because a call passes through several
-/// tasks, each of which may have to wait.
+/// How long one user's calls may run without yielding while other users are active. This is shorter
+/// than [`ALONE`] because another user's call passes through several tasks and may be delayed by
+/// this long at each one.
 const CONTENDED: Duration = Duration::from_micros(100);
-/// The portion of [`ALONE`] after which a round starts early (see [`FairShare::begin_rounds`]).
-/// Each round polls the network, so a few short calls should not trigger one.
+/// Once the only active user has run for this long, the next round starts early (see
+/// [`FairShare::begin_rounds`]). Each round polls the network, so a few short calls should not
+/// trigger one.
 const EARLY: Duration = Duration::from_millis(1);
-/// How long other users count as active after their last call. The web UI calls once per second,
-/// which should not slow anyone down.
+/// How long other users count as active after their last call. This is kept short so that the web
+/// UI, which makes one call per second, does not slow anyone down.
 const OTHERS_MS: u64 = 100;
 /// The total time that all users' calls may take in one round when several users are active.
 const ALL: Duration = Duration::from_millis(1);
 
 /// The pause after a listing, as a multiple of the listing's duration. It applies only while other
-/// users are active and the machine is short on CPU. Encoding, sending, and freeing a listing takes
-/// longer than producing it, so a user who lists large directories from many threads would keep
-/// every CPU busy.
+/// users are active and the machine is CPU-bound. Encoding, sending, and freeing a listing takes
+/// longer than producing it. Without the pause, a user who lists large directories from many
+/// threads would keep every CPU busy.
 const PAUSE: u32 = 20;
-/// The shortest pause, given the timer resolution. Shorter pauses accumulate until they reach it,
-/// so listings of small directories rarely wait.
+/// The shortest pause that the timer resolution allows. Shorter pauses accumulate until they add up
+/// to this minimum, so listings of small directories rarely wait.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-/// The longest pause for a single listing, which may have only looked slow because the thread was
-/// descheduled.
+/// The longest pause for a single listing. The cap is needed because a listing can appear slow
+/// merely because the thread was descheduled.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// The longest combined pause for all of a user's listings.
 const PAUSES_MAX: Duration = Duration::from_millis(100);
-/// How often to check whether the machine is short on CPU.
+/// How often to check whether the machine is CPU-bound.
 const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// How long a CPU shortage stays in effect. The pauses themselves relieve the shortage, so the next
-/// check would otherwise let a burst of listings through.
+/// How long the machine is considered CPU-bound after a check finds that it is. The pauses
+/// themselves reduce the load, so if each check stood alone, the next one would let a burst of
+/// listings through.
 const SHORTAGE: Duration = Duration::from_millis(500);
 
 /// Divides the shard's time among users. In each round, every task on the shard runs once.
@@ -54,12 +58,13 @@ pub(crate) struct FairShare {
     last_user: RefCell<String>,
     /// The time until which more than one user counts as active.
     shared_until: Cell<Tick>,
-    /// Notified when the only active user has used at least [`EARLY`].
+    /// Notified when the only active user has run for at least [`EARLY`].
     early: Notify,
     processors: Cell<Processors>,
 }
 
-/// When CPU load was last checked, and until when the machine counts as short on CPU.
+/// The time of the last CPU load check, and the time until which the machine is considered
+/// CPU-bound.
 #[derive(Clone, Copy, Default)]
 struct Processors {
     checked_at: Tick,
@@ -98,8 +103,8 @@ impl FairShare {
     }
 
     /// Runs forever, starting a new round before the only active user exhausts their share. That
-    /// user then waits only if their calls keep other tasks from running. This matters because
-    /// every wait splits a batch of edits in two.
+    /// user therefore has to wait only if their calls keep other tasks from running. Avoiding waits
+    /// matters because each one splits a batch of edits in two.
     pub(crate) async fn begin_rounds<E: Env>(&self, env: &E) {
         loop {
             let mark = self.early.mark();
@@ -108,9 +113,9 @@ impl FairShare {
         }
     }
 
-    /// Resolves after every task that is currently ready has run. The role loop cannot detect this,
-    /// because it is the shard's main future and can run while many tasks are still waiting for
-    /// their turn.
+    /// Resolves after every task that is currently ready has run. The role loop cannot be used to
+    /// detect the end of a round, because it is the shard's main future and may be polled while
+    /// many other tasks are still queued.
     async fn next_round<E: Env>(&self, env: &E) {
         let round = self.rounds.get();
         env.yield_now().await;
@@ -151,8 +156,8 @@ impl FairShare {
         now < processors.short_until
     }
 
-    /// Takes the pending pause, so that one call waits for the preceding listings while the user's
-    /// other callers continue.
+    /// Takes the user's pending pause. Only one call serves the pause for the preceding listings,
+    /// while the user's other calls continue.
     fn take_pause(&self, user: &str) -> Option<Tick> {
         let mut users = self.users.borrow_mut();
         let usage = users.get_mut(user).filter(|usage| usage.pauses)?;
@@ -164,8 +169,8 @@ impl FairShare {
         self.rounds.set(self.rounds.get() + 1);
         self.total.set(Duration::ZERO);
         let forgiven = match now < self.shared_until.get() {
-            // This makes the user sit out every other round. Those rounds are very short if no one
-            // else needs them.
+            // Decaying by half the limit makes a throttled user skip every other round. A skipped
+            // round is very short if no other user has work to do.
             true => CONTENDED / 2,
             false => ALONE,
         };
@@ -281,7 +286,7 @@ mod tests {
         );
     }
 
-    /// Reports that the machine is always short on CPU.
+    /// Reports that the machine is always CPU-bound.
     impl Compute for SlowCalls {
         fn is_cpu_contended(&self) -> bool {
             true

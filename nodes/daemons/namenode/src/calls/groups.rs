@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// The age in milliseconds at which a user's groups are refreshed. The old groups are used until
-/// the lookup completes. The lookup may have its own cache that keeps results for longer.
+/// the lookup completes. The lookup function may have its own cache that keeps results for longer.
 const FRESH_MS: u64 = 1_000;
 /// If a user has been idle for this many milliseconds, their next call waits up to
 /// [`REFRESH_TIMEOUT_MS`] for fresh groups.
@@ -313,8 +313,8 @@ mod tests {
         assert!(!groups.caller("ann").unwrap().superuser);
     }
 
-    /// An active user waits neither for their own lookup nor when other users' lookups occupy all
-    /// threads.
+    /// An active user never waits, whether their own lookup is slow or other users' lookups occupy
+    /// all the threads.
     #[test]
     fn active_user_does_not_wait_for_a_slow_directory_service() {
         for under_way in [0, LOOKUPS_MAX] {

@@ -73,7 +73,7 @@ pub struct CallNotes {
     pub(crate) arrived: Tick,
     /// When the namespace started and finished evaluating the call.
     evaluated: Option<(Tick, Tick)>,
-    /// Ends when the response is sent.
+    /// The call's tracing span, which ends when the response is sent.
     pub(crate) span: Span,
 }
 
@@ -113,9 +113,10 @@ impl CallNotes {
         self.event.user()
     }
 
-    /// Records when the namespace evaluated the call. If `audited` is set, also records the file's
-    /// resulting ownership. `audited` holds the namespace and the newest inode from before the
-    /// call. This must be called immediately, before another call can change the file.
+    /// Records when the namespace evaluated the call. `audited`, if set, holds the namespace and
+    /// the ID of the newest inode before the call, and is used to record the file's resulting
+    /// ownership. This must be called immediately after the call, before another one can change the
+    /// file.
     pub fn note_evaluated(
         &mut self,
         began: Tick,
@@ -156,7 +157,8 @@ pub struct CallLog {
 }
 
 impl CallLog {
-    /// Creates a log that reports calls taking at least `slow_call_ms`. A value of 0 disables this.
+    /// Creates a log that reports calls taking at least `slow_call_ms`. A value of 0 disables slow
+    /// call logging.
     #[must_use]
     pub fn new(slow_call_ms: u64, audit: Option<AuditLog>) -> Self {
         Self {

@@ -37,10 +37,11 @@ pub(crate) enum Waiting {
     Admin(Responder<AdminProtocol>),
 }
 
-/// A network shard and the responses to hand to it at the end of the turn.
+/// A network shard and the responses to pass to it at the end of the current event loop turn.
 struct Destination {
     shard: Arc<NetworkShard>,
-    /// Each response is paired with the last edit that it could have observed.
+    /// The queued responses, each paired with the txid of the last edit that its call could have
+    /// observed.
     answers: Vec<(TxId, Answered)>,
 }
 
@@ -51,8 +52,8 @@ pub(crate) struct Calls {
     waiting: RefCell<VecDeque<(u64, u16, Waiting)>>,
     next_ticket: Cell<u64>,
     sender: Arc<AnswerSender>,
-    /// Wakeups for responses sent from this shard. They are deferred to the end of the turn, so
-    /// that each client's stream is woken only once.
+    /// Wakeups for responses sent from this shard. They are deferred to the end of the event loop
+    /// turn, so that each client's stream is woken only once.
     wakes: RefCell<Vec<PendingWake>>,
     /// Whether other shards accept the connections and send the responses.
     pub(crate) are_relayed: Cell<bool>,
@@ -121,7 +122,8 @@ impl Calls {
         destinations.insert(shard.number, destination);
     }
 
-    /// Sends a response at the end of the turn, but not before the edit `after` is committed.
+    /// Sends a response at the end of the event loop turn, but not before the edit at txid `after`
+    /// is committed.
     pub(crate) fn send<E: Clock + Random>(
         &self,
         env: &E,
@@ -143,7 +145,7 @@ impl Calls {
         }
     }
 
-    /// Ends the turn and sends its responses.
+    /// Sends the responses that were queued during this event loop turn.
     pub(crate) fn flush(&self) {
         self.wakes.borrow_mut().clear();
         for Destination { shard, answers } in self.destinations.borrow_mut().values_mut() {
@@ -153,8 +155,8 @@ impl Calls {
         }
     }
 
-    /// Fails the calls whose responses are waiting for commits on other shards. Their edits may
-    /// still be committed.
+    /// Fails the calls whose responses are being held on network shards until their edits commit.
+    /// Those edits may still be committed later.
     pub(crate) fn fail_held(&self, fault: &Fault) {
         for Destination { shard, .. } in self.destinations.borrow().values() {
             shard.outbox.give_up(|answered| answered.failed(fault));

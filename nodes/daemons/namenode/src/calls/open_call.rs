@@ -11,8 +11,8 @@ use hadal_types::BlockId;
 pub(crate) struct OpenCall {
     pub(crate) responder: Responder<ClientProtocol>,
     pub(crate) notes: CallNotes,
-    /// The block, if the call requests a new generation stamp or an additional DataNode. Zero for
-    /// all other calls.
+    /// The ID of the block for which the call requests a new generation stamp or an additional
+    /// DataNode. Zero for all other calls.
     pub(crate) block: BlockId,
 }
 
@@ -48,8 +48,8 @@ impl OpenCall {
         self.notes.user()
     }
 
-    /// Responds to a call that this NameNode currently rejects for all callers. The call is not
-    /// logged.
+    /// Responds to a call without logging it. Used when this NameNode is rejecting calls from all
+    /// callers.
     pub(crate) fn answer(self: Box<Self>, outcome: Result<Reply, Fault>) {
         self.responder.answer(outcome);
     }

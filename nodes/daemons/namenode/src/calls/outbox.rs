@@ -1,7 +1,8 @@
 //! Passes responses from the namespace thread to the thread that sends them.
 //!
-//! Each response waits until all edits that it could have observed are committed. The journal
-//! thread announces commits directly, so they do not wake the namespace thread.
+//! Each response is held until all edits that its call could have observed are committed. The
+//! journal thread announces commits directly to the outboxes, so a commit does not have to wake the
+//! namespace thread.
 
 use hadal_env::Notify;
 use hadal_types::TxId;
@@ -20,8 +21,9 @@ struct OutboxState<A> {
     /// The last edit known to be on a majority of JournalNodes. Such an edit survives any failover,
     /// so this never decreases.
     committed: TxId,
-    /// Held responses, each paired with the last edit that it could have observed, in nondecreasing
-    /// txid order. The length is bounded by the namespace's `awaiting_commit_max`.
+    /// Held responses in nondecreasing txid order, each paired with the txid of the last edit that
+    /// its call could have observed. The length is bounded by the namespace's
+    /// `awaiting_commit_max`.
     held: VecDeque<(TxId, A)>,
     ready: Vec<A>,
     has_ended: bool,
@@ -58,8 +60,8 @@ impl<A> Outbox<A> {
         }
     }
 
-    /// Adds responses, each paired with the last edit that it could have observed. A txid of zero
-    /// means that the response can be sent immediately.
+    /// Adds responses, each paired with the txid of the last edit that its call could have
+    /// observed. A txid of zero means that the response can be sent immediately.
     pub(crate) fn put(&self, answers: impl IntoIterator<Item = (TxId, A)>) {
         self.change(|state| {
             for (after, answer) in answers {
@@ -207,8 +209,8 @@ mod tests {
         assert_eq!(taken(&outbox), ["a"]);
     }
 
-    /// After the active role is lost, txids are reused for other edits. Committing those must not
-    /// release the responses for the lost edits.
+    /// When a NameNode loses the active role, the txids of its uncommitted edits are reused for
+    /// other edits. Committing the new edits must not release the responses for the lost ones.
     #[test]
     fn responses_for_lost_edits_become_faults() {
         let outbox = Outbox::default();

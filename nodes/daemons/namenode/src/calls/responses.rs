@@ -50,7 +50,8 @@ impl AnswerSender {
         }
     }
 
-    /// Sends a response. It goes out no later than when the returned value is dropped.
+    /// Sends a response. The stream may not be woken to write it until the returned value is
+    /// dropped.
     pub(crate) fn send<E: Clock + Random>(&self, env: &E, answered: Answered) -> PendingWake {
         match answered {
             Answered::Client(mut open, mut outcome) => {
@@ -79,7 +80,7 @@ pub(crate) struct NetworkShard {
     pub(crate) number: u16,
     /// The responses queued for this shard to send.
     pub(crate) outbox: Arc<Outbox<Answered>>,
-    /// Set before the first response is queued.
+    /// The shared state for sending responses. It is set before the first response is queued.
     pub(crate) sender: OnceLock<Arc<AnswerSender>>,
 }
 

@@ -37,7 +37,8 @@ fn to_read(block: &mut LocatedBlock) -> PendingToken<'_> {
     }
 }
 
-/// The writer gets a new token with each new generation stamp.
+/// Prepares a token for writing to existing replicas. The token is tied to the generation stamp, so
+/// the writer gets a new token with each new stamp.
 fn to_append(block: &mut LocatedBlock) -> PendingToken<'_> {
     PendingToken {
         block: block.block.id,
@@ -79,8 +80,8 @@ impl Tokens {
     }
 
     /// Signs the tokens in a response for this user. Writers get write tokens and readers get read
-    /// tokens. `requested_block` is the block if the call requested a new generation stamp or an
-    /// additional DataNode, and zero otherwise.
+    /// tokens. `requested_block` is the block for which the call requested a new generation stamp
+    /// or an additional DataNode. It is zero for all other calls.
     pub(crate) fn sign<E: Clock + Random>(
         &self,
         env: &E,
@@ -100,8 +101,9 @@ impl Tokens {
                         ..
                     }),
             } if locations.is_readable => locations.all_mut().map(to_read).collect(),
-            // This is a response to `GetAdditionalDatanode`. The caller chose most of these
-            // DataNodes, and the new one gets its replica from one of the others.
+            // This is a response to `GetAdditionalDatanode`, so the token must not allow creating
+            // replicas. The caller chose most of these DataNodes, and the new one gets its replica
+            // from one of the others.
             Response::LocatedBlock { block } if requested_block != BlockId::default() => {
                 block.iter_mut().map(to_append).collect()
             }

@@ -11,7 +11,7 @@ use hadal_types::{HaState, TxId};
 use std::pin::pin;
 use std::rc::Rc;
 
-/// The longest it can take to notice a role change without a wakeup.
+/// How often to check for a role change when the task is not woken, in milliseconds.
 const ROLE_CHECK_MS: u64 = 1_000;
 
 /// Runs forever, but only does work while this NameNode is a standby. On promotion, any save or

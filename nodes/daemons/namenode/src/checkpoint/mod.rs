@@ -140,7 +140,11 @@ async fn read<D: Disk>(
         };
         pending.extend_from_slice(&piece);
         while pending.len() >= 4 {
-            let length = u32::from_le_bytes(pending[..4].try_into().expect("four bytes")) as usize;
+            let length = u32::from_le_bytes(
+                pending[..4]
+                    .try_into()
+                    .expect("the slice is four bytes long"),
+            ) as usize;
             if length > CHUNK_MAX {
                 return Err(broken(format!(
                     "a chunk of {length} bytes exceeds the limit of {CHUNK_MAX}"
@@ -175,9 +179,11 @@ fn section_of(id: SectionId) -> Option<Section> {
     number.and_then(Section::from_u8)
 }
 
-/// Saves an image of all edits applied so far, once they are committed (`-saveNamespace`). The view
-/// is a snapshot, so edits can continue in the meantime. A NameNode that has not read to the end of
-/// the journal rejects the request, because operators start new journals from these images.
+/// Saves an image of all edits applied so far, once they are committed (`-saveNamespace`). The
+/// image is written from a snapshot, so edits can continue in the meantime.
+///
+/// The request is rejected if this NameNode has not read to the end of the journal. Operators start
+/// new journals from these images, so any edits missing from the image would be lost.
 pub(crate) async fn save_namespace<E: Env>(node: Rc<Node<E>>) -> Result<TxId, Fault> {
     if node.images.saving.replace(true) {
         return Err(
@@ -228,16 +234,17 @@ async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
 }
 
 /// Waits until all edits up to `txid` are committed, so that an image can include them. `losses` is
-/// the loss count at the time `txid` was applied.
+/// the value of the edit log's loss counter when `txid` was applied. If the counter has changed,
+/// those edits may have been discarded.
 pub(crate) async fn until_committed<E: Env>(
     node: &Rc<Node<E>>,
     txid: TxId,
     losses: u64,
 ) -> Result<(), Fault> {
     let _watch = node.watch_commits();
-    // An image may only contain committed edits. If the tree was dropped in the meantime, the
-    // committed txid says nothing about this view, because the view's edits were lost and their
-    // txids were reused.
+    // An image may only contain committed edits. If the in-memory namespace was discarded in the
+    // meantime, the committed txid says nothing about this view. The view's edits may have been
+    // lost and their txids reused.
     loop {
         let mark = node.edit_log.committed.mark();
         if node.edit_log.losses() != losses {
@@ -310,8 +317,8 @@ async fn write<E: Env>(
     let txid = view.txid();
     let last = view.clone();
     let written = write_image(node, view, digest, bytes_per_second, stop).await;
-    // This view is the last reference to everything deleted since it was taken. Freeing that can be
-    // slow, so do it on another core.
+    // This view holds the last reference to everything that was deleted after it was taken. Freeing
+    // that data can be slow, so do it on another core.
     drop(node.env.compute(move || drop(last)));
     let written = written.map_err(|error| Fault::new(FaultClass::DiskFailed, error.to_string()))?;
     if matches!(written, Saved::Published(_)) {

@@ -108,9 +108,9 @@ fn has_ended<E: Env>(node: &Rc<Node<E>>, txid: TxId) -> bool {
     settled.is_some_and(|(_, open)| open.is_none_or(|open| open.txid != txid))
 }
 
-/// Drops the given snapshot, unless a newer one has replaced it. The snapshot is the last reference
-/// to everything deleted since it was taken. Freeing that can be slow, so it is done on another
-/// core.
+/// Drops the given snapshot, unless a newer one has replaced it. The snapshot holds the last
+/// reference to everything that was deleted after it was taken. Freeing that data can be slow, so
+/// it is done on another core.
 fn forget<E: Env>(node: &Rc<Node<E>>, txid: TxId, losses: u64) {
     let mut slot = node.upgrade.snapshot.borrow_mut();
     let snapshot =
@@ -118,8 +118,8 @@ fn forget<E: Env>(node: &Rc<Node<E>>, txid: TxId, losses: u64) {
     drop(node.env.compute(move || drop(snapshot)));
 }
 
-/// Updates the identity's format version and the set of rollback images on disk to match the
-/// namespace.
+/// Brings the files on disk in line with the namespace. Updates the format version in the identity
+/// file, and removes rollback images that are no longer needed.
 async fn follow<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
     let settled = {
         let slot = node.namesystem.borrow();
@@ -198,8 +198,9 @@ fn prepare<E: Env>(node: &Rc<Node<E>>, shard: u16, responder: Responder<AdminPro
     if let Some(view) = slot.as_mut().and_then(Namesystem::take_rollback_view) {
         match journal.digest_of_all(now) {
             Some(digest) => node.upgrade.save(view, digest, node.edit_log.losses()),
-            // The writer had room for this edit, so another NameNode must have taken over since. If
-            // the edit is committed anyway, every NameNode will find it in the journal.
+            // The writer had room for this edit, so the failure means that another NameNode has
+            // since taken over. If the edit is committed anyway, every NameNode will find it in the
+            // journal.
             None => tracing::warn!(
                 "cannot write the rollback image: the journal is no longer accepting edits"
             ),
@@ -224,9 +225,9 @@ async fn status<E: Env>(node: &Rc<Node<E>>) -> Result<Response, Fault> {
     Ok(Response::RollingUpgrade { status })
 }
 
-/// Returns the newest version supported by this NameNode, the other NameNodes, and the
-/// JournalNodes. Nodes that are down are ignored. If their software is too old, they report an
-/// error at startup.
+/// Returns the newest format version supported by this NameNode, the other NameNodes, and the
+/// JournalNodes. Nodes that are down are ignored. If such a node's software is too old, it reports
+/// an error when it next starts.
 async fn common_version<E: Env>(node: &Rc<Node<E>>) -> FormatVersion {
     let others = others(node).await;
     let others = others.iter().map(|other| other.speaks);

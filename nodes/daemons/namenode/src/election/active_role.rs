@@ -91,15 +91,15 @@ impl ActiveRole {
         !self.is_handing_over() && self.controller.read().may_serve(now, epoch)
     }
 
-    /// Redirects clients to the named NameNode until `until`, unless the JournalNodes report a
-    /// different one.
+    /// Redirects clients to the named NameNode until the given time, unless the JournalNodes report
+    /// a different active NameNode.
     pub(crate) fn set_successor(&self, name: &str, until: Tick) {
         *self.successor.borrow_mut() = Some((name.to_owned(), until));
     }
 
-    /// Returns the active NameNode last reported by the JournalNodes, unless that is `own`.
-    /// Otherwise, returns the successor from a recent handover, or an empty string if there is
-    /// none.
+    /// Returns the name of the NameNode that clients should try instead of this one (`own`). This
+    /// is the active NameNode last reported by the JournalNodes or, failing that, the successor
+    /// from a recent handover. Returns an empty string if there is neither.
     pub(crate) fn active_hint(&self, now: Tick, own: &str) -> String {
         let hint = self.controller.read().active_hint(now);
         if let Some(other) = hint.filter(|hint| hint.name != own) {

@@ -1,8 +1,8 @@
 //! The failover controller, shared by the serving shard and the thread that renews the lease.
 //!
 //! The controller does no I/O and takes the time as an argument, so a mutex is enough to share it.
-//! The lease is renewed no matter how long the serving shard is busy, and that shard checks the
-//! lease before each response.
+//! Because renewal runs on its own thread, the lease is renewed no matter how busy the serving
+//! shard is. The serving shard checks the lease before each response.
 
 use hadal_env::Notify;
 use hadal_failover::{Controller, Output};
@@ -10,8 +10,9 @@ use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The maximum number of commands queued for the serving shard. The controller issues the next
-/// command only after the previous one has completed, unless the new command cancels it.
+/// The maximum number of commands queued for the serving shard. The controller normally issues a
+/// command only after the previous one has completed. The exception is a command that cancels the
+/// previous one.
 pub(crate) const ORDERS_MAX: usize = 8;
 
 struct ControllerState {
@@ -98,7 +99,7 @@ impl Deref for ReadGuard<'_> {
 
 /// A guard for the locked controller. See [`SharedController::update`].
 pub(crate) struct WriteGuard<'a> {
-    /// `None` only during `drop`.
+    /// The lock guard, which is `None` only during `drop`.
     state: Option<MutexGuard<'a, ControllerState>>,
     shared: &'a SharedController,
 }
@@ -107,13 +108,21 @@ impl Deref for WriteGuard<'_> {
     type Target = Controller;
 
     fn deref(&self) -> &Controller {
-        &self.state.as_ref().expect("held until dropped").controller
+        &self
+            .state
+            .as_ref()
+            .expect("the lock is held until the guard is dropped")
+            .controller
     }
 }
 
 impl DerefMut for WriteGuard<'_> {
     fn deref_mut(&mut self) -> &mut Controller {
-        &mut self.state.as_mut().expect("held until dropped").controller
+        &mut self
+            .state
+            .as_mut()
+            .expect("the lock is held until the guard is dropped")
+            .controller
     }
 }
 

@@ -1,9 +1,9 @@
-//! The lease keeper makes the failover controller's calls to JournalNodes and other NameNodes, and
-//! runs its timers.
+//! The lease keeper, which runs the failover controller's timers and sends its calls to
+//! JournalNodes and other NameNodes.
 //!
-//! In a daemon, it has its own thread and connections, so nothing the serving shard does can delay
-//! a renewal. If that shard hangs, the controller stops receiving health reports and gives up the
-//! lease.
+//! In a daemon, the lease keeper has its own thread and connections, so nothing the serving shard
+//! does can delay a renewal. If the serving shard hangs, the controller stops receiving health
+//! reports and gives up the lease.
 
 use super::controller::SharedController;
 use super::peers::{self, Peer};
@@ -27,8 +27,8 @@ const SLEEP_MS: u64 = 1_000;
 /// Maintains a NameNode's lease on whichever thread calls [`LeaseKeeper::run`].
 pub struct LeaseKeeper {
     controller: SharedController,
-    /// Empty if no lease is needed, which is the case with a single NameNode or a shared edits
-    /// directory.
+    /// The JournalNodes that grant the lease. Empty if no lease is needed, which is the case with a
+    /// single NameNode or a shared edits directory.
     journalnodes: Vec<JournalnodePeer>,
     peers: Vec<Peer>,
     info: NamespaceInfo,
@@ -154,8 +154,8 @@ async fn ask<E: Env>(
     }
 }
 
-/// Maintains a connection to JournalNode `jn` forever. Logging is left to the connection that reads
-/// edits ([`crate::role::links`]).
+/// Maintains a connection to JournalNode `jn` forever. Connection changes are not logged here,
+/// because the connection that reads edits already logs them ([`crate::role::links`]).
 async fn keep_link<E: Env>(keeper: Rc<Keeper<E>>, jn: Jn) {
     let (member, client) = &keeper.journalnodes[jn];
     connection::keep(&keeper.env, member, |change| match change {

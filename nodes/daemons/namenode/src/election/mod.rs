@@ -1,4 +1,5 @@
-//! Elects the active NameNode: the failover controller, and the thread that renews the lease.
+//! Election of the active NameNode, including the failover controller and the thread that renews
+//! the lease.
 
 pub(crate) mod active_role;
 pub(crate) mod controller;

@@ -1,8 +1,8 @@
 //! Connections to the other NameNodes for `HaProtocol` calls.
 //!
 //! If the configuration mistakenly lists a NameNode from another cluster, the active role could be
-//! handed to it. To prevent that, no calls are made to such a NameNode. The mismatch is logged, and
-//! commands that name that NameNode fail with an explanation.
+//! handed to it. To prevent that, no calls are made to such a peer. The mismatch is logged, and
+//! commands that target the peer fail with an explanation.
 
 use crate::config::NamenodePeer;
 use crate::images::fetch::describe;

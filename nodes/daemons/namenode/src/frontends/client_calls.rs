@@ -126,8 +126,8 @@ type Backlogs = Rc<RefCell<BTreeMap<StreamNumber, VecDeque<Posted<Opened>>>>>;
 /// Serves the calls posted by the given network shard.
 ///
 /// This drains the mailbox without yielding, and hands any call that has to wait to another task.
-/// As a result, no caller waits behind more of another user's calls than that user's share allows,
-/// no matter how many are in the mailbox.
+/// As a result, one user's calls can delay other callers only by that user's fair share, no matter
+/// how many of them are in the mailbox.
 pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches: Batches<Opened>) {
     let (count, backlogs) = (node.calls.requests_of(shard), Backlogs::default());
     while let Ok(first) = batches.recv().await {

@@ -1,4 +1,5 @@
-//! Carries the calls of all of a network shard's clients to the namespace shard.
+//! Carries client calls from a network shard to the namespace shard, in batches shared by all of
+//! the network shard's clients.
 //!
 //! Most clients make one call at a time. With a channel and a task per client, every call would pay
 //! for its own cross-thread handoff.
@@ -15,8 +16,9 @@ use std::rc::Rc;
 const BATCH: usize = 128;
 /// The maximum number of batches queued for the other thread.
 const BATCHES_MAX: usize = 16;
-/// A stream requests a receipt after this many request bytes, and stops reading while two receipts
-/// are outstanding. This bounds the memory used by its calls, wherever they are queued.
+/// The number of request bytes after which a stream attaches a receipt to a call. The stream stops
+/// reading while two receipts are outstanding. This bounds the memory used by the stream's calls,
+/// wherever they are queued.
 const RECEIPT_BYTES: usize = 256 << 10;
 
 /// Identifies a stream within its network shard.
@@ -27,7 +29,8 @@ pub(crate) struct StreamNumber(u64);
 pub(crate) struct Posted<T> {
     pub(crate) stream: StreamNumber,
     pub(crate) call: T,
-    /// Must be dropped once the call is no longer waiting.
+    /// The call's receipt, if its stream requested one. Dropping it tells the stream that the call
+    /// is no longer queued, so it must be dropped at that point.
     pub(crate) receipt: Option<Sender<Infallible>>,
 }
 
@@ -70,8 +73,8 @@ impl<T> Gathering<T> {
         loop {
             let mark = self.begun.mark();
             if self.calls.borrow().is_empty() {
-                // Once woken, this task runs after all the streams that became ready together with
-                // the first call.
+                // When the first call wakes this task, it is scheduled after all the other streams
+                // that are already ready, so their calls join the same batch.
                 self.begun.changed(mark).await;
             }
             let length = self.calls.borrow().len();
@@ -121,7 +124,8 @@ impl<T> Mailbox<T> {
             .await;
     }
 
-    /// Adds a stream to which the mailbox applies backpressure while its calls are waiting.
+    /// Adds a stream and returns its poster, which applies backpressure while too many of the
+    /// stream's calls are queued.
     pub(crate) fn poster(&self) -> Poster<T> {
         Poster {
             gathering: Rc::clone(&self.gathering),
@@ -138,7 +142,7 @@ pub(crate) struct Poster<T> {
     stream: StreamNumber,
     /// The number of request bytes since the last receipt was requested.
     bytes: usize,
-    /// Closes when that receipt is dropped.
+    /// A channel that closes when the most recently requested receipt is dropped.
     outstanding: Option<Receiver<Infallible>>,
 }
 
@@ -193,8 +197,8 @@ mod tests {
         assert_eq!(batch, [(0, 0), (1, 1), (0, 2), (1, 3), (0, 4), (1, 5)]);
     }
 
-    /// The namespace stops draining for a while, and far more streams have a call than the mailbox
-    /// can hold.
+    /// The namespace stops draining the mailbox for a while, and the streams post far more calls
+    /// than the mailbox can hold.
     #[test]
     fn full_mailbox_applies_backpressure_without_losing_calls() {
         const STREAMS: usize = 3 * BATCH * BATCHES_MAX;

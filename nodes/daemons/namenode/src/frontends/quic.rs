@@ -176,9 +176,9 @@ pub async fn receive<E: Env>(
         let (arrivals, by) = (arrivals.clone(), Arc::clone(&by));
         env.spawn("namenode connection", async move {
             let relaying = pin!(relay_streams(&on, &conn, &mailbox, &by, &arrivals));
-            // Watch for the channel closing. If the namespace stops before receiving the mailbox,
-            // the mailbox stays open inside the channel, and calls posted to it would never be
-            // answered.
+            // Close the connection if the `arrivals` channel closes. If the namespace stops before
+            // it has received the mailbox, the mailbox is still held in that channel and stays
+            // open. Calls posted to it would never be answered.
             select(relaying, pin!(arrivals.closed())).await;
             if arrivals.is_closed() {
                 conn.close(code::CLOSED, "the NameNode has stopped");
@@ -221,7 +221,8 @@ async fn send_answers<E: Env>(env: E, shard: Arc<NetworkShard>) {
     while shard.outbox.take(&mut answers).await {
         let sender = shard.sender.get();
         let sender = sender.expect("the sender is set before the first response");
-        // The tasks that write to the streams run on this thread, after this task.
+        // Waking the stream writers right away is cheap, because they run on this thread and only
+        // after this task yields.
         for answered in answers.drain(..) {
             drop(sender.send(&env, answered));
         }
@@ -319,8 +320,8 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
                 let is_long = matches!(request, datanode::Request::BlockReport { .. });
                 node.datanode_call(shard, &peer, origin, request, responder);
                 if is_long {
-                    // Yield, because the next part may already be queued, and comparing a part with
-                    // the block map blocks all other callers.
+                    // Yield between parts of a block report. Comparing a part with the block map
+                    // blocks all other callers, and the next part may already be queued.
                     node.env.yield_now().await;
                 }
             }

@@ -19,7 +19,7 @@ use store_fsimage::{Image, ImageCopy, image_name, list_rollback, newest, rollbac
 
 /// The maximum number of fetches served concurrently.
 pub(crate) const SERVING_MAX: usize = 2;
-/// How long a client should wait before retrying when that limit is reached.
+/// How long a client should wait before retrying when `SERVING_MAX` is reached.
 const BUSY_MS: u64 = 5_000;
 /// The number of attempts to fetch an image. Each attempt resumes where the previous one stopped.
 const ATTEMPTS: u32 = 10;
@@ -149,7 +149,7 @@ pub struct Description {
     pub format: FormatVersion,
     /// The upgrade for which the NameNode has a rollback image, if any.
     pub rollback_image: Option<TxId>,
-    /// The newest version that both NameNodes support.
+    /// The newest format version that both the caller and the NameNode support.
     pub speaks: FormatVersion,
 }
 
@@ -334,12 +334,14 @@ async fn attempt_fetch<E: Env>(
             *partial = Some((offer.clone(), copy));
         }
     }
-    let (_, copy) = partial.as_mut().expect("set above");
+    let (_, copy) = partial
+        .as_mut()
+        .expect("the partial image was created above");
     let taken = transfer::take(env, &mut frames, copy, &offer).await;
     if !taken.map_err(CallError::Fault)? {
         return Ok(None);
     }
-    let (_, copy) = partial.take().expect("set above");
+    let (_, copy) = partial.take().expect("the partial image was created above");
     copy.finish(reply.info.namespace_id, offer.digest.to_le_bytes())
         .await
         .map_err(|error| {

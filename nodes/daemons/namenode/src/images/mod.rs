@@ -1,6 +1,7 @@
 //! Stores, encodes, and decodes image files, and transfers them between NameNodes.
 //!
-//! This file holds the image directory, the transfers in progress, and the checkpoint policy.
+//! This file defines the shared state: the image directory, the transfers in progress, and the
+//! checkpoint policy.
 
 pub(crate) mod fetch;
 pub(crate) mod loading;
@@ -51,7 +52,8 @@ pub(crate) struct Images<E: Env> {
     pub(crate) retained: usize,
     /// The maximum rate of one transfer, in bytes per second. 0 means no limit.
     pub(crate) bytes_per_second: u64,
-    /// The checkpoint period. The work on an image is spread over a fraction of it.
+    /// The checkpoint period. Writing and sending an image are each spread over a fraction of this
+    /// period.
     period_ms: u64,
     pub(crate) policy: RefCell<Checkpointer>,
     /// Whether the namespace is loaded. Until it is, images are neither accepted nor sent.
@@ -65,8 +67,8 @@ pub(crate) struct Images<E: Env> {
     pub(crate) serving: Cell<usize>,
     /// Wakes the checkpointer when an image is published or the role changes.
     pub(crate) wake: Notify,
-    /// The oldest retained image. Set when the images change, and taken by the active NameNode,
-    /// which then purges older edits.
+    /// The txid of the oldest retained image. It is set whenever the set of images changes. The
+    /// active NameNode takes the value and purges older edits.
     pub(crate) oldest_kept: Cell<Option<TxId>>,
 }
 

@@ -15,14 +15,15 @@ use std::path::{Path, PathBuf};
 pub(crate) struct Upgrade {
     /// The namespace that a rollback would restore. Held until its image has been written.
     pub(crate) snapshot: RefCell<Option<Snapshot>>,
-    /// The upgrade that has a rollback image, if any.
+    /// The starting txid of the upgrade that has a rollback image, if any.
     pub(crate) image: Cell<Option<TxId>>,
-    /// The state that the disk was last synchronized with. `None` forces a recheck.
+    /// The format version and open upgrade that the files on disk were last updated to match.
+    /// `None` forces a recheck.
     pub(crate) known: Cell<Option<(FormatVersion, Option<OpenUpgrade>)>>,
     /// The version in the directory's identity, if it has changed since startup.
     pub(crate) stored: Cell<Option<FormatVersion>>,
-    /// The txid and loss count of a snapshot that is known to be committed. Later changes to the
-    /// tree do not affect it.
+    /// Identifies a snapshot that is known to be committed, by its txid and [`Snapshot::losses`].
+    /// It stays committed regardless of what happens to the tree later.
     pub(crate) committed: Cell<Option<(TxId, u64)>>,
     pub(crate) wake: Notify,
 }
@@ -58,9 +59,9 @@ impl Upgrade {
     }
 }
 
-/// Returns the path of a marker file that exists from before the old journal is removed until the
-/// new one has started. It lives in the image directory, because anything that replaces the images
-/// also ends the rollback.
+/// Returns the path of the marker file for a rollback in progress. The file is created before the
+/// old journal is removed, and deleted once the new journal has started. It lives in the image
+/// directory, because anything that replaces the images also ends the rollback.
 pub(crate) fn unfinished(dir: &Path) -> PathBuf {
     images_dir(dir).join("rollback_unfinished")
 }

@@ -9,8 +9,8 @@ use hadal_namesystem::{ImagePiece, ImageSource, Section};
 
 /// The number of pieces in flight per core: one running and one queued.
 const IN_FLIGHT_PER_CORE: usize = 2;
-/// The maximum number of chunks encoded from a piece before they are consumed. This bounds memory
-/// use, since a single directory can be larger than all the others.
+/// The maximum number of chunks to encode from one piece before waiting for them to be consumed.
+/// This bounds memory use, since a single directory can be larger than all the others.
 const CHUNKS_PER_STEP: usize = 8;
 
 /// The next chunks from a piece, and the remainder of the piece, if any.
@@ -128,7 +128,8 @@ mod tests {
         let source = ImageSource::new(namesystem.view());
         let mut saving = ImageSaving::new(cores.clone(), source);
         let mut encoded = Vec::new();
-        while let Some(chunk) = futures_util::FutureExt::now_or_never(saving.next()).expect("ready")
+        while let Some(chunk) = futures_util::FutureExt::now_or_never(saving.next())
+            .expect("the simulated cores should finish immediately")
         {
             encoded.push(chunk);
         }

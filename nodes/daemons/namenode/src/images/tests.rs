@@ -1,4 +1,5 @@
-//! Tests image transfers between simulated NameNodes under crashes, power failures, and corruption.
+//! Tests for image transfers between simulated NameNodes, including crashes, power failures, and
+//! corruption.
 
 use super::fetch::{self, fetch_image};
 use super::upload::{receive, upload};
@@ -246,8 +247,9 @@ fn upload_is_published() {
     assert_eq!(pair.found(pair.there), [20, 12]);
 }
 
-/// Checkpoints are not urgent, so a small image is sent, and read back on both sides, at less than
-/// the configured rate. This avoids delaying the active NameNode's clients.
+/// Checkpoints are not urgent, so a small image is sent at less than the configured rate, and both
+/// sides also throttle the reads that verify it. This avoids delaying the active NameNode's
+/// clients.
 #[test]
 fn small_image_is_sent_slowly() {
     let pair = Pair::new(8, 64 << 20);
@@ -502,9 +504,9 @@ fn stalled_fetches_do_not_block_others() {
     assert_eq!(fetched.unwrap().image.unwrap().txid, TxId(12));
 }
 
-/// A new NameNode receives the identity and image. An existing namespace is only overwritten with
-/// force. A missing peer and missing edits each produce a distinct error, and leave the directory
-/// either unchanged or without a namespace.
+/// Bootstrapping copies the identity and image to a new NameNode, and only overwrites an existing
+/// namespace when forced. A missing peer and missing edits each produce a distinct error, and leave
+/// the directory either unchanged or without a namespace.
 #[test]
 fn bootstrap_copies_identity_and_image_or_changes_nothing() {
     let pair = Pair::new(7, 0);

@@ -22,16 +22,16 @@ const FRAME_BYTES_MIN: u64 = ALIGN as u64;
 /// The frame rate of a throttled transfer. Frames are kept small because the receiver cannot serve
 /// calls while it handles one.
 const FRAMES_PER_SECOND: u64 = 128;
-/// The maximum number of work items per second while writing an image at a limited rate, regardless
-/// of how few bytes they produce.
+/// The maximum number of work items per second in a throttled image write, even if each item
+/// produces very few bytes.
 const PIECES_PER_SECOND: u64 = 256;
-/// Checkpoints are not urgent, so writing an image is spread over 1/120 of the checkpoint period,
-/// as is sending it.
+/// Checkpoints are not urgent, so writing an image and sending it are each spread over 1/120 of the
+/// checkpoint period.
 const SPREAD: u64 = 120;
 /// The minimum rate for a checkpoint, unless the configured limit is lower.
 const GENTLE_BYTES_PER_SECOND: u64 = 8 << 20;
-/// How many times faster an image may be read back for verification than it is sent, since reading
-/// is cheaper.
+/// The ratio of the verification read rate to the transfer rate. Reading an image is cheaper than
+/// sending it.
 const READ_BACK: u64 = 8;
 /// A transfer is aborted if the receiver accepts no frames for this long. Only a few transfers run
 /// at once, so idle connections would otherwise lock everyone else out.
@@ -73,8 +73,8 @@ pub(crate) async fn unless<T>(
 
 /// Returns the rate in bytes per second for a checkpoint image of `length` bytes, capped at
 /// `limit`. The work is spread over a small fraction of the checkpoint period, so that it does not
-/// slow down the active NameNode's clients or other processes on the standby's host. 0 means no
-/// limit.
+/// slow down the active NameNode's clients or other processes on the standby's host. A `limit` of 0
+/// disables throttling.
 pub(crate) fn gentle_rate(length: u64, period_ms: u64, limit: u64) -> u64 {
     let spread_ms = (period_ms / SPREAD).max(1);
     let even = length.saturating_mul(1_000) / spread_ms;
@@ -166,7 +166,8 @@ pub(crate) async fn send<E: Env, C: Conn>(
     let mut pace = Pace::new(env.now(), bytes_per_second);
     let mut at = offset;
     while at < length {
-        let wanted = usize::try_from((length - at).min(pace.frame_bytes())).expect("bounded");
+        let wanted = usize::try_from((length - at).min(pace.frame_bytes()))
+            .expect("the frame size fits in a usize");
         let bytes = image.read_raw(at, wanted).await.map_err(SendError::Image)?;
         let count = bytes.len() as u64;
         let aux = Bytes::copy_from_slice(&crc32c(&bytes).to_le_bytes());

@@ -267,7 +267,7 @@ impl<E: Env> Arriving<E> {
     fn partial(&mut self) -> &mut Partial<E> {
         self.partial
             .as_mut()
-            .expect("present until the upload finishes")
+            .expect("the partial image exists until the upload finishes")
     }
 
     async fn abort(&mut self) {
@@ -307,7 +307,10 @@ impl<E: Env> Arriving<E> {
             let reason = format!("image {newest} already exists");
             return Err(Fault::new(FaultClass::AlreadyExists, reason).with_value(newest.0));
         }
-        let partial = self.partial.take().expect("checked above");
+        let partial = self
+            .partial
+            .take()
+            .expect("the partial image exists until the upload finishes");
         publish(&images, partial.copy, &offer)
             .await
             .map_err(|error| {

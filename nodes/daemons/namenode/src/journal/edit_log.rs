@@ -22,10 +22,10 @@ pub(crate) struct EditLog<E: Env> {
     /// own connections.
     pub(crate) members: Vec<Member<E>>,
     names: Vec<String>,
-    /// A description of each member that holds a different namespace than this NameNode.
+    /// For each member that holds a different namespace than this NameNode, a description of the
+    /// mismatch.
     foreign: RefCell<BTreeMap<Jn, String>>,
-    /// The unresponsive JournalNodes. Set only while there are too many of them to reach a
-    /// majority.
+    /// The unresponsive JournalNodes. Set only while the remaining ones cannot form a majority.
     silent: RefCell<Option<Vec<String>>>,
     /// The number of committed edits that this standby knows about but has not applied, and the
     /// time it started lagging.
@@ -59,8 +59,8 @@ impl<E: Env> EditLog<E> {
         }
     }
 
-    /// Returns the shared directory, if the journal is stored in one. It is written from this
-    /// thread.
+    /// Returns the shared directory, if the journal is stored in one. The namespace thread writes
+    /// to that directory itself.
     pub(crate) fn directory(&self) -> Option<&Rc<SharedDirectory<E>>> {
         match &*self.members {
             [Member::Directory(directory)] => Some(directory),
@@ -73,8 +73,8 @@ impl<E: Env> EditLog<E> {
         self.members[jn].call(request).await
     }
 
-    /// Records whether a member holds a different namespace, and which one. If a majority does,
-    /// returns the descriptions of all such members.
+    /// Records whether a member holds a different namespace, and which one. If a majority of the
+    /// members hold a different namespace, returns their descriptions.
     pub(crate) fn note_foreign(&self, jn: Jn, what: Option<String>) -> Option<String> {
         let mut foreign = self.foreign.borrow_mut();
         match what {
@@ -105,8 +105,8 @@ impl<E: Env> EditLog<E> {
     }
 
     /// Returns the fault for mutations while no majority of JournalNodes is connected. Mutations
-    /// are rejected before they are applied, because a read that sees an uncommitted edit waits for
-    /// it to commit and would now wait forever.
+    /// must be rejected before they are applied. A read that sees an uncommitted edit waits for
+    /// that edit to commit, which cannot happen without a majority.
     pub(crate) fn majority_lost(&self) -> Option<Fault> {
         let disconnected = || {
             let members = self.names.iter().zip(&self.members);

@@ -23,8 +23,8 @@ use std::rc::Rc;
 /// The maximum sleep time, so that a missed wakeup delays the journal but never stalls it.
 const SLEEP_MS: u64 = 1_000;
 
-/// Writes a NameNode's journal. It is created with the node and runs on whichever thread calls
-/// [`JournalKeeper::run`].
+/// Writes a NameNode's journal. The keeper is created with the node and runs on whichever thread
+/// calls [`JournalKeeper::run`].
 pub struct JournalKeeper {
     pub(crate) journal: SharedWriter,
     pub(crate) controller: SharedController,
@@ -106,8 +106,8 @@ fn execute<E: Env>(keeper: &Rc<Running<E>>, output: Output) {
     match output {
         Output::Call { jn, id, request } => {
             if let Call::NewEpoch { epoch, .. } = &request.call {
-                // Starting with the first claim message, lease renewals must carry the proposed
-                // epoch, because a JournalNode rejects renewals below its promised epoch.
+                // A JournalNode rejects lease renewals below its promised epoch, so renewals must
+                // carry the proposed epoch as soon as the first `NewEpoch` call is sent.
                 let mut controller = keeper.controller.update();
                 controller.handle_claiming(keeper.env.now(), *epoch);
             }

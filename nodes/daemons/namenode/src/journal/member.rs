@@ -22,12 +22,13 @@ use std::rc::Rc;
 /// writer's in-flight batches and a mark after each.
 const WAITING_MAX: usize = 2 * BATCHES_MAX + 1;
 
-/// A location that stores the journal. Each thread that talks to it has its own instance.
+/// A location that stores the journal. Each thread that talks to a member has its own `Member`
+/// value.
 pub(crate) enum Member<E: Env> {
     /// One of several JournalNodes.
     Journalnode(Journalnode<E>),
-    /// A directory shared by all NameNodes, which is then the only member. This process reads and
-    /// writes it directly.
+    /// A directory shared by all NameNodes. When one is used, it is the only member. This process
+    /// reads and writes it directly.
     Directory(Rc<SharedDirectory<E>>),
 }
 
@@ -207,7 +208,7 @@ pub(crate) struct Batches {
 }
 
 impl Batches {
-    /// Queues a batch or a commit mark.
+    /// Queues a batch or a commit mark for sending.
     pub(crate) fn push<E: Env>(&self, env: &E, head: TracedHead, records: Bytes) {
         let mut waiting = self.waiting.borrow_mut();
         let is_mark = |aux: &TracedHead| aux.head.count == 0;

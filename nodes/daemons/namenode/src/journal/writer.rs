@@ -20,8 +20,8 @@ use store_journal::{BATCH_BYTES_MAX, Batch, RECORD_HEAD_LEN};
 /// few, and all of them are consumed or dropped before the next claim.
 pub(crate) const EVENTS_MAX: usize = 64;
 
-/// The number of traced edits to remember for the JournalNodes. A batch that is sent after its
-/// edits were evicted is not traced.
+/// The number of traced edits to remember until their batches are sent to the JournalNodes. If an
+/// edit is evicted first, its batch is sent without the trace.
 const TRACES_MAX: usize = 256;
 
 struct WriterState {
@@ -37,9 +37,9 @@ struct WriterState {
     outputs: VecDeque<Output>,
 }
 
-/// The state that the namespace thread accesses on every turn. It has separate locks, so that
-/// thread never waits while edits are being framed. Code that needs both must lock [`WriterState`]
-/// first.
+/// The state that the namespace thread accesses on every turn. It has its own locks, so the
+/// namespace thread never waits while edits are being framed. Code that needs both this and
+/// [`WriterState`] must lock [`WriterState`] first.
 #[derive(Default)]
 struct Front {
     /// Submitted groups of encoded edits, each with its first txid.
@@ -56,7 +56,7 @@ struct Inbox {
     events: VecDeque<Event>,
     /// The newest committed edit, until the namespace consumes it.
     committed: Option<TxId>,
-    /// Whether the namespace is waiting for commits, in which case they wake the role loop.
+    /// Whether the namespace is waiting for commits. If so, each commit wakes the role loop.
     is_awaited: bool,
 }
 
@@ -151,7 +151,7 @@ impl SharedWriter {
         });
     }
 
-    /// Sets the end of the journal that the next batch builds on.
+    /// Sets the running digest at the end of the journal, which the next batch continues from.
     pub(crate) fn start_log(&self, digest: LogDigest) {
         let mut state = self.lock();
         state.digest = digest;
@@ -190,10 +190,10 @@ impl SharedWriter {
         in_batch.map(|(_, trace)| *trace).collect()
     }
 
-    /// Sends waiting edits, up to the limit on batches in flight. Edits that have to wait longer
-    /// form larger batches (group commit).
+    /// Sends waiting edits, up to the limit on batches in flight. Edits held back by that limit
+    /// accumulate into larger batches (group commit).
     pub(crate) fn send_edits(&self, now: Tick) {
-        // Check before calling `change`, which would wake the caller again.
+        // Check first, because `change` always wakes the keeper and would make it spin.
         let can_send = {
             let mut state = self.lock();
             state.take_in(&self.front);
@@ -207,7 +207,7 @@ impl SharedWriter {
         }
     }
 
-    /// Rolls the current segment after all submitted edits.
+    /// Sends all submitted edits, then rolls the current segment.
     pub(crate) fn roll(&self, now: Tick) -> Result<(), AppendError> {
         self.change(|state| {
             state.take_in(&self.front);

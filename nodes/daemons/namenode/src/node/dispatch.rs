@@ -150,15 +150,15 @@ impl<E: Env> Node<E> {
         request: datanode::Request,
         responder: Responder<DatanodeProtocol>,
     ) {
-        // Catch up on commits first, because the response includes the last commit and commands
-        // wait for their edits to commit.
+        // Process new commits first. The response includes the last committed txid, and commands
+        // are only sent once their edits have committed.
         self.note_commits();
         let mut slot = self.namesystem.borrow_mut();
         let Some(namesystem) = slot.as_mut() else {
             return responder.answer(Err(self.starting()));
         };
-        // The response could carry commands, and another NameNode may have made different decisions
-        // since the lease expired.
+        // Do not respond without the lease. The response could carry commands that conflict with
+        // decisions another NameNode has made since the lease expired.
         if !self.may_edit(namesystem) {
             return responder.answer(Err(self.leaving()));
         }
@@ -218,9 +218,9 @@ impl<E: Env> Node<E> {
         .with_hint(hint)
     }
 
-    /// Returns a fault that lists the missing JournalNodes if the majority is lost and this
-    /// NameNode has peers, since no NameNode can be active in that case. A NameNode without peers
-    /// keeps serving reads.
+    /// If a majority of JournalNodes is unreachable and this NameNode has peers, returns a fault
+    /// that lists the missing JournalNodes. No NameNode can be active in that case. A NameNode
+    /// without peers keeps serving reads.
     fn majority_lost_with_peers(&self) -> Option<Fault> {
         if self.config.peers.is_empty() {
             return None;
@@ -228,9 +228,9 @@ impl<E: Env> Node<E> {
         self.edit_log.majority_lost()
     }
 
-    /// Fails the client calls that are waiting on an unresponsive majority. Their edits are still
-    /// in flight and may commit, in which case a retry of the call finds its outcome in the retry
-    /// cache.
+    /// Fails the waiting client calls when no majority of JournalNodes is responding. Their edits
+    /// are still in flight and may commit, in which case a retry of the call finds its outcome in
+    /// the retry cache.
     pub(crate) fn fail_waiting_calls(&self) {
         let Some(fault) = self.edit_log.unavailable() else {
             return;
@@ -287,8 +287,9 @@ impl<E: Env> Node<E> {
         admin::Response::NamenodeStats { stats }
     }
 
-    /// Writes an operator's request to the audit log. Requests from nodes are not logged, because a
-    /// node first checks with the namespace whether its user has permission.
+    /// Writes an operator's request to the audit log. Requests that a node makes on behalf of a
+    /// user are not logged here, because the node first checks that user's permission with the
+    /// namespace.
     pub(crate) fn log_operator(&self, peer: &Principal, address: IpAddr, request: &admin::Request) {
         if let Some(audit) = &self.config.audit
             && peer.role == Role::Admin

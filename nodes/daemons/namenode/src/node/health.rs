@@ -38,8 +38,9 @@ impl<E: Env> Node<E> {
         let not_ready = if namesystem.in_safe_mode() {
             in_safe_mode(namesystem)
         } else if !namesystem.blocks().ready_to_become_active() {
-            // Without these reports, an active NameNode would consider blocks missing. A handover
-            // waits for them. An election does not, because no NameNode is serving at that point.
+            // Without these reports, this NameNode would consider blocks missing once it became
+            // active. A handover waits for the reports. An election does not, because no NameNode
+            // is serving at that point.
             "some storages on live DataNodes have not reported to it yet".into()
         } else {
             String::new()
@@ -64,9 +65,9 @@ impl<E: Env> Node<E> {
         let slot = self.namesystem.borrow();
         let namesystem = slot
             .as_ref()
-            // Stale metadata (older than what the DataNodes have seen) keeps a NameNode in safe
-            // mode until the operator makes a decision, and only an active NameNode can execute
-            // that decision.
+            // Exempt a NameNode with stale metadata (older than what the DataNodes have seen). It
+            // stays in safe mode until the operator decides how to proceed, and only an active
+            // NameNode can execute that decision.
             .filter(|namesystem| {
                 barred && namesystem.in_safe_mode() && !namesystem.has_stale_metadata()
             })?;

@@ -88,8 +88,9 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns whether the namesystem may do anything that could produce edits or DataNode
-    /// commands. An active NameNode may not if it lacks the lease or is in a handover, which waits
-    /// for the last edit. A standby never produces either.
+    /// commands. Returns `false` on an active NameNode that lacks the lease, or that is in a
+    /// handover and must not add more edits. Returns `true` on a standby, which never produces
+    /// edits or commands.
     pub(crate) fn may_edit(&self, namesystem: &Namesystem) -> bool {
         namesystem.state() != HaState::Active || self.may_serve(namesystem)
     }

@@ -23,8 +23,8 @@ const PASS_WAIT_MS: u64 = 250;
 /// How long to wait for a response before trying the next JournalNode. A hung JournalNode must not
 /// delay a promotion.
 const RESPONSE_TIMEOUT_MS: u64 = 1_000;
-/// The maximum number of times the timeout doubles. It doubles after each pass without a new edit,
-/// because the response may be large and the network slow.
+/// The maximum number of times the response timeout doubles. It doubles after each pass that finds
+/// no new edit, because the response may be large and the network slow.
 const TIMEOUT_DOUBLINGS: u32 = 3;
 
 /// Applies all edits after the last applied one, up to `end`.

@@ -21,8 +21,8 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// How long clients are redirected to the successor after a handover. By then, the JournalNodes
-/// report which NameNode is active.
+/// How long clients are redirected to the successor after a handover. After that, the JournalNodes
+/// can report which NameNode is active.
 const HINT_MS: u64 = 2_000;
 
 /// The state of the in-memory namespace after leaving the active role.
@@ -59,8 +59,8 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunErr
     namesystem.begin(now);
     if node.config.ha.not_become_active_in_safe_mode {
         // Safe mode normally starts counting blocks once the standby has caught up with the
-        // journal. After all NameNodes restart, the commit point is unknown until one of them
-        // becomes active, but with this setting none can become active in safe mode. To avoid that
+        // journal. If all NameNodes restart, none of them knows the commit point until one becomes
+        // active. But with this setting, none can become active while in safe mode. To avoid that
         // deadlock, count the image's blocks right away.
         namesystem.count_blocks(now);
     }
@@ -165,8 +165,8 @@ async fn follow_until_claim<E: Env>(
 }
 
 /// Claims the journal by establishing a new epoch on a majority of JournalNodes and recovering the
-/// end of the log. Returns the epoch and that end. Returns `None` if the claim failed or was
-/// stopped by a command, for example because the lease was lost.
+/// end of the log. Returns the new epoch and the recovered end. Returns `None` if the claim failed
+/// or was stopped by a command, for example because the lease was lost.
 pub(crate) async fn claim<E: Env>(node: &Rc<Node<E>>) -> Option<(Epoch, CommitMark)> {
     // DataNodes ignore commands from epochs below the highest they have seen.
     let known = node
@@ -336,7 +336,8 @@ async fn serve_until_ordered<E: Env>(node: &Rc<Node<E>>) -> LeaveReason {
     }
 }
 
-/// Resolves when DataNodes only accept higher epochs and all applied edits are committed.
+/// Resolves once this NameNode's epoch is too low for the DataNodes and all applied edits are
+/// committed.
 async fn epoch_too_low<E: Env>(node: &Rc<Node<E>>) {
     loop {
         let mark = node.edit_log.committed.mark();
@@ -513,7 +514,7 @@ async fn next_event<E: Env, T>(
 }
 
 /// Runs `future` to completion while executing the namesystem's outputs ([`Node::turn`]) and
-/// timers. Without this, the NameNode would never send anything.
+/// timers. The role loop must await through this function, or no edits or responses would be sent.
 pub(crate) async fn drive<E: Env, T>(node: &Rc<Node<E>>, future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {

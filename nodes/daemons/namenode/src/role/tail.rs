@@ -14,9 +14,9 @@ use std::future::{Future, pending};
 use std::pin::Pin;
 use std::rc::Rc;
 
-/// How long a standby that is caught up lets new edits accumulate before requesting them. The
-/// overhead of each response, on both the JournalNode and this NameNode, exceeds the cost of its
-/// edits, and there may be a commit every millisecond.
+/// How long a caught-up standby lets new edits accumulate before requesting them. There may be a
+/// commit every millisecond, and the fixed cost of a response exceeds the cost of its edits, on
+/// both the JournalNode and this NameNode.
 const GATHER_MS: u64 = 10;
 
 /// Applies committed edits forever. `digest` is the journal's running digest at the last applied
@@ -82,8 +82,9 @@ pub(crate) async fn follow<E: Env>(node: &Rc<Node<E>>, digest: &mut LogDigest) -
     }
 }
 
-/// Returns whether fetching the next edits can be delayed because no client is waiting for them.
-/// Observers serve clients, and so does a standby while the active NameNode is unresponsive.
+/// Returns whether fetching the next edits can be delayed, which is only the case if no client is
+/// waiting for them. Clients may be waiting on an observer, or on a standby that is serving reads
+/// while the active NameNode is unresponsive.
 fn may_wait<E: Env>(node: &Node<E>) -> bool {
     let slot = node.namesystem.borrow();
     slot.as_ref()

@@ -116,8 +116,8 @@ async fn find_peer<'a, E: Env>(
     })
 }
 
-/// Retries until `deadline` while the other NameNode is starting or unreachable, because a script
-/// may start both at once.
+/// Queries another NameNode for its description. Retries until `deadline` while that NameNode is
+/// starting or unreachable, because a script may start both at once.
 async fn describe_when_started<E: Env>(
     env: &E,
     peer: &NamenodePeer,

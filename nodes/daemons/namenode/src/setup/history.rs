@@ -1,6 +1,6 @@
-//! A rollback starts a new history of the namespace ([`NamespaceInfo`]). This only requires a
-//! majority of the JournalNodes. Any that are down start over when a NameNode from the new history
-//! reaches them.
+//! Starts a new history of the namespace ([`NamespaceInfo`]) for a rollback. This only requires a
+//! majority of the JournalNodes. A JournalNode that is down resets its journal later, when a
+//! NameNode from the new history contacts it.
 
 use super::format::{JOURNALNODE_WAIT_MS, ask, format_journalnode, format_shared};
 use crate::config::NamenodeConfig;
@@ -16,8 +16,9 @@ use hadal_types::{NamespaceInfo, TxId};
 const STRAGGLER_WAIT_MS: u64 = 2_000;
 
 /// Returns the identity for a new namespace history that is later than any the journal knows about.
-/// Another NameNode, with a different clock, may also have started a rollback. If it completed the
-/// rollback, there may be new files, which this NameNode must not discard.
+/// The local clock is not enough for this, because another NameNode with a different clock may also
+/// have started a rollback. Fails if that NameNode completed its rollback, since clients may have
+/// created files that must not be discarded.
 pub(crate) async fn next<E: Env>(
     env: &E,
     config: &NamenodeConfig,
@@ -85,7 +86,7 @@ async fn majority<E: Env, T>(
     let (mut answers, mut reasons) = (Vec::new(), Vec::new());
     loop {
         let is_enough = count == 0 || 2 * answers.len() > count;
-        // Each call has its own timeout, so this one only matters once there is a majority.
+        // Each call has its own timeout, so this limit only matters once there is a majority.
         let limit_ms = if is_enough {
             more_ms
         } else {

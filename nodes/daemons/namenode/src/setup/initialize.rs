@@ -106,11 +106,11 @@ pub(crate) async fn begin_journal<E: Env>(
             writer
                 .begin_after(mark)
                 .expect("the journal is claimed and empty");
-            writer.begin(now).expect("just recovered");
+            writer.begin(now).expect("the journal was just recovered");
         });
         {
             let mut slot = node.namesystem.borrow_mut();
-            let namesystem = slot.as_mut().expect("loaded above");
+            let namesystem = slot.as_mut().expect("the namespace was loaded above");
             namesystem.become_active(now, env.wall_ms(), epoch, behind.next());
             first_edit(namesystem, env.wall_ms());
         }

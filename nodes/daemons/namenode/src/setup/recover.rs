@@ -40,8 +40,8 @@ pub enum Recovered {
     },
     /// The operator declined, so nothing was changed.
     Declined(Damage),
-    /// The namespace up to `damage.applied` was saved as an image, and a new journal starts after
-    /// it.
+    /// The namespace up to `damage.applied` was saved as an image, and a new journal was started
+    /// after it.
     Begun {
         /// The namespace that was recovered.
         info: NamespaceInfo,
@@ -50,10 +50,9 @@ pub enum Recovered {
     },
 }
 
-/// Reads the newest valid image and the journal after it. If the journal is corrupt, calls
-/// `confirm`. If that returns true, saves the readable part as an image and starts an empty journal
-/// after it. All other NameNodes must be stopped, and must rejoin afterward with
-/// `-bootstrapStandby -force`.
+/// Reads the newest valid image and the journal after it. If the journal is corrupt and `confirm`
+/// returns true, saves the readable part as an image and starts an empty journal after it. All
+/// other NameNodes must be stopped, and must rejoin afterward with `-bootstrapStandby -force`.
 ///
 /// # Errors
 /// Returns a [`RecoverError`] if any step fails.

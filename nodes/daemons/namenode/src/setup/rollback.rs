@@ -24,7 +24,7 @@ use store_fsimage::{ImageError, image_name, list, list_rollback, rollback_image_
 const RESPONSE_TIMEOUT_MS: u64 = 2_000;
 
 /// How far above the image's epoch to claim the new journal. An operator may have started new
-/// journals since the image was saved, and each one jumped far above the previous epoch.
+/// journals since the image was saved, and each new journal raises the epoch by a large step.
 const CLAIMS_SINCE: u64 = 1 << 32;
 
 /// Restores the namespace from the rollback image, discarding all later edits and all newer local
@@ -113,8 +113,9 @@ async fn find<E: Env>(
     let newest = list(disk, images).await.map_err(RunError::from)?;
     let name = match (rollback.iter().max(), newest.first()) {
         (Some(txid), _) => rollback_image_name(*txid),
-        // The earlier attempt already renamed the image. After a completed rollback, the newest
-        // image may be this same one, but it is then followed by edits that must not be lost.
+        // The earlier attempt already renamed the image, so use the newest one. This is only safe
+        // on a retry. After a completed rollback, the newest image may be this same one, but it is
+        // followed by edits that must not be lost.
         (None, Some(image)) if is_repeated => image_name(image.txid),
         (None, _) => return Err(no_image(images)),
     };

@@ -13,7 +13,8 @@ use store_record::{Contents, peek};
 /// The name used for the directory wherever a JournalNode ID is expected.
 pub(crate) const NAME: &str = "shared-edits";
 
-/// Reads the promises without taking the lock, since another NameNode may be writing them.
+/// Reads the `promises` file without taking the lock, which another NameNode may hold while it
+/// writes.
 pub(super) async fn record<D: Disk>(disk: &D, dir: &Path) -> Result<Option<AcceptorRecord>, Fault> {
     let contents = peek(disk, &promises_path(dir)).await;
     let contents = contents.map_err(|error| disk_fault(&error))?;
@@ -43,7 +44,8 @@ pub(super) async fn mark<D: Disk>(disk: &D, dir: &Path) -> Result<CommitMark, Fa
     })
 }
 
-/// File system errors are retryable, because a network file system can come back.
+/// Converts a file system error to a retryable fault, because a network file system outage may be
+/// temporary.
 pub(super) fn disk_fault(error: &dyn std::fmt::Display) -> Fault {
     Fault::new(FaultClass::Retry, error.to_string())
 }

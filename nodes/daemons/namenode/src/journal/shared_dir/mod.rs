@@ -95,7 +95,7 @@ impl<E: Env> SharedDirectory<E> {
         self.writing.borrow_mut().take();
     }
 
-    /// Executes a call from the writer or the tail.
+    /// Executes a call from the journal writer or from a standby that is tailing the journal.
     pub(crate) async fn call(&self, request: &Request) -> Result<Response, Fault> {
         match request.call {
             Call::GetState => {

@@ -1,5 +1,5 @@
-//! Tests NameNodes that share a directory on a simulated disk. They run on the same host unless a
-//! test says otherwise.
+//! Tests for NameNodes that share a directory on a simulated disk. They run on the same host unless
+//! a test says otherwise.
 
 use super::*;
 use bytes::Bytes;
@@ -38,7 +38,7 @@ impl Fixture {
         fixture.run(|env| async move {
             format(&env, Path::new(DIR), BOOT, &info(), "nn1", false)
                 .await
-                .expect("formats");
+                .expect("format the directory");
         });
         fixture
     }
@@ -122,7 +122,9 @@ impl Namenode {
     }
 
     async fn begin(&mut self) {
-        self.writer.begin(self.env.now()).expect("recovered");
+        self.writer
+            .begin(self.env.now())
+            .expect("the journal should be recovered");
         self.pump().await;
     }
 
@@ -131,10 +133,11 @@ impl Namenode {
         let before = self.writer.appended()?;
         let first = before.txid.next();
         let ops = (0..count).map(|n| format!("edit {}", first.0 + n));
-        let batch = Batch::frame(self.writer.epoch(), first, before.digest.0, ops).expect("small");
+        let batch = Batch::frame(self.writer.epoch(), first, before.digest.0, ops)
+            .expect("the edits fit in one batch");
         let edits = EditBatch {
             first,
-            count: u32::try_from(count).expect("few"),
+            count: u32::try_from(count).expect("the edit count fits in a u32"),
             records: batch.bytes().clone(),
             digest_end: LogDigest(batch.digest()),
         };
@@ -154,11 +157,12 @@ impl Namenode {
             .shared
             .await_committed(TxId(after), 50)
             .await
-            .expect("read");
+            .expect("read the committed edits");
         if edits.count == 0 {
             return (after, Vec::new());
         }
-        let batch = Batch::verify(edits.records, edits.first, edits.digest_before.0).expect("good");
+        let batch = Batch::verify(edits.records, edits.first, edits.digest_before.0)
+            .expect("the batch should pass verification");
         let ops = batch.records().map(|record| record.payload).collect();
         (batch.last().0, ops)
     }
@@ -170,7 +174,10 @@ fn standby_reads_committed_edits_from_in_progress_segment() {
     Fixture::new().run(|env| async move {
         let (mut active, standby) = (Namenode::new(&env, "nn1"), Namenode::new(&env, "nn2"));
         assert_eq!(standby.sees(0).await.0, 0, "nothing yet");
-        assert_eq!(active.claim().await.expect("free").txid, TxId(0));
+        assert_eq!(
+            active.claim().await.expect("claim the journal").txid,
+            TxId(0)
+        );
         active.begin().await;
         assert_eq!(active.write(3).await, Some(TxId(3)));
         let (last, ops) = standby.sees(0).await;
@@ -179,18 +186,21 @@ fn standby_reads_committed_edits_from_in_progress_segment() {
         assert_eq!(active.write(2).await, Some(TxId(5)));
         assert_eq!(standby.sees(3).await.0, 5);
         assert_eq!(standby.sees(5).await.0, 5, "no more");
-        active.writer.roll(env.now()).expect("writes");
+        active.writer.roll(env.now()).expect("roll the segment");
         assert_eq!(active.write(2).await, Some(TxId(7)));
         // The first segment was renamed when it was finalized.
         assert_eq!(standby.sees(3).await.0, 5);
         assert_eq!(standby.sees(5).await.0, 7);
         // Reading purged edits is an error and is never mistaken for "nothing new".
-        active.writer.roll(env.now()).expect("writes");
+        active.writer.roll(env.now()).expect("roll the segment");
         active.write(1).await;
-        active.writer.purge(TxId(6)).expect("writes");
+        active
+            .writer
+            .purge(TxId(6))
+            .expect("purge the old segments");
         active.pump().await;
         let missing = standby.shared.await_committed(TxId(2), 50).await;
-        let missing = missing.expect_err("purged");
+        let missing = missing.expect_err("reading purged edits should fail");
         assert_eq!(missing.class, FaultClass::NotFound, "{missing}");
         assert!(standby.shared.trouble().is_some());
         assert_eq!(standby.sees(5).await.0, 7);
@@ -205,7 +215,7 @@ fn standby_reads_committed_edits_from_in_progress_segment() {
 fn deposed_shared_directory_writer_commits_nothing() {
     Fixture::new().run(|env| async move {
         let mut first = Namenode::new(&env, "nn1");
-        first.claim().await.expect("free");
+        first.claim().await.expect("claim the journal");
         first.begin().await;
         assert_eq!(first.write(4).await, Some(TxId(4)));
         let mut second = Namenode::on("host2", &env, "nn2");
@@ -241,18 +251,34 @@ fn deposed_shared_directory_writer_commits_nothing() {
 fn lock_rejects_second_writer_on_the_same_host() {
     Fixture::new().run(|env| async move {
         let mut first = Namenode::new(&env, "nn1");
-        first.claim().await.expect("free");
+        first.claim().await.expect("claim the journal");
         first.begin().await;
         let mut second = Namenode::new(&env, "nn2");
-        let refused = second.claim().await.expect_err("in use");
+        let refused = second
+            .claim()
+            .await
+            .expect_err("the claim should fail while the directory is locked");
         assert!(refused.contains("locked by another NameNode"), "{refused}");
         assert_eq!(first.write(1).await, Some(TxId(1)), "undisturbed");
         first.writer.resign();
         first.shared.close();
-        assert_eq!(second.claim().await.expect("free now").txid, TxId(1));
-        // Formatting is rejected while the directory is in use, and afterward unless it is forced.
+        assert_eq!(
+            second
+                .claim()
+                .await
+                .expect("the claim should succeed after the lock is released")
+                .txid,
+            TxId(1)
+        );
+        // Formatting is rejected while the directory is in use. Once the directory is free,
+        // overwriting its journal still requires `force`.
         let format = format(&env, Path::new(DIR), BOOT, &info(), "nn1", true).await;
-        assert!(format.expect_err("in use").message.contains("locked"));
+        assert!(
+            format
+                .expect_err("formatting should fail while the directory is locked")
+                .message
+                .contains("locked")
+        );
         second.shared.close();
         let other = NamespaceInfo {
             namespace_id: 8,
@@ -260,7 +286,9 @@ fn lock_rejects_second_writer_on_the_same_host() {
         };
         let refused = super::format(&env, Path::new(DIR), BOOT, &other, "nn1", false).await;
         assert_eq!(
-            refused.expect_err("another journal").class,
+            refused
+                .expect_err("formatting should not overwrite another journal")
+                .class,
             FaultClass::AlreadyExists
         );
     });
@@ -272,15 +300,15 @@ fn acknowledged_edits_survive_a_power_failure() {
     check_power_failure(&Fixture::new(), 20, 5);
 }
 
-/// The same holds on a file system that cannot reserve space, such as NFS before version 4.2. The
-/// test writes enough edits to make the segment grow.
+/// Acknowledged edits also survive a power failure on a file system that cannot reserve space, such
+/// as NFS before version 4.2. The test writes enough edits to make the segment grow.
 #[test]
 fn edits_are_durable_without_space_reservation() {
     let fixture = Fixture::new();
     fixture.world.disk_of(fixture.node).refuse_reservations();
     fixture.run(|env| async move {
         let again = format(&env, Path::new(DIR), BOOT, &info(), "nn1", true).await;
-        again.expect("formats");
+        again.expect("format the directory");
     });
     check_power_failure(&fixture, 20, 3_000);
 }
@@ -289,10 +317,13 @@ fn edits_are_durable_without_space_reservation() {
 fn check_power_failure(fixture: &Fixture, batches: u64, count: u64) {
     fixture.run(move |env| async move {
         let mut active = Namenode::new(&env, "nn1");
-        active.claim().await.expect("free");
+        active.claim().await.expect("claim the journal");
         active.begin().await;
         for _ in 0..batches {
-            active.write(count).await.expect("committed");
+            active
+                .write(count)
+                .await
+                .expect("the edits should be committed");
         }
     });
     fixture.world.crash(fixture.node, Crash::Power);
@@ -300,7 +331,10 @@ fn check_power_failure(fixture: &Fixture, batches: u64, count: u64) {
     let all = batches * count;
     fixture.run(move |env| async move {
         let mut next = Namenode::new(&env, "nn2");
-        let end = next.claim().await.expect("free after the crash");
+        let end = next
+            .claim()
+            .await
+            .expect("the claim should succeed after the crash");
         assert_eq!(end.txid, TxId(all));
         next.begin().await;
         assert_eq!(next.write(1).await, Some(TxId(all + 1)));
@@ -323,18 +357,21 @@ fn claim_fails_on_corrupt_committed_edit_but_not_on_torn_tail() {
                 .disk()
                 .open(&path, OpenOptions::write())
                 .await
-                .expect("there");
+                .expect("the segment should exist");
             let mut buf = env.disk().buf(1).await;
             buf.as_mut()[0] = 0xa5;
-            file.write_at(buf, 0..1, at).await.0.expect("writes");
-            file.sync_data().await.expect("syncs");
+            file.write_at(buf, 0..1, at)
+                .await
+                .0
+                .expect("overwrite a byte");
+            file.sync_data().await.expect("sync the segment");
         }
     };
     let written = || {
         let fixture = Fixture::new();
         fixture.run(|env| async move {
             let mut active = Namenode::new(&env, "nn1");
-            active.claim().await.expect("free");
+            active.claim().await.expect("claim the journal");
             active.begin().await;
             assert_eq!(active.write(3).await, Some(TxId(3)));
         });
@@ -345,7 +382,13 @@ fn claim_fails_on_corrupt_committed_edit_but_not_on_torn_tail() {
     fixture.run(damage(4096 + 3 * (24 + 6) + 8));
     fixture.run(|env| async move {
         let mut next = Namenode::new(&env, "nn2");
-        assert_eq!(next.claim().await.expect("cut").txid, TxId(3));
+        assert_eq!(
+            next.claim()
+                .await
+                .expect("the torn tail should be truncated")
+                .txid,
+            TxId(3)
+        );
         next.begin().await;
         assert_eq!(next.write(1).await, Some(TxId(4)));
     });
@@ -354,7 +397,7 @@ fn claim_fails_on_corrupt_committed_edit_but_not_on_torn_tail() {
     fixture.run(damage(4096 + (24 + 6) + 26));
     fixture.run(|env| async move {
         let refused = Namenode::new(&env, "nn2").claim().await;
-        let refused = refused.expect_err("committed edits are lost");
+        let refused = refused.expect_err("the claim should fail because committed edits were lost");
         assert!(refused.contains("corrupt starting at txid 2,"), "{refused}");
     });
 }
@@ -367,7 +410,7 @@ fn after_a_failed_write_all_later_calls_fail() {
     fixture.run(move |env| async move {
         let lock = lock_path(Path::new(DIR), BOOT);
         let writing = Writing::open(&env, Path::new(DIR), &lock).await;
-        let writing = writing.expect("free");
+        let writing = writing.expect("open the directory for writing");
         let principal = Principal {
             role: Role::Namenode,
             name: "nn1".into(),
@@ -380,11 +423,14 @@ fn after_a_failed_write_all_later_calls_fail() {
                 claim: epoch,
             },
         };
-        writing.call(&principal, claim(1)).await.expect("free");
+        writing
+            .call(&principal, claim(1))
+            .await
+            .expect("claim the journal");
         disk.fail_op(disk.operations(), DiskFault::Eio);
         for epoch in 2..4 {
             let refused = writing.call(&principal, claim(epoch)).await;
-            let fault = refused.expect_err("its disk failed");
+            let fault = refused.expect_err("the call should fail after the disk error");
             assert_eq!(fault.class, FaultClass::DiskFailed, "{fault}");
         }
         assert_eq!(
@@ -401,7 +447,7 @@ fn after_a_failed_write_all_later_calls_fail() {
             digest_end: LogDigest::default(),
         };
         let refused = writing.append(1, &head, Bytes::new()).await;
-        let fault = refused.expect_err("its disk failed");
+        let fault = refused.expect_err("the append should fail after the disk error");
         assert_eq!(fault.class, FaultClass::DiskFailed, "{fault}");
     });
 }
