@@ -54,9 +54,9 @@ impl AccessControl {
         if let Ok(address) = site.parse() {
             return self.pages.contains(&address);
         }
-        // Users type host names, so the origin may contain one. A website could point its own name
-        // at this host, but it would gain no more access than any other client on its visitor's
-        // host. Only clients on this host have more privileges, so check those more strictly.
+        // Users type host names, so the origin may contain one. A malicious website could point its
+        // own name at this host, but that would only give it the access that its visitor's host
+        // already has. Clients on this host have extra privileges, so check them more strictly.
         if client.is_here && !self.hosts.owns(site) {
             return false;
         }

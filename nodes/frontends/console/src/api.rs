@@ -195,7 +195,8 @@ pub(crate) fn open_files(files: &[OpenFile], next: Option<InodeId>) -> Value {
     })
 }
 
-/// Lists the activity of NameNode `own`'s threads during the last interval, busiest first.
+/// Lists the activity of each thread during the last interval, busiest first. `own` is this
+/// NameNode's name.
 pub(crate) fn threads(own: &str, work: &Work) -> Value {
     let rows = work.loads.iter().take(THREADS_MAX).map(|(thread, load)| {
         let name = thread.strip_prefix(own).unwrap_or(thread).trim_start();

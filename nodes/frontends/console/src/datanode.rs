@@ -19,8 +19,8 @@ async fn fetch_info(node: &Node) -> Result<DatanodeInfo, ClientError> {
     node.dfs.datanode_info(*address, Some(name)).await
 }
 
-/// Builds the routes for a DataNode's console. `own` is the DataNode that the console runs
-/// alongside. Must be called from the tokio runtime that serves the routes.
+/// Builds the routes for a DataNode's console. `own` is the DataNode that the console reports on.
+/// Must be called from the tokio runtime that serves the routes.
 ///
 /// # Errors
 /// Returns [`ClientError::Setup`] if a socket cannot be opened.

@@ -1,4 +1,4 @@
-//! Recent history of which NameNode was active and how busy this one was.
+//! Keeps a recent history of failovers and of this NameNode's load.
 
 use crate::process::Threads;
 use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, NamenodeStats, Promotion, ShardRequests};
@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 pub(crate) const SAMPLE_MS: u64 = 5_000;
 /// The number of samples to keep, which covers one hour.
 const SAMPLES_MAX: usize = 720;
-/// The number of active NameNode changes to keep.
+/// The number of entries to keep in the history of which NameNode was active.
 const CHANGES_MAX: usize = 100;
 
 /// Returns whether the named call modifies the namespace. All other calls count as reads.
@@ -62,7 +62,7 @@ impl From<&Promotion> for Phases {
 pub(crate) struct Sample {
     /// The end of the interval, in milliseconds since the Unix epoch.
     pub(crate) at_ms: u64,
-    /// Calls per second.
+    /// Read calls per second.
     pub(crate) reads: f64,
     pub(crate) writes: f64,
     /// Edits per second.
@@ -168,7 +168,7 @@ impl History {
         if known.map(|known| known.epoch).max() >= Some(phases.epoch) {
             return;
         }
-        // Another NameNode may have become active since this one was queried.
+        // Another NameNode may have become active since `name` was queried.
         let Some(last) = self.changes.back_mut().filter(|last| last.active == name) else {
             return;
         };
@@ -267,7 +267,8 @@ fn between(last: &Counts, now: &Counts) -> Sample {
     }
 }
 
-/// Estimates the latency quantile `share` in microseconds, as precisely as the histogram allows.
+/// Estimates a latency quantile in microseconds, as precisely as the histogram allows. `share` is
+/// the quantile, from 0 to 1.
 pub(crate) fn quantile(buckets: &[u64], share: f64) -> Option<f64> {
     let count: u64 = buckets.iter().sum();
     let rank = share * count as f64;

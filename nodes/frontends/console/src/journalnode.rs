@@ -27,9 +27,9 @@ impl Console {
     }
 }
 
-/// Builds the routes for a JournalNode's console. `own` is the JournalNode that the console runs
-/// alongside, and `nameservice` is the cluster's name in URIs. Must be called from the tokio
-/// runtime that serves the routes.
+/// Builds the routes for a JournalNode's console. `own` is the JournalNode that the console reports
+/// on, and `nameservice` is the cluster's name in URIs. Must be called from the tokio runtime that
+/// serves the routes.
 ///
 /// # Errors
 /// Returns [`ClientError::Setup`] if a socket cannot be opened.

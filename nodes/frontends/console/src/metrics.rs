@@ -37,7 +37,7 @@ pub(crate) fn answer(node: impl Collector, transport: TransportMetrics) -> Respo
 /// A helper for encoding metrics.
 struct Out<'a>(DescriptorEncoder<'a>);
 
-/// The value of a metric's only label, and the metric's value.
+/// A `(label value, metric value)` pair for a metric that has a single label.
 type Row<'r> = (&'r str, f64);
 
 impl Out<'_> {
@@ -275,7 +275,8 @@ fn numbers(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
         "state",
         rows,
     )?;
-    // A rejected clone has the same name as the original, and a series must not appear twice.
+    // Merge DataNodes by name, because a series must not appear twice and a rejected clone has the
+    // same name as the original DataNode.
     let mut alive = BTreeMap::<&str, bool>::new();
     for node in nodes.iter() {
         *alive.entry(node.name.as_str()).or_default() |= node.state.is_alive();

@@ -31,8 +31,8 @@ struct Console<S> {
 
 type Shared<S> = State<Arc<Console<S>>>;
 
-/// Builds the routes for a NameNode's console. `own` is the NameNode that the console runs
-/// alongside. Must be called from the tokio runtime that serves the routes.
+/// Builds the routes for a NameNode's console. `own` is the NameNode that the console reports on.
+/// Must be called from the tokio runtime that serves the routes.
 ///
 /// # Errors
 /// Returns [`ClientError::Setup`] if a socket cannot be opened.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// The timeout for querying the node's state.
 const WINDOW_MS: u64 = 1_000;
 
-/// The node that a console runs alongside.
+/// The node that a console reports on.
 pub(crate) struct Node {
     /// The client used to call the node.
     pub(crate) dfs: Dfs,

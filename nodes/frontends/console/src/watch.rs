@@ -22,7 +22,7 @@ const QUICK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that takes longer than this to respond is considered unreachable.
 const WINDOW_MS: u64 = 1_000;
 /// How long the DataNode report is cached. The report is big in a large cluster, so it is fetched
-/// only on demand and at most this often.
+/// only on demand and at most once per interval.
 const REPORT_TTL: Duration = Duration::from_secs(2);
 /// The user for queries that need no privileges.
 const NOBODY: &str = "dr.who";
@@ -36,7 +36,7 @@ pub(crate) trait Source: Send + Sync + 'static {
 
     /// Returns a recent snapshot of the cluster.
     fn snapshot(&self) -> impl Future<Output = Snapshot> + Send;
-    /// Returns metrics for the node's certificate and its paths to other nodes.
+    /// Returns metrics for the node's certificate and for the network paths to other nodes.
     fn transport(&self) -> TransportMetrics;
     /// Queries the NameNode's current HA state.
     fn state(&self) -> impl Future<Output = Result<HaState, ClientError>> + Send;
@@ -44,7 +44,7 @@ pub(crate) trait Source: Send + Sync + 'static {
     fn samples(&self, after_ms: u64) -> Vec<Sample>;
     /// Returns the activity of this NameNode's threads over the last few seconds.
     fn work(&self) -> Work;
-    /// Sends a query as the given user, who may not have permission to make it.
+    /// Sends a query as the given user. Fails if that user lacks permission.
     fn ask(
         &self,
         user: ProxiedUser,
@@ -247,7 +247,7 @@ impl Watch {
         })
     }
 
-    /// Records which NameNode is active. Returns whether any NameNode is.
+    /// Records which NameNode is active. Returns `true` if there is an active NameNode.
     async fn update(&self) -> bool {
         let own = self.query_own().await;
         let active = match &own {

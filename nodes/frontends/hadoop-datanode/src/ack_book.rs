@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 pub(crate) enum Sent {
     /// The data from the packet with this sequence number.
     Packet(i64),
-    /// A flush request frame with this sequence number. Its ack means that, on every node, all
-    /// earlier data will survive a process crash.
+    /// A frame that requests a flush, identified by its sequence number. Its ack means that, on
+    /// every node, all earlier data will survive a process crash.
     Flush(u64),
 }
 
-/// Holds back each packet's ack until a later flush has completed. Hadal's DataNodes acknowledge
-/// data that is still in memory, and a writer that needs more durability requests a flush. In HDFS,
-/// every acknowledged packet has been flushed, and an hflush is just another packet.
+/// Holds back each packet's ack until a later flush has completed. Hadoop clients assume that every
+/// acknowledged packet has been flushed, so their hflush is just another packet. Hadal's DataNodes,
+/// however, acknowledge data that is still in memory unless the writer requests a flush.
 #[derive(Default)]
 pub(crate) struct AckBook {
     waiting: VecDeque<Sent>,

@@ -37,15 +37,15 @@ pub(crate) struct Piece {
 /// * The client uses a chunk size that replicas do not support (see [`stored_chunk`]).
 /// * An append has to keep the block's existing chunk size.
 /// * An append starts in the middle of a chunk. The Java client's first packets then start
-///   mid-chunk, and it resends them from there after an hflush.
+///   mid-chunk, and after an hflush it resends the data from that same offset.
 ///
-/// The output always starts at a chunk boundary. After a recovery, each node may already have a
-/// different amount of that data, and skips what it has.
+/// The output always starts at a chunk boundary. After a pipeline recovery, each node may already
+/// have a different amount of the resent data, and skips the part it has.
 pub(crate) struct Chunker {
     client: DataChecksum,
-    /// The replica's number of data bytes per checksum.
+    /// The replica's chunk size: the number of data bytes per checksum.
     chunk: u32,
-    /// The number of the block's bytes that have been sent down the pipeline.
+    /// The number of bytes of this block that have been sent down the pipeline.
     received: u64,
     /// The bytes after the last chunk boundary.
     tail: Bytes,
@@ -125,7 +125,9 @@ impl Chunker {
 fn swap(checksums: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(checksums.len());
     for sum in checksums.chunks_exact(4) {
-        out.put_u32_le(u32::from_be_bytes(sum.try_into().expect("four bytes")));
+        out.put_u32_le(u32::from_be_bytes(
+            sum.try_into().expect("each checksum is four bytes long"),
+        ));
     }
     out.freeze()
 }

@@ -81,7 +81,7 @@ impl<E: Sockets> Client<E> {
 #[derive(Default)]
 pub(crate) struct Input {
     pub(crate) buffer: BytesMut,
-    /// The permit for a large packet, held until the next packet is requested.
+    /// The permit for a large packet, held until the caller asks for the next packet.
     permit: Option<OwnedSemaphorePermit>,
     /// The deadline for the rest of the current packet to arrive.
     deadline: Option<Tick>,

@@ -2,7 +2,7 @@
 //!
 //! Hadoop's protocol has no flush request. An `hflush` just waits for the last packet to be
 //! acknowledged, so every acknowledged packet must survive a process crash. Flushing after each
-//! packet would be correct, but batching cuts the number of flushes for a bulk writer to a quarter.
+//! packet would be correct, but with batching, a bulk writer needs only a quarter as many flushes.
 
 use crate::ack_book::{AckBook, Sent};
 use crate::chunker::Chunker;
@@ -16,8 +16,8 @@ use std::collections::VecDeque;
 
 /// Clients fill their packets to about 64 KiB, so a smaller packet indicates an `hflush`.
 const FULL_PACKET: usize = 60 << 10;
-/// Maximum number of full packets per flush when the next packet has not arrived yet. The Go client
-/// stops to wait for acknowledgments after five packets.
+/// Number of full packets after which to flush, unless the next packet has already arrived. The Go
+/// client stops to wait for acknowledgments after five packets.
 const PACKETS_PER_FLUSH: usize = 4;
 /// Hard limit on the number of packets per flush.
 const PACKETS_PER_FLUSH_MAX: usize = 16;

@@ -14,15 +14,16 @@ use hadal_hadoop::transfer::{
     BlockOpResponseProto, Operation, Status, TransferError, take_operation,
 };
 
-/// Time and byte limits on what a client may keep sending before it reads the final response.
+/// Limits on how long to linger after the final response, and on how many bytes to discard
+/// meanwhile. A client may keep sending before it reads that response.
 const LINGER_MS: u64 = 10_000;
 const LINGER_BYTES: usize = 64 << 20;
 
 /// The start of a request.
 enum Request {
     Operation(Operation),
-    /// Hadoop RPC on the same port. A DataTransferProtocol request starts with a zero byte (from
-    /// its version number), so the two can be told apart.
+    /// Hadoop RPC on the same port. The first byte distinguishes the two protocols, because a
+    /// DataTransferProtocol request starts with a zero byte (from its version number).
     Rpc,
 }
 

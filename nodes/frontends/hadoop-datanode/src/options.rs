@@ -21,10 +21,10 @@ pub struct Options {
     /// acknowledgment (`dfs.datanode.synconclose` in HDFS, where it is off by default).
     pub sync_on_close: bool,
     /// The DataNode's `datanode.stream_timeout`, in milliseconds. The server waits slightly longer
-    /// than this for a pipeline, so that the node next to the failed one reports the failure first.
+    /// than this for a pipeline, so that the failed node's neighbor reports the failure first.
     pub stream_timeout_ms: u64,
-    /// How long a client may stop reading, or stall in the middle of a packet, before it is
-    /// dropped, in milliseconds (HDFS: `dfs.datanode.socket.write.timeout`).
+    /// The timeout, in milliseconds, for a client that stops reading or stalls in the middle of a
+    /// packet (HDFS: `dfs.datanode.socket.write.timeout`).
     pub client_timeout_ms: u64,
     /// How long to wait for the first operation on a new connection, in milliseconds.
     pub first_operation_ms: u64,

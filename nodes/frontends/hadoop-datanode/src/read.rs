@@ -18,8 +18,8 @@ use store_replica::{CachedPart, ReadPart};
 /// Maximum amount of data per packet. HDFS sends 64 KiB, which takes twice as many system calls on
 /// both sides.
 const PACKET_BYTES: usize = 128 << 10;
-/// How long to wait for a client to accept a part before copying the remainder out of the disk
-/// buffer.
+/// How long a send to a slow client may hold a disk buffer. After that, the unsent data is copied
+/// out of the buffer.
 const BUFFER_HOLD_MS: u64 = 100;
 
 /// Sends a range of a block. Returns whether the connection can be reused.

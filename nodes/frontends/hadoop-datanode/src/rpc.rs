@@ -1,6 +1,6 @@
-//! Serves ClientDatanodeProtocol, which readers use to get the length of an open block and
-//! `hdfs dfsadmin` uses to send commands to a DataNode. HDFS serves this Hadoop RPC protocol on a
-//! separate port, but Hadal serves it on the data port.
+//! Serves ClientDatanodeProtocol. Readers use it to get the length of an open block, and
+//! `hdfs dfsadmin` uses it to send commands to a DataNode. HDFS serves this Hadoop RPC protocol on
+//! a separate port, but Hadal serves it on the data port.
 
 use crate::client::{Client, ClientError, Input};
 use crate::front_end::{FrontEnd, Job};
@@ -232,17 +232,17 @@ impl<E: Sockets> Session<'_, E> {
         }
     }
 
-    /// Returns a replica's visible length. This protocol only accepts block tokens through SASL,
-    /// which Hadal does not offer, so any client that is allowed to connect can learn a replica's
-    /// length, but not its data.
+    /// Returns a replica's visible length. No block token is checked, because this protocol only
+    /// carries tokens through SASL, which Hadal does not offer. Any client that is allowed to
+    /// connect can therefore learn a replica's length, but not its data.
     async fn visible_length(&self, request: GetReplicaVisibleLengthRequestProto) -> CallResult {
         let (pool, block) = (request.block.pool(), request.block.block());
         let job = |reply| Job::VisibleLength { pool, block, reply };
         let answer = self.front_end.send_and_wait(block.id, job).await;
         let answer = answer.map_err(|fault| match fault.class {
             // If every DataNode throws ReplicaNotFoundException, the Java client treats the block
-            // as empty. The NameNode only reports a length of zero for a block that may really be
-            // empty.
+            // as empty. A nonzero length from the NameNode shows that this block is not empty, so
+            // throw a different exception.
             FaultClass::NotFound if block.length > 0 => {
                 Exception::new(exception::IO, fault.message)
             }
@@ -251,8 +251,8 @@ impl<E: Sockets> Session<'_, E> {
         respond(&GetReplicaVisibleLengthResponseProto { length: answer? })
     }
 
-    /// Scripts poll this call to check whether the process is up, so it must not depend on a
-    /// NameNode.
+    /// Returns the DataNode's version and uptime. Scripts poll this call to check whether the
+    /// process is up, so it must not depend on a NameNode.
     async fn local_info(&self) -> CallResult {
         self.admit()?;
         match self.operate(admin::Request::GetStatus).await? {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// Maximum number of queued jobs per shard.
 const INBOX_MAX: usize = 1024;
 
-/// One shard's part of the front end, before it moves to that shard's thread. `D` is
+/// One shard's part of the front end, in a form that can be sent to that shard's thread. `D` is
 /// [`Sockets::Detached`].
 pub struct Server<D> {
     shared: Arc<ServerContext<D>>,

@@ -39,10 +39,11 @@ const CONNECTIONS_MAX: usize = 4096;
 const CONNECTIONS_PER_USER_MAX: usize = 1024;
 /// Memory budget for the files of all open leases, in KiB.
 const LEASES_KIB_MAX: usize = 1 << 20;
-/// Minimum charge per lease. This also bounds the number of leases, and therefore of file
-/// descriptors.
+/// Minimum amount charged to the memory budget per lease. This also bounds the number of leases,
+/// and therefore the number of file descriptors.
 const LEASE_KIB_MIN: usize = 128;
-/// How often to check whether clients have closed the files of leases that have no slot.
+/// How often to poll leases that have no shared memory slot, to see whether their clients have
+/// closed the files.
 const SWEEP_INTERVAL_MS: u64 = 1_000;
 
 /// The socket on which clients request short-circuit reads (`dfs.domain.socket.path`).
@@ -242,7 +243,7 @@ impl<E: Sockets> Registry<E> {
                 let mut control = SendAncillaryBuffer::new(&mut space);
                 assert!(
                     control.push(SendAncillaryMessage::ScmRights(&descriptors)),
-                    "at most two files"
+                    "the control buffer has room for at most two file descriptors"
                 );
                 // A zero byte tells the client that it does not need to confirm receipt.
                 sendmsg(

@@ -29,7 +29,8 @@ impl Failure {
     }
 
     /// Returns the failure reported by an acknowledgment, if any. If the acknowledgment names no
-    /// node, the local node takes the blame, because the client has to exclude one.
+    /// node, the local node is blamed, because the client has to exclude some node from the
+    /// pipeline.
     pub(crate) fn in_ack(ack: &Ack) -> Option<Self> {
         let node = ack.bad_node.unwrap_or(0);
         Some(Self::of(node.into(), ack.fault.clone()?))

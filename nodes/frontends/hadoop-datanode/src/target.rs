@@ -89,8 +89,8 @@ pub(crate) async fn targets_of<E: Sockets>(
     }
 }
 
-/// Forgets the name of the target where the pipeline failed, since a different DataNode may have
-/// taken over its address.
+/// Evicts the cached name of the target where the pipeline failed, since a different DataNode may
+/// have taken over its address.
 pub(crate) fn forget<E: Sockets>(
     shard: &LocalShard<E>,
     base: &BaseHeaderProto,

@@ -8,7 +8,7 @@ use hadal_env::Sockets;
 use hadal_hadoop::transfer::{BlockOpResponseProto, OpTransferBlockProto, Status};
 use hadal_proto::transfer::Request;
 
-/// Has the DataNode transfer the acknowledged part of its replica to the targets.
+/// Transfers the acknowledged part of this DataNode's replica to the targets.
 pub(crate) async fn transfer_block<E: Sockets>(
     client: &Client<E>,
     request: &OpTransferBlockProto,

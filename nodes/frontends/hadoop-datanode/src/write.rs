@@ -23,7 +23,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::pin::pin;
 
-/// How long to wait for more packets before flushing full ones.
+/// How long to wait for another packet before flushing the full packets received so far.
 const FLUSH_DELAY_MS: u64 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,15 +119,16 @@ async fn fail_setup<E: Sockets>(
 }
 
 impl<E: Sockets> Pipeline<'_, E> {
-    /// Returns a failure if, while the client is waiting, a node dies or the pipeline stays silent
-    /// for too long.
+    /// Watches the pipeline while the client is waiting for it. Returns a failure if a node dies or
+    /// the pipeline stays silent for too long.
     async fn watchdog(&self, header: &WriteBlock) -> Failure {
         let (env, options) = (self.client.env(), self.client.front_end.options());
         let targets = header.targets.iter();
         let targets: Vec<SocketAddr> = targets
             .filter_map(|target| target.address_for(header.block.id))
             .collect();
-        // Wait longer than the receiver waits for the next node, so that the right node is blamed.
+        // Use a longer timeout than the receiver does for the next node, so that the right node is
+        // blamed.
         let timeout_ms = ack_timeout_ms(options.stream_timeout_ms, targets.len() + 1);
         let mut silent_ms = 0;
         loop {
@@ -261,7 +262,7 @@ async fn translate<E: Sockets>(
             WriteStage::Create
         }
         // After an earlier attempt, some nodes may have an open replica while others have a
-        // finalized one. This is the only stage that accepts both.
+        // finalized one. `AppendRecovery` is the only stage that accepts both.
         BlockConstructionStage::PipelineSetupAppend
         | BlockConstructionStage::PipelineSetupAppendRecovery => WriteStage::AppendRecovery { old },
         BlockConstructionStage::PipelineSetupStreamingRecovery => {

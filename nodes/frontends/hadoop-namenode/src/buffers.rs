@@ -20,8 +20,8 @@ pub(crate) struct Buffers<'a, D> {
     counted: usize,
     /// How long `counted` has been above zero, in ms.
     counted_ms: u64,
-    /// How long the client has gone without completing a partial request or reading any response
-    /// bytes, in ms.
+    /// How long the client has been stalled, in ms. A client is stalled while it neither completes
+    /// its partial request nor reads any response bytes.
     stalled_ms: u64,
 }
 
@@ -86,7 +86,7 @@ impl<'a, D> Buffers<'a, D> {
             (self.input, self.output) = (self.input[..].into(), self.output[..].into());
         }
         if bytes != self.counted {
-            // Subtraction relies on wraparound.
+            // If `bytes` is below `counted`, the addition wraps around and acts as a subtraction.
             self.shared
                 .buffered
                 .fetch_add(bytes.wrapping_sub(self.counted), Ordering::Relaxed);

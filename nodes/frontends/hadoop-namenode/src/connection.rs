@@ -29,12 +29,13 @@ const LARGE_RESPONSE_WEIGHT: u32 = 16;
 const HANDSHAKE_MS: u64 = 30_000;
 /// Maximum number of bytes a client may send before identifying itself.
 const HANDSHAKE_BYTES: usize = 64 << 10;
-/// When the server is crowded, clients that have been idle this long are disconnected. Java clients
-/// disconnect on their own after 10 s.
+/// When the server has many connections, clients that have been idle this long are disconnected.
+/// Java clients disconnect on their own after 10 s.
 const IDLE_MS: u64 = 20_000;
 /// How often timeouts are checked. A timer per call would cost more than a short call itself.
 const TICK_MS: u64 = 1_000;
-/// Time and byte limits on what a rejected client may keep sending before it reads the error.
+/// Limits on how long to linger after rejecting a client, and on how many bytes to discard
+/// meanwhile. The client may keep sending before it reads the error.
 const LINGER_MS: u64 = 2_000;
 const LINGER_BYTES: usize = 1 << 20;
 

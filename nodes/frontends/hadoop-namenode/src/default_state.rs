@@ -95,8 +95,8 @@ impl<E: Sockets> RpcCall<'_, E> {
             .await
     }
 
-    /// Files can be renamed between paths that share an enclosing root. Without encryption zones,
-    /// that root is always `/`.
+    /// Returns a path's enclosing root. Files can be renamed between paths that share an enclosing
+    /// root. Without encryption zones, that root is always `/`.
     pub(crate) async fn get_enclosing_root(&self) -> CallResult {
         let TextProto { value: path } = self.request()?;
         self.forward(Request::GetEncryptionZone { path }).await?;

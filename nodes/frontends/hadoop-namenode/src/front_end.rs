@@ -53,8 +53,8 @@ impl<D> ServerContext<D> {
         self.connections.available_permits() < self.options.connections_max / 2
     }
 
-    /// Returns the per-host connection limit: the full limit normally, and a quarter of it when the
-    /// server is crowded.
+    /// Returns the per-host connection limit. This is normally the server-wide limit, but drops to
+    /// a quarter of it when [`Self::is_crowded`] is true.
     pub(crate) fn connections_per_host_max(&self) -> usize {
         if self.is_crowded() {
             (self.options.connections_max / 4).max(1)

@@ -146,7 +146,7 @@ protocols! {
             "listEncryptionZones" | "listReencryptionStatus" => call.list_encryption_zones().await,
         }
         "org.apache.hadoop.security.proto.SecurityProtos" {
-            // HDFS does not issue tokens without Kerberos either.
+            // Return no token, as HDFS does when Kerberos is off.
             "getDelegationToken" => response(&EmptyProto {}),
         }
     }

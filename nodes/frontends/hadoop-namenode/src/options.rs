@@ -15,8 +15,8 @@ pub struct Options {
     pub groups: GroupLookup,
     /// Maximum number of connections. Additional connections wait to be accepted.
     pub connections_max: usize,
-    /// How long a client may stop reading responses, or stall in the middle of a request, before it
-    /// is dropped, in ms.
+    /// The timeout, in ms, for a client that stops reading responses or stalls in the middle of a
+    /// request.
     pub client_timeout_ms: u64,
     /// Memory budget for partial requests and unsent responses across all clients, in bytes. When
     /// the budget is exceeded, clients that keep holding this memory are dropped after a second or

@@ -100,8 +100,8 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         call: CallId,
         request: Request,
     ) -> Result<Response, Fault> {
-        // Only clients that read from standbys send a state ID, and they query the NameNode's role
-        // first.
+        // Only clients that read from standbys send a state ID. Such clients have already checked
+        // this NameNode's role, so the read may run on a standby.
         let state = self.call.header.state_id;
         let call = ClientCall {
             client,
@@ -117,8 +117,9 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         Ok(reply.response)
     }
 
-    /// Sends the call and retries when the NameNode asks for it, much sooner than the Java client
-    /// would. Retries reuse the call ID, so the call still executes only once.
+    /// Sends the call, and retries if the NameNode returns a retryable fault. Retrying here is much
+    /// faster than waiting for the Java client to do it. Retries reuse the call ID, so the call
+    /// still executes only once.
     async fn send(&self, call: &ClientCall) -> Result<Reply, Fault> {
         let FrontEnd { env, namenode, .. } = self.front_end;
         let mut deadline = None;

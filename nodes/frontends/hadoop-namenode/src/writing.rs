@@ -24,8 +24,9 @@ use hadal_types::{Block, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// How long the server retries on a client's behalf. The NameNode learns that a block is complete
-/// shortly after the writer does, but Java clients would wait at least 400 ms before retrying.
+/// How long the server retries on a client's behalf while waiting for a block to complete. The
+/// NameNode learns of the completion shortly after the writer does, but Java clients would wait at
+/// least 400 ms before retrying.
 const SETTLE: Duration = Duration::from_secs(2);
 const SETTLE_PAUSE: Duration = Duration::from_millis(2);
 const SETTLE_PAUSE_MAX: Duration = Duration::from_millis(50);
@@ -168,8 +169,8 @@ impl<E: Sockets> RpcCall<'_, E> {
         );
         let block = match (reopened, last) {
             (Some(reopened), _) => Some(self.located(&reopened).await?),
-            // Only return the previous block to a client that requested a new one. Any other client
-            // would continue writing to it.
+            // Return the file's last block only if the client asked to start a new block. Otherwise
+            // the client would try to append to the returned block.
             (None, Some(last)) if new_block => Some(unlocated(&self.pool().await?.0, &last)),
             _ => None,
         };
@@ -250,9 +251,9 @@ impl<E: Sockets> RpcCall<'_, E> {
         let truncated = self.forward_as_writer(&args.client_name, request).await?;
         let result = parts!(truncated, Response::Flag { value } => value);
         if !result {
-            // `hdfs dfs -truncate -w` waits for the new length to appear, but Hadal reports it
-            // before the DataNodes have finished. Delay the response so that `-w` still waits for
-            // them.
+            // `hdfs dfs -truncate -w` waits for the new length to appear, but Hadal reports that
+            // length before the DataNodes have finished truncating. Delay the response so that `-w`
+            // still waits for the DataNodes.
             self.wait_until_closed(&args.src).await;
         }
         response(&FlagProto { result })
@@ -350,8 +351,9 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&EmptyProto {})
     }
 
-    /// HBase sleeps for four seconds if a dead server's log is not closed immediately. Closing
-    /// takes much less time than that, so this method delays the response instead.
+    /// Recovers a lease and waits briefly for the file to close. If the first response says that a
+    /// dead server's log is still open, HBase sleeps for four seconds, which is much longer than
+    /// closing takes.
     pub(crate) async fn recover_lease(&self) -> CallResult {
         let args: RecoverLeaseRequestProto = self.request()?;
         let request = Request::RecoverLease {

@@ -31,7 +31,8 @@ pub(crate) struct Datanode {
 }
 
 impl Datanode {
-    /// Returns `None` if the DataNode is dead, was rejected, or has no HTTP server.
+    /// Converts an entry in the DataNode report. Returns `None` if the DataNode is dead, was
+    /// rejected, or has no HTTP server.
     pub(crate) fn of(status: &DatanodeStatus) -> Option<Self> {
         if !status.state.is_alive() {
             return None;

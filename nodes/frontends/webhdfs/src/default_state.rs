@@ -30,7 +30,7 @@ impl PathRequest<'_> {
                 let all = json!({"BlockStoragePolicy": [json::hot_policy()]});
                 return answer(json!({"BlockStoragePolicies": all}));
             }
-            // HDFS does not issue tokens without Kerberos either.
+            // Return no token, as HDFS does when Kerberos is off.
             Feature::GetDelegationToken => return answer(json!({"Token": null})),
             Feature::GetSnapshottableDirectoryList => {
                 return answer(json!({"SnapshottableDirectoryList": null}));

@@ -111,7 +111,7 @@ pub(crate) fn directory_listing(entries: &[Value], remaining: u64) -> Value {
     }})
 }
 
-/// HDFS uses -1 to mean that there is no quota.
+/// Converts a quota to HDFS's representation, in which -1 means no quota.
 fn quota(quota: Option<u64>) -> i64 {
     quota.map_or(-1, |quota| i64::try_from(quota).unwrap_or(i64::MAX))
 }

@@ -29,8 +29,8 @@ use std::sync::Arc;
 /// Timeout for checking whether the local NameNode is active.
 const OWN_WINDOW_MS: u64 = 1_000;
 
-/// The parameter that marks a request whose data passes through this server. HttpFS sets it on the
-/// second step, and the web UI sets it on every request.
+/// The query parameter that marks a request whose data passes through this server. HttpFS sets it
+/// on the second step of a two-step write, and the web UI sets it on every request.
 const DATA: &str = "data";
 
 struct Namenode {
@@ -89,9 +89,9 @@ impl Namenode {
         upload: &mut Option<Upload>,
     ) -> Result<Response, RemoteException> {
         let admitted = self.nameservice.admit(parts)?;
-        // A web page can neither fail over to another NameNode nor follow a redirect to a DataNode,
-        // because browsers hide cross-origin responses from it. The client used below finds the
-        // active NameNode on its own.
+        // Skip the active check for requests with `data=true`. A web page can neither fail over to
+        // another NameNode nor follow a redirect to a DataNode, because browsers hide cross-origin
+        // responses from it. The client library used below finds the active NameNode on its own.
         let data = if admitted.parameters.flag(DATA, false)? {
             DataPath::Namenode
         } else {

@@ -196,8 +196,8 @@ impl PathRequest<'_> {
         done()
     }
 
-    /// Returns the existing trash directories for the current user or for all users. HDFS also
-    /// builds this list from several calls.
+    /// Returns the existing trash directories for the current user or for all users. As in HDFS,
+    /// building the list takes several calls.
     async fn trash_roots(&self) -> Result<Value, RemoteException> {
         let mut users = vec![self.user.to_owned()];
         if self.parameters.flag("allusers", false)? {
@@ -263,7 +263,7 @@ fn joined(page: &Listing) -> String {
     entries.join(",\n")
 }
 
-/// Returns the name that the next page starts after, or `None` on the last page.
+/// Returns the `start_after` name for the next page, or `None` on the last page.
 fn next_page(page: &Listing) -> Option<String> {
     let last = page.entries.last().filter(|_| page.remaining > 0);
     last.map(|last| last.name.clone())

@@ -73,7 +73,7 @@ async fn serve_client(
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    // A client may stay idle, but its host must still acknowledge keepalives.
+    // Enable keepalives, so that a client may stay idle but a dead host is still detected.
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, HEAD_TIMEOUT)?;
     sockopt::set_tcp_user_timeout(stream, STALLED_MS)?;

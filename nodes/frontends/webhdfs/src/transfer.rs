@@ -112,8 +112,8 @@ pub(crate) async fn append(
 }
 
 /// Writes the request body to the file returned by `opening`. As in HDFS, if the client disconnects
-/// partway through, the file is closed with the data received so far. This requires a separate
-/// task, because the response future is dropped when the connection closes.
+/// partway through, the file is closed with the data received so far. The write therefore runs in a
+/// separate task, because the response future is dropped when the connection closes.
 async fn store(
     opening: impl Future<Output = Result<DfsOutputStream<TokioRuntime>, ClientError>> + Send + 'static,
     upload: &mut Option<Upload>,
@@ -167,9 +167,9 @@ fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteExcept
         match &*flag.to_ascii_lowercase() {
             "create" => must_exist = false,
             "overwrite" => overwrite = true,
-            // Blocks are always durable before they are acknowledged, and the other flags are only
-            // replica placement hints. HDFS ignores `append` here, so it is an error if the file
-            // exists.
+            // Ignore these flags. `sync_block` is redundant, since blocks are always durable before
+            // they are acknowledged. HDFS also ignores `append` here, so an existing file is still
+            // an error. The rest are only replica placement hints.
             ""
             | "append"
             | "sync_block"

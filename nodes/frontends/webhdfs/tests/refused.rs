@@ -52,8 +52,8 @@ async fn send_request(server: SocketAddr, method: &str, path: &str, header: &str
     response
 }
 
-/// The server rejects unlisted users, clients on other networks and cross-origin pages without
-/// contacting a NameNode.
+/// The server rejects requests from unlisted users, disallowed networks and cross-origin pages. It
+/// does so without contacting a NameNode.
 #[tokio::test]
 async fn rejected_requests_never_reach_a_namenode() {
     let (ca, _) = ClusterCa::generate("test", Validity::days(1)).unwrap();
@@ -110,7 +110,10 @@ async fn rejected_requests_never_reach_a_namenode() {
                     let response = send_request(server, method, &path, header).await;
                     let is_refused = response.starts_with("HTTP/1.1 403")
                         && response.contains("\"AuthorizationException\"");
-                    assert!(is_refused, "{name} for {user}: {response}");
+                    assert!(
+                        is_refused,
+                        "{name} should be rejected for {user}: {response}"
+                    );
                 }
             }
         }

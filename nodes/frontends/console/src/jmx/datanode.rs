@@ -37,7 +37,7 @@ fn dataset(info: &DatanodeInfo, host: &str) -> Value {
     bean(name, "FSDatasetState", attributes)
 }
 
-/// Builds the `DataNodeInfo` bean. As in HDFS, some attributes are JSON encoded as strings.
+/// Builds the `DataNodeInfo` bean. As in HDFS, some attributes are strings that contain JSON.
 fn node(own: &Member, info: &DatanodeInfo, host: &str) -> Value {
     let served = info.namenodes.iter();
     let namenodes: Map<String, Value> = served

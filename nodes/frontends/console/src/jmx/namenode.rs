@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 const CLASS: &str = "org.apache.hadoop.hdfs.server.namenode.FSNamesystem";
 
-/// HDFS's operation counters and the call that each one counts.
+/// Maps each HDFS operation counter to the call that it counts.
 const ACTIVITY: &[(&str, &str)] = &[
     ("AddBlockOps", "AddBlock"),
     ("CreateFileOps", "Create"),
@@ -165,7 +165,7 @@ fn namesystem_state(snapshot: &Snapshot, stats: &NamenodeStats) -> Value {
     bean(name, CLASS, Value::Object(all))
 }
 
-/// Builds the `NameNodeInfo` bean. As in HDFS, some attributes are JSON encoded as strings.
+/// Builds the `NameNodeInfo` bean. As in HDFS, some attributes are strings that contain JSON.
 fn info(snapshot: &Snapshot, own: &Own) -> Value {
     let (fs, stats) = (&snapshot.report.stats, &own.stats);
     let nodes = |wanted: &dyn Fn(&DatanodeStatus) -> bool| {

@@ -271,7 +271,10 @@ async fn metrics_use_the_prometheus_format() {
         "hadal_namenode_call_duration_seconds_count{call=\"GetFileInfo\"} 4",
         "hadal_namenode_call_duration_seconds_bucket{le=\"+Inf\",call=\"GetFileInfo\"} 4",
     ] {
-        assert!(text.contains(&format!("{line}\n")), "{line} in {text}");
+        assert!(
+            text.contains(&format!("{line}\n")),
+            "{line} is missing from {text}"
+        );
     }
     assert!(text.ends_with("# EOF\n"));
     let (_, starting) = fetch(

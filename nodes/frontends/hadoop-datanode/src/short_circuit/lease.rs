@@ -97,8 +97,8 @@ impl Lease {
         Ok([data, checksums])
     }
 
-    /// Returns whether the client has closed the files. If the client unlocks them without closing
-    /// them, they get truncated.
+    /// Returns whether the client has closed the files. A client that unlocks the files without
+    /// closing them is treated as having closed them, so they get truncated.
     pub(super) fn is_closed(&self) -> bool {
         flock(&self.checksums, FlockOperation::NonBlockingLockExclusive).is_ok()
     }
