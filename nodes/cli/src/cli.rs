@@ -155,16 +155,16 @@ pub(crate) struct NamenodeArgs {
         conflicts_with = "format"
     )]
     bootstrap_standby: bool,
-    /// Start a new journal after this NameNode's latest image, on the configured JournalNodes or
-    /// shared directory
+    /// Start a new journal on the configured JournalNodes or shared directory, continuing from this
+    /// NameNode's latest image
     #[arg(
         long = "initializeSharedEdits",
         alias = "initialize-shared-edits",
         conflicts_with_all = ["format", "bootstrap_standby"]
     )]
     initialize_shared_edits: bool,
-    /// Replay a corrupt journal up to the corruption and start a new one there; shows what will be
-    /// lost and asks for confirmation
+    /// Replay a corrupt journal up to the first corrupt edit and start a new journal from there,
+    /// after showing what will be lost and asking for confirmation
     #[arg(
         long,
         conflicts_with_all = ["format", "bootstrap_standby", "initialize_shared_edits"]
@@ -204,7 +204,8 @@ pub(crate) enum UpgradeStart {
 /// Startup options for a DataNode.
 #[derive(Args, Debug)]
 pub(crate) struct DatanodeArgs {
-    /// Accept an empty data directory as a new disk that replaces its previous volume, and exit
+    /// Accept an empty data directory as the replacement for the volume that was stored there, and
+    /// exit
     #[arg(long = "acceptVolume", alias = "accept-volume", value_name = "DIR")]
     accept_volume: Vec<PathBuf>,
     #[command(flatten)]
@@ -293,7 +294,8 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Namenode(_) => ("info", "hadal-namenode"),
         Command::Journalnode(_) => ("info", "hadal-journalnode"),
         Command::Datanode(_) => ("info", "hadal-datanode"),
-        // Other commands print their own messages. Set `HADAL_LOG` for more detail.
+        // Other commands print their own messages, so they log only errors. Set `HADAL_LOG` for
+        // more detail.
         _ => ("error", "hadal"),
     };
     let _exporter = hadal_trace::init_logging(level, service);

@@ -170,7 +170,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
     };
     out.push(asked);
     if matches!(verb.name, "help" | "usage") {
-        // The command to show help for may be written with its leading dash.
+        // Accept the command name with or without its leading dash, as in `-help -ls`.
         let bare = |arg: String| match arg.strip_prefix('-') {
             Some(name) if syntax::find(name).is_some() => name.to_owned(),
             _ => arg,
@@ -185,7 +185,8 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
     let mut operands = Vec::new();
     while let Some(arg) = rest.next() {
         let word = arg.strip_prefix('-').unwrap_or_default();
-        // As in FsShell, option parsing stops at the first operand, with three exceptions.
+        // As in FsShell, option parsing stops at the first operand, except for `find`, `touch -t`
+        // and `cp -p`.
         let is_option = !word.is_empty()
             && (operands.is_empty()
                 || verb.name == "find"

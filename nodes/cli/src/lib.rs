@@ -35,7 +35,7 @@ use clap::{CommandFactory, Parser};
 use common::exit::{FAILED, USAGE, error_report};
 use std::ffi::OsString;
 
-/// Runs the command that the process's arguments name, and returns its exit code.
+/// Runs the command given in the process's arguments and returns its exit code.
 #[must_use]
 pub fn run() -> i32 {
     match parse(std::env::args_os()) {

@@ -1,10 +1,11 @@
 //! The `hadal` binary.
 //!
-//! The command line is a library so that Cargo can compile it while it is still generating code for
-//! the daemons. A binary has to wait for all of its dependencies.
+//! The command line is implemented in a library so that Cargo can compile it in parallel with code
+//! generation for the daemon crates. A binary cannot be compiled until all of its dependencies are
+//! fully built.
 
-/// Calls make many small allocations. Together with link-time optimization, mimalloc saves 12% of
-/// the CPU time of a `mkdirs`.
+/// Handling a call involves many small allocations. Together with link-time optimization, mimalloc
+/// reduces the CPU time of a `mkdirs` call by 12%.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

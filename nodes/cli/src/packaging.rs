@@ -1,5 +1,5 @@
-//! Tests for the Debian package's source files in `packaging`. `tests/programs/hosts` tests
-//! installing the package.
+//! Tests for the Debian package's source files in `packaging`. Package installation is tested in
+//! `tests/programs/hosts`.
 
 use crate::handbook::read;
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! Tests the command line without a cluster: usage errors, and commands that run locally.
+//! Command-line tests that need no cluster, covering usage errors and commands that run locally.
 
 use assert_cmd::Command;
 use std::path::Path;
@@ -395,8 +395,9 @@ fn help_goes_to_standard_output() {
     assert_eq!(shell.run(&["dfs", "-help", "bogus"]).code, 255);
 }
 
-/// As with Hadoop's HAAdmin, `-help COMMAND` succeeds, while `-help` alone is a usage error. So is
-/// an unknown node, which `tests/harness/tests/clusters/journal.rs` tests against a cluster.
+/// As with Hadoop's HAAdmin, `-help COMMAND` succeeds, while `-help` alone is a usage error. An
+/// unknown node ID is also a usage error, but that case needs a cluster and is tested in
+/// `tests/harness/tests/clusters/journal.rs`.
 #[test]
 fn haadmin_help_requires_a_command() {
     let shell = Shell::new();

@@ -96,9 +96,9 @@ section! {
         /// has a `name` and its own `namenodes` and `journalnodes`, in the same format as above. A
         /// JournalNode can serve several nameservices, each on a separate port.
         pub nameservices: Vec<Nameservice> = Vec::new(),
-        /// A directory shared by all NameNodes that stores the edit log instead of JournalNodes
-        /// (HDFS `dfs.namenode.shared.edits.dir`). Requires a fencing command (`fence.command`) and
-        /// `ha.automatic = false`. Leave empty to use JournalNodes.
+        /// A directory, shared by all NameNodes, in which to store the edit log instead of using
+        /// JournalNodes (HDFS `dfs.namenode.shared.edits.dir`). Requires a fencing command
+        /// (`fence.command`) and `ha.automatic = false`. Leave empty to use JournalNodes.
         pub shared_edits_dir: PathBuf = PathBuf::new(),
         /// The superuser, who bypasses permission checks.
         pub superuser: String = "hdfs".into(),
@@ -131,10 +131,10 @@ section! {
         pub dir: PathBuf = "/var/lib/hadal/namenode".into(),
         /// Number of threads: one for the namespace, and up to 15 more that handle client and
         /// DataNode connections. If set to 1, a single thread does both jobs and also writes the
-        /// journal. With higher values, the journal gets a dedicated thread, and the same number of
-        /// extra threads helps process large block reports. If the NameNode has peers, the lease on
-        /// the active role always has a dedicated thread. 0 means one per CPU available to the
-        /// process, up to 8.
+        /// journal. If set to N greater than 1, the NameNode also starts a dedicated journal thread
+        /// and N threads that help process large block reports. If there are other NameNodes, one
+        /// more thread always maintains the lease on the active role. 0 means one per CPU available
+        /// to the process, up to 8.
         pub shards: u16 = 0,
         /// Whether permissions are checked.
         pub permissions_enabled: bool = true,
@@ -172,8 +172,8 @@ section! {
         /// Hard limit for file leases. If a lease is not renewed for this long, the NameNode closes
         /// the file.
         pub lease_hard_limit: Duration = Duration(3_600_000),
-        /// How long results stay in the retry cache. Clients never retry a call for longer than
-        /// half the default value.
+        /// How long results stay in the retry cache. Clients stop retrying a call after at most 5
+        /// minutes, which is half of the default.
         pub retry_cache: Duration = Duration(600_000),
         /// A DataNode is marked stale after this long without a heartbeat.
         pub stale_interval: Duration = Duration(30_000),
@@ -268,11 +268,12 @@ section! {
         pub report_initial_delay: Duration = Duration(0),
         /// Deleted replicas are reported at least this often.
         pub delete_report_interval: Duration = Duration(300_000),
-        /// Send block reports as digests. Full reports are sent only when a NameNode requests them.
+        /// Send block reports as compact digests of each volume's replicas. Full reports are sent
+        /// only when a NameNode requests them.
         pub digest_reports: bool = true,
         /// Let clients on the same host read finalized replicas directly, using read-only file
-        /// descriptors passed over a Unix socket (HDFS `dfs.client.read.shortcircuit`). Small
-        /// replicas do not have their own files.
+        /// descriptors passed over a Unix socket (HDFS `dfs.client.read.shortcircuit`). This does
+        /// not apply to small replicas, which do not have their own files.
         pub local_reads: bool = true,
         /// Delay between handshake attempts.
         pub handshake_retry: Duration = Duration(5_000),
@@ -286,11 +287,11 @@ section! {
         /// `streams_max`, but no more than a quarter of the machine's memory and no less than 256
         /// MiB. A stream is rejected if it cannot get a buffer in time.
         pub buffer_pool: Size = Size(0),
-        /// If an upgrade restart finishes within this time, writers can resume writing to their
-        /// open replicas (HDFS `dfs.datanode.restart.replica.expiration`).
+        /// If a DataNode that was shut down for an upgrade restarts within this time, writers can
+        /// resume writing to their open replicas (HDFS `dfs.datanode.restart.replica.expiration`).
         pub restart_replica_expiration: Duration = Duration(50_000),
-        /// If a disk write or flush takes longer than this, the DataNode tells its writers that it
-        /// is slow. Writers replace a DataNode that does so often. 0 disables the check.
+        /// If a disk write or flush takes longer than this, the DataNode reports itself as slow to
+        /// its writers. Writers replace a DataNode that is frequently slow. 0 disables the check.
         pub slow_write: Duration = Duration(0),
         /// Bandwidth limit for balancing, in bytes per second, for sending and receiving combined.
         /// Use `dfsadmin -setBalancerBandwidth` to change it at runtime
@@ -299,8 +300,8 @@ section! {
         /// Maximum number of concurrent block moves for the balancer
         /// (`dfs.datanode.balance.max.concurrent.moves`).
         pub balance_moves_max: u32 = 100,
-        /// Percentage of each volume's time that re-replication, balancing and scanning can use in
-        /// total while clients are using this DataNode. 100 means no limit.
+        /// Percentage of each volume's disk time that background work (re-replication, balancing
+        /// and scanning) can use while clients are active on this DataNode. 100 means no limit.
         pub background_share: u16 = 25,
         /// Space to leave free on each volume for other uses.
         pub reserved: Size = Size(0),
@@ -331,15 +332,15 @@ section! {
         /// the node's port number, and WebHDFS on its HTTP port. As in HDFS without Kerberos, the
         /// user name that a client sends is trusted.
         pub enabled: bool = true,
-        /// The address that both protocols listen on. To accept clients from other hosts, use
-        /// `0.0.0.0` or an address that they can reach.
+        /// The address that the Hadoop RPC and WebHDFS servers listen on. To accept clients from
+        /// other hosts, use `0.0.0.0` or an address that they can reach.
         pub listen: IpAddr = [127, 0, 0, 1].into(),
         /// Networks that clients can connect from, such as `10.1.0.0/16`. If empty, all networks
         /// are allowed.
         pub networks: Vec<Network> = Vec::new(),
-        /// Additional names for this host, such as an alias or a proxy's name. Browsers must use a
-        /// known name, because any website could point its own name at this host. IP addresses,
-        /// `localhost` and the system's host name are always accepted.
+        /// Additional names for this host, such as an alias or a proxy's name. Browser requests
+        /// that use an unknown host name are rejected, because any website could point its own name
+        /// at this host. IP addresses, `localhost` and the system's host name are always accepted.
         pub host_names: Vec<String> = Vec::new(),
         /// Users that clients can act as. If empty, all users are allowed.
         pub users: Vec<String> = Vec::new(),
@@ -390,9 +391,10 @@ section! {
         /// any) or `standby` (observers and standbys). A read never returns older state than the
         /// client has already seen.
         pub read_from: ReadFrom = ReadFrom::Active,
-        /// Maximum age of the last msync when a read from an observer or standby starts. With
-        /// `never`, the client calls msync only once, before its first read. With `0`, it calls
-        /// msync before every read (HDFS `dfs.client.failover.observer.auto-msync-period`).
+        /// Before reading from an observer or standby, the client calls msync if its last msync is
+        /// older than this. With `never`, the client calls msync only once, before its first read.
+        /// With `0`, it calls msync before every read (HDFS
+        /// `dfs.client.failover.observer.auto-msync-period`).
         pub auto_msync_period: Period = Period::Never,
         /// Data bytes per packet on bulk streams.
         pub packet_size: Size = Size(MIB),
@@ -410,9 +412,9 @@ section! {
         /// packet is acknowledged (Hadal: on; HDFS: off).
         pub sync_on_close: bool = true,
         /// When to replace a failed DataNode in a pipeline: `never`, `default` or `always`. With
-        /// `default`, a node is replaced if the replication factor is at least three, and either
-        /// half or fewer of the nodes remain or readers may already depend on the data (HDFS
-        /// `dfs.client.block.write.replace-datanode-on-failure.policy`).
+        /// `default`, replacement requires a replication factor of at least three. A node is then
+        /// replaced if no more than half of the nodes remain, or if readers may already depend on
+        /// the data (HDFS `dfs.client.block.write.replace-datanode-on-failure.policy`).
         pub replace_datanode_policy: ReplaceDatanode = ReplaceDatanode::Default,
         /// If no replacement is available, continue with the remaining nodes instead of failing the
         /// write.
@@ -486,7 +488,7 @@ section! {
         pub old_files: u32 = 20,
         /// What to do when the audit log cannot keep up with incoming calls. With `wait`, new calls
         /// block, as in HDFS. With `drop`, lines are dropped, and the next line written reports how
-        /// many.
+        /// many were lost.
         pub on_full: OnFull = OnFull::Wait,
     }
 }

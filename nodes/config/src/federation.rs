@@ -142,8 +142,8 @@ impl Config {
         seen.collect()
     }
 
-    /// Returns this configuration as seen by the nameservice that NameNode `id` belongs to, or
-    /// unchanged if there is no such NameNode.
+    /// Returns the view of this configuration for the nameservice that contains NameNode `id`. If
+    /// there is no such NameNode, returns the configuration unchanged.
     #[must_use]
     pub fn seen_by_namenode(self, id: &str) -> Self {
         let mut all = self.cluster.of_each_nameservice().into_iter();

@@ -213,7 +213,8 @@ fn check_keys(table: &Table, origin: &Origin) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Returns the candidate most similar to `key`, if its similarity (0 to 1) is at least `min_similarity`.
+/// Returns the candidate most similar to `key`, if its similarity (0 to 1) is at least
+/// `min_similarity`.
 #[must_use]
 pub fn nearest<'a>(
     key: &str,

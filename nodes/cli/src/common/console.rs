@@ -60,8 +60,8 @@ impl Console {
         self.bytes(self.shown(text).as_bytes());
     }
 
-    /// Prints one entry of a listing. On a terminal, the entry always takes a single line, whatever
-    /// characters its name contains. Other programs receive names unchanged.
+    /// Prints one entry of a listing. On a terminal, unprintable characters are masked, so the
+    /// entry always takes a single line. When output is redirected, names are printed unchanged.
     pub(crate) fn entry(&self, text: &str) {
         if self.terminal {
             self.line(masked(text, &['\t']));

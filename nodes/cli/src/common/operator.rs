@@ -82,8 +82,8 @@ pub(crate) fn name_unsupported(error: anyhow::Error) -> anyhow::Error {
 }
 
 impl Operator {
-    /// Resolves `written` to an absolute path. It may be relative to the user's home directory, or
-    /// a URI for this cluster.
+    /// Resolves a path given by the user to an absolute path. The input may be relative to the
+    /// user's home directory, or it may be a URI for this cluster.
     pub(crate) fn path(&self, written: &str) -> Result<String> {
         anyhow::ensure!(!written.is_empty(), EMPTY_PATH);
         let path = uri::path_of(written, &self.config.cluster).map_err(anyhow::Error::msg)?;
@@ -226,8 +226,8 @@ pub(crate) fn unexpected(response: &Response) -> anyhow::Error {
 /// The pause between two polls of a NameNode.
 pub(crate) const WAIT: Duration = Duration::from_millis(250);
 
-/// Sends a request to the active NameNode, retrying while the NameNode is not ready, such as just
-/// after startup.
+/// Sends a request to the active NameNode, retrying if the NameNode is not ready yet (for example,
+/// just after startup).
 pub(crate) async fn when_ready(operator: &Operator, request: &Request) -> Result<Response> {
     let began = Instant::now();
     let window = operator.config.client.retry_window.0;

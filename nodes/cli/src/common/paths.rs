@@ -1,4 +1,4 @@
-//! Path arithmetic on strings, following the rules of Hadoop's `Path`.
+//! String-based path manipulation, following the rules of Hadoop's `Path`.
 
 /// Returns the last component of a normalized path, which is empty for the root.
 pub(crate) fn name_of(path: &str) -> &str {

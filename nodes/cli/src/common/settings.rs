@@ -22,7 +22,8 @@ const HADOOP_KEYS: [(&str, &str); 11] = [
 ];
 /// Hadoop's keys for the default file system, which in Hadal is the configured cluster.
 const DEFAULT_FS: [&str; 2] = ["fs.defaultFS", "fs.default.name"];
-/// Prefixes of Hadoop keys. Scripts pass these keys for MapReduce and for Hadoop's own client.
+/// Prefixes that identify a key as a Hadoop setting. Existing scripts pass such keys to configure
+/// MapReduce or Hadoop's own client.
 const HADOOP_PREFIXES: [&str; 24] = [
     "dfs.",
     "file.",
@@ -153,8 +154,8 @@ impl Settings {
     }
 }
 
-/// Rejects 0 for Hadoop's replication and block size keys. With Hadal's key names, 0 selects the
-/// cluster default, but in Hadoop it is simply an invalid value.
+/// Rejects 0 for Hadoop's replication and block size keys, because Hadoop treats 0 as invalid. The
+/// equivalent Hadal keys accept 0, which selects the cluster default.
 fn check(key: &str, value: &str) -> Result<()> {
     let counts = matches!(own_key(key), "client.replication" | "client.block_size");
     if counts && value.trim().parse::<u64>() == Ok(0) {

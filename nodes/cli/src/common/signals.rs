@@ -7,8 +7,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// After a signal, the exit code is this value plus the signal number, as in a shell.
 const SIGNAL_EXIT_BASE: i32 = 128;
 
-/// A set of installed signal handlers. While it exists, these signals do not terminate the process
-/// on their own. A hangup is ignored if the command was started with `nohup`.
+/// A set of installed signal handlers. While they are installed, these signals do not terminate the
+/// process. SIGHUP remains ignored if the command was started with `nohup`.
 pub(crate) struct Signals(Vec<(i32, Signal)>);
 
 impl Signals {

@@ -1,9 +1,9 @@
 //! Parses file URIs (`hdfs://AUTHORITY/path`) and determines which ones refer to the configured
 //! cluster.
 //!
-//! A URI for a different cluster is rejected, so that its path is never read or deleted in this
-//! one. The cluster is identified by its nameservices and their NameNodes' addresses. `file:` URIs
-//! refer to the local disk.
+//! A URI for a different cluster is rejected, so that a command never reads or deletes the same
+//! path in this cluster by mistake. The cluster is identified by its nameservices and their
+//! NameNodes' addresses. `file:` URIs refer to the local disk.
 
 use hadal_config::config::{Cluster, Member};
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -279,7 +279,7 @@ mod tests {
                 "{error}"
             );
         }
-        // If no nameservice is configured, no name matches, not even an empty one.
+        // If no nameservice is configured, a URI that names a nameservice is rejected.
         let nameless = Cluster {
             nameservice: String::new(),
             ..cluster()

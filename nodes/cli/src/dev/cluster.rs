@@ -122,7 +122,8 @@ fn wait_for_interrupt() -> Result<()> {
 }
 
 /// Starts every node that is not already running. In a new nameservice, the first NameNode formats
-/// the namespace, and the others copy its identity and latest image.
+/// the namespace, and the others bootstrap from it by copying the namespace identity and latest
+/// image.
 fn launch(layout: &Layout) -> Result<()> {
     let nodes = layout.nodes();
     for node in nodes.iter().filter(|node| node.role == Role::Journalnode) {
@@ -171,8 +172,8 @@ fn prepare_namenode(layout: &Layout, id: &str, verb: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until each nameservice has an active NameNode that is out of safe mode and has all
-/// DataNodes registered, with the other NameNodes in standby.
+/// Waits until each nameservice has an active NameNode that has left safe mode and registered all
+/// DataNodes. The other NameNodes must be in standby.
 fn wait_ready(layout: &Layout) -> Result<()> {
     let config = session::load_config(Some(&layout.client_config()))?.config;
     let runtime = tokio::runtime::Builder::new_current_thread()

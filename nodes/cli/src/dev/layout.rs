@@ -17,8 +17,8 @@ const PORTS: u16 = 100;
 const HTTP_OFFSET: u16 = 70;
 /// Maximum length of a Unix socket path, in bytes.
 const SOCKET_PATH_MAX: usize = 107;
-/// Maximum number of shards per DataNode. There are enough ports for this many only if the cluster
-/// has few DataNodes.
+/// Maximum number of shards per DataNode. The port range allows this many shards only if the
+/// cluster has few DataNodes.
 const SHARDS_MAX: u16 = 4;
 
 /// One node of the development cluster.
@@ -53,9 +53,8 @@ impl Layout {
         })
     }
 
-    /// Creates the directories, certificates and configuration for a new cluster, or any missing
-    /// ones for an existing cluster. Existing files are left unchanged, because the user may have
-    /// edited them.
+    /// Creates the directories, certificates and configuration for a new cluster. For an existing
+    /// cluster, creates only the missing files, because the user may have edited the others.
     pub(crate) fn prepare(args: &UpArgs) -> Result<Self> {
         if args.fresh {
             remove(&args.dir)?;
@@ -115,8 +114,8 @@ impl Layout {
         layout.follow_move()
     }
 
-    /// Writes any missing files. If the directory has been moved, also updates the configuration,
-    /// which would otherwise make the nodes use or create data at the old path.
+    /// Writes any missing files. If the cluster's directory has been moved, also updates the paths
+    /// in the configuration, so that the nodes do not use or create data at the old location.
     fn follow_move(mut self) -> Result<Self> {
         let was = std::mem::replace(&mut self.shape.dir, self.dir.clone());
         if was != self.dir {
@@ -129,8 +128,8 @@ impl Layout {
                 write_atomically(file, &text.replace(&quoted(&was), &quoted(&self.dir)))?;
             }
         }
-        // Write the shape first, so that if we are interrupted, the files written on the next run
-        // use the same ports and node counts.
+        // Write the shape first. If this run is interrupted, the next run then generates the
+        // remaining files with the same ports and node counts.
         self.shape.write(&self.dir)?;
         self.write_certificates()?;
         self.write_configuration()?;
@@ -214,8 +213,9 @@ impl Layout {
         (Ipv4Addr::LOCALHOST, self.shape.port_base + offset).into()
     }
 
-    /// Returns a node's QUIC address. DataNode ports are spaced out to leave room for their shards,
-    /// and any additional DataNodes fill those gaps.
+    /// Returns a node's QUIC address. DataNode ports are spaced out to leave room for each
+    /// DataNode's shards. If there are too many DataNodes for that, the extra ones use the ports in
+    /// the gaps.
     pub(crate) fn address(&self, id: &str) -> SocketAddr {
         let at = self.position(id);
         let others = self.shape.journalnodes + self.namenodes();

@@ -26,7 +26,7 @@ enum ProcessState {
     /// Killed or exiting. The process no longer has a command line, but may still hold its sockets
     /// and locks.
     Exiting,
-    /// Exited. At most its exit code remains.
+    /// The process has exited, although it may not have been reaped yet.
     Gone,
 }
 
@@ -39,8 +39,8 @@ impl ProcessState {
         let field = |number: usize| fields.split_whitespace().nth(number - 3);
         let number = |of: usize| field(of).and_then(|text| text.parse::<u64>().ok());
         let (state, flags, threads) = (field(3), number(9), number(20));
-        // The main thread can be dead while other threads are stuck in the kernel and keep
-        // everything open.
+        // Even if the main thread is dead, other threads may be stuck in the kernel, which keeps
+        // the process's files and sockets open.
         if matches!(state, None | Some("Z" | "X")) && threads.is_none_or(|threads| threads <= 1) {
             return Self::Gone;
         }
@@ -79,8 +79,8 @@ fn process_of(layout: &Layout, id: &str) -> Option<(Pid, ProcessState)> {
     belongs_to_node.then(|| (Pid::from_raw(pid), state))
 }
 
-/// Returns a node's PID. An exiting process is included until it can no longer interfere with its
-/// replacement.
+/// Returns a node's PID. An exiting process still counts as present, because it may hold ports and
+/// locks that its replacement needs.
 pub(super) fn pid_of(layout: &Layout, id: &str) -> Option<Pid> {
     process_of(layout, id).map(|(pid, _)| pid)
 }

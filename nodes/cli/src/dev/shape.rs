@@ -46,7 +46,8 @@ pub(crate) struct Shape {
     pub(crate) dir: PathBuf,
 }
 
-/// The default for older clusters, which did not save this count and always had one nameservice.
+/// The default nameservice count. Older clusters did not save this count and always had one
+/// nameservice.
 fn one() -> u16 {
     1
 }
@@ -82,9 +83,9 @@ impl Shape {
         write_atomically(&file(dir), &serde_json::to_string_pretty(self)?)
     }
 
-    /// Returns this shape with the given options applied. DataNodes can be added. Options that
-    /// conflict with the existing cluster are rejected, because nodes would not find their data or
-    /// two clusters would get mixed up.
+    /// Returns this shape with the given options applied. The number of DataNodes can be increased.
+    /// Any other change is rejected, because nodes would not find their data or would be confused
+    /// with those of another cluster.
     pub(crate) fn adjusted(&self, args: &UpArgs) -> Result<Self> {
         let dir = args.dir.display();
         for (name, given, known, what) in [

@@ -63,7 +63,7 @@ pub(crate) fn status(dir: &Path, json: bool) -> Result<i32> {
         dfs.close().await;
         anyhow::Ok(processes)
     })?;
-    // Every NameNode serves the web UI, but the active one has the most to show.
+    // Every NameNode serves the web UI. Link to the active one, which has the most information.
     let mut active = processes.iter().filter(|node| node.state == "active");
     let page = active.next().map_or("nn1", |node| &node.id);
     let status = Status {

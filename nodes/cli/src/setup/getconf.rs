@@ -27,8 +27,8 @@ pub(crate) struct GetconfArgs {
     defaults: bool,
 }
 
-/// Hadoop keys that refer to a client setting when set on the command line, but to the cluster
-/// default when queried here.
+/// Hadoop keys for which `getconf` prints the cluster default. When passed with `-D`, the same keys
+/// set the client's value instead.
 const NAMENODE_DEFAULT_KEYS: [(&str, &str); 3] = [
     ("dfs.replication", "namenode.replication"),
     ("dfs.blocksize", "namenode.block_size"),
@@ -80,7 +80,8 @@ fn one(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
     Ok(())
 }
 
-/// Prints the default file system, which is not stored but derived from the cluster's members.
+/// Prints the default file system's URI, which is derived from the cluster configuration rather
+/// than stored as a setting.
 fn default_fs(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
     let cluster = &loaded.config.cluster;
     let uri = uri::default_fs(cluster).with_context(|| {

@@ -64,7 +64,7 @@ impl Shell {
     /// Prints an error and updates the exit code.
     pub(crate) fn print_error(&self, failure: &Failure) {
         self.fail();
-        // Print an error that affects all paths only once.
+        // A fatal error would repeat for every path, so print it only once.
         if failure.is_fatal() && self.fatal.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -86,8 +86,8 @@ impl Shell {
         self.console.remark(format!("{}: {text}", self.verb().name));
     }
 
-    /// Parses a numeric argument. Like FsShell, handles invalid input by printing `expected` as a
-    /// warning and then reporting the text of Java's `NumberFormatException` as a usage error.
+    /// Parses a numeric argument. On invalid input, does what FsShell does: prints `expected` as a
+    /// warning, and then returns a usage error with the text of Java's `NumberFormatException`.
     pub(crate) fn number<T: FromStr>(&self, text: &str, expected: &str) -> Result<T, Failure> {
         text.parse().map_err(|_| {
             self.console
@@ -130,8 +130,8 @@ impl Shell {
         self.exit_code.load(Ordering::Relaxed)
     }
 
-    /// Prints one line of results. On a terminal, it always takes a single line, whatever
-    /// characters a name contains.
+    /// Prints one line of results. On a terminal, unprintable characters are masked, so the text
+    /// always takes a single line.
     pub(crate) fn line(&self, text: impl AsRef<str>) {
         self.console.entry(text.as_ref());
     }

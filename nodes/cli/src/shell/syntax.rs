@@ -61,7 +61,7 @@ macro_rules! missing {
     };
 }
 
-/// A deprecated alias for a command plus an option.
+/// A deprecated command that is equivalent to another command with an implied flag.
 pub(crate) struct Deprecated {
     name: &'static str,
     implied_flag: &'static str,

@@ -60,8 +60,8 @@ impl ViewerFiles {
     }
 }
 
-/// Forwards bytes as text, so that the console can mask it. A buffered writer can split a character
-/// across two writes, so incomplete characters are held back.
+/// A writer that forwards bytes as text, so that the console can mask unprintable characters. A
+/// buffered writer can split a character across two writes, so incomplete characters are held back.
 struct WholeCharacters<F> {
     print: F,
     /// The leading bytes of an incomplete character.
@@ -209,7 +209,7 @@ pub(crate) mod tests {
             let mut shown = String::new();
             let mut out = WholeCharacters::new(|text| shown.push_str(&printable(text)));
             for bytes in name.as_bytes().chunks(piece) {
-                out.write_all(bytes).expect("written");
+                out.write_all(bytes).expect("the write should succeed");
             }
             assert_eq!(shown, "日本?[2J🦀?é", "in pieces of {piece}");
         }

@@ -184,7 +184,8 @@ impl<T: Shown> Shown for Vec<T> {
     }
 }
 
-/// Takes one row per operation, listing its variant, its opcode and the names of its fields.
+/// Matches on an operation and returns its opcode and fields. Each row of the input lists a
+/// variant, its opcode and the names of its fields.
 macro_rules! opcode_and_fields {
     ($op:expr; $($(#[$attribute:meta])* $variant:ident $opcode:literal { $($field:ident $name:literal),* })*) => {
         match $op {

@@ -18,8 +18,8 @@ const PAGE: u32 = 1_000;
 const BUSY_TRIES: u32 = 20;
 const BUSY_WAIT: Duration = Duration::from_millis(500);
 
-/// Maximum number of pages to read per DataNode when checking whether smaller blocks could be
-/// moved.
+/// Maximum number of pages to read per DataNode when checking whether blocks below
+/// `balancer.min_block_size` could be moved.
 const SMALL_PAGES_MAX: usize = 20;
 
 /// The results of one iteration.
@@ -30,7 +30,7 @@ pub(super) struct Outcome {
     pub(super) bytes_moved: u64,
     /// Size of the smallest block moved, in bytes.
     pub(super) smallest: u64,
-    /// Number of blocks that were too large for the usage gap between the DataNodes.
+    /// Number of blocks skipped because they were larger than the usage gap between the DataNodes.
     pub(super) too_large: u64,
     /// Whether every block on every source was considered.
     pub(super) saw_all: bool,
@@ -180,7 +180,8 @@ impl<'a> Mover<'a> {
         Ok(outcome)
     }
 
-    /// If `outcome` proves that further iterations would move nothing either, returns the reason.
+    /// Returns the reason the balancer is stuck, if `outcome` shows that further iterations cannot
+    /// move any blocks.
     pub(super) async fn why_stuck(&self, plan: &Plan, outcome: &Outcome) -> Result<Option<String>> {
         if outcome.moves > 0 || outcome.failed > 0 || !outcome.saw_all {
             return Ok(None);

@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The exit codes of Hadoop's balancer. Hadoop defines them as negative numbers, and these are the
-/// values that a shell sees.
+/// The exit codes of Hadoop's balancer, as a shell sees them. Hadoop itself defines them as
+/// negative numbers.
 const BALANCED: i32 = 0;
 const ALREADY_RUNNING: i32 = 255;
 const NO_MOVE_BLOCK: i32 = 254;
@@ -32,8 +32,8 @@ const IO_EXCEPTION: i32 = 252;
 const ILLEGAL_ARGUMENTS: i32 = 251;
 const INTERRUPTED: i32 = 250;
 
-/// Maximum number of pauses after an iteration while waiting for moved replicas to be deleted from
-/// their source DataNodes. After that, the next iteration starts regardless.
+/// Maximum number of times to pause after an iteration, waiting for the source DataNodes to delete
+/// the moved replicas. After this many pauses, the next iteration starts anyway.
 const PAUSES_MAX: u32 = 5;
 
 /// How a DataNode's usage is measured.
@@ -180,7 +180,8 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: BalancerArgs) ->
     }
     operator::run(global, console, async |operator| {
         let console = &operator.console;
-        // Install the signal handlers before taking the lock, so that it is always released.
+        // Install the signal handlers before taking the lock, so that a signal cannot leave the
+        // lock held.
         let mut terminate =
             signal(SignalKind::terminate()).context("cannot install a SIGTERM handler")?;
         let mut interrupt =
@@ -267,7 +268,7 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
     let console = &operator.console;
     let config = &operator.config;
     let selection = Selection::read(args)?;
-    // Long enough for the DataNodes to report their usage.
+    // Pause long enough between iterations for the DataNodes to report their usage.
     let pause = Duration::from_millis(
         2 * config.datanode.heartbeat_interval.0 + config.namenode.replication_interval.0,
     );

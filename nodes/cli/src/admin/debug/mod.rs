@@ -96,8 +96,8 @@ pub(crate) enum Debug {
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Show or set the namespace note, which only the next format version can store (for upgrade
-    /// tests)
+    /// Show or set the namespace note, a field used by upgrade tests that exists only in the next
+    /// format version
     #[cfg(debug_assertions)]
     #[command(hide = true)]
     Note {

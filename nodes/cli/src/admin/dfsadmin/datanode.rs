@@ -19,7 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks for whether the node has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Sends a DataNode a request whose expected response is `Done`.
+/// Sends a request to a DataNode and expects `Done` in response.
 async fn send_command(
     operator: &Operator,
     id: &str,
@@ -44,7 +44,8 @@ pub(crate) async fn shut_down(operator: &Operator, id: &str, for_upgrade: bool) 
 }
 
 /// Waits for a DataNode to stop responding after a shutdown request, and returns whether it has
-/// exited. An attempt to restart it any earlier would have no effect.
+/// exited. Waiting is necessary because a DataNode cannot be restarted until the old process has
+/// exited.
 async fn wait_for_exit(operator: &Operator, name: &str, address: SocketAddr) -> bool {
     let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
     let mut uptime_ms = 0;

@@ -10,8 +10,8 @@ use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-/// Downloads the image under the file name it has on the NameNode, verifying it both in transit and
-/// on disk.
+/// Downloads the image, keeping the file name that it has on the NameNode. The image is verified
+/// both in transit and on disk.
 pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     let active = operator.active().await?;
     let from = NamenodePeer {
@@ -29,7 +29,7 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
         .tempdir_in(dir)
         .with_context(|| format!("cannot write to {}", dir.display()))?;
     let into = staging.path().to_owned();
-    // A shard needs its own thread.
+    // The download runs on a shard, which needs its own thread.
     let fetching = std::thread::spawn(move || {
         run_on_this_thread(ShardOptions::new("fetch-image"), |shard| async move {
             let any: IpAddr = if from.address.is_ipv6() {

@@ -47,7 +47,8 @@ pub(crate) enum Dfsadmin {
         #[arg(long = "slownodes")]
         slow: bool,
     },
-    /// Enter, leave or query safe mode, or wait for it to end; forceExit discards newer metadata
+    /// Enter, leave or query safe mode, or wait for it to end; forceExit discards data that is
+    /// newer than the metadata
     Safemode {
         /// The action to perform
         #[arg(ignore_case = true)]
@@ -118,7 +119,7 @@ pub(crate) enum Dfsadmin {
         /// Notify writers that the DataNode will restart shortly
         upgrade: Option<UpgradeArg>,
     },
-    /// Make all clients that are writing to a DataNode continue without it
+    /// Force all clients that are writing to a DataNode to drop it from their pipelines
     #[command(alias = "evictWriters")]
     EvictWriters {
         /// Node ID or address of the DataNode
@@ -216,8 +217,8 @@ pub(crate) enum SafemodeAction {
     Get,
     /// Wait until safe mode is off
     Wait,
-    /// Leave safe mode even if blocks are missing or the metadata is stale, discarding anything
-    /// newer
+    /// Leave safe mode even if blocks are missing or the metadata is stale; data that is newer than
+    /// the metadata is discarded
     #[value(name = "forceExit", alias = "force-exit")]
     ForceExit,
 }
@@ -253,7 +254,8 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
     })
 }
 
-/// As in HDFS, passing a NameNode's address to `-fs` limits the command to that NameNode.
+/// Returns an `Operator` that targets a single NameNode if `-fs` gives that NameNode's address, as
+/// in HDFS.
 fn narrowed(operator: &Operator, default_fs: Option<&str>) -> Operator {
     let mut config = operator.config.clone();
     if let Some(only) = default_fs.and_then(|it| uri::namenode_of(it, &operator.config.cluster)) {
@@ -329,7 +331,7 @@ async fn execute(operator: &Operator, verb: Dfsadmin) -> Result<i32> {
     }
 }
 
-/// Sends the request to every NameNode, as HDFS does. Standbys reject it.
+/// Sends a metasave request to every NameNode, as HDFS does. Standbys reject it.
 async fn metasave(operator: &Operator, file: &str) -> Result<i32> {
     let console = &operator.console;
     let request = Request::MetaSave {
@@ -373,7 +375,8 @@ async fn metasave(operator: &Operator, file: &str) -> Result<i32> {
     anyhow::bail!("{}", failed.join("\n"))
 }
 
-/// Makes every NameNode reload its files, so that a standby is up to date when it takes over.
+/// Sends a refresh request to every NameNode, including the standbys, so that a standby is up to
+/// date when it takes over.
 async fn refresh(operator: &Operator, request: &Request, what: &str) -> Result<i32> {
     let mut failed = Vec::new();
     let members = &operator.config.cluster.namenodes;
@@ -407,8 +410,8 @@ fn done(operator: &Operator, key: &str, txid: u64, words: &str) {
     }
 }
 
-/// How long to wait for the standbys to leave safe mode. The active NameNode responds as soon as
-/// the decision is durable, and the standbys learn of it slightly later.
+/// How long to wait for the standbys to leave safe mode after `forceExit`. The active NameNode
+/// responds as soon as the change is durable, and the standbys apply it slightly later.
 const FORCE_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {

@@ -106,8 +106,8 @@ pub(crate) async fn run(operator: &Operator, wanted: NodeFilter) -> Result<i32> 
     Ok(0)
 }
 
-/// Returns the NameNode's memory use per unit in bytes, rounded to one decimal place, or `None` if
-/// there are no units.
+/// Returns the NameNode's memory use per inode or block, in bytes and rounded to one decimal place.
+/// Returns `None` if `units` is zero.
 fn per(bytes: u64, units: u64) -> Option<f64> {
     (units > 0).then(|| (bytes as f64 / units as f64 * 10.0).round() / 10.0)
 }
@@ -317,7 +317,10 @@ mod tests {
             "\nSlow datanodes (1):\n\nName: 127.0.0.1:9866 (dn1)\n",
             "\nSlow disk: DS-1 takes 400 ms\n",
         ] {
-            assert!(text.contains(part), "{part}\nin\n{text}");
+            assert!(
+                text.contains(part),
+                "expected {part}\nin the report:\n{text}"
+            );
         }
         assert!(!text.contains("Decommissioning datanodes"));
     }

@@ -223,8 +223,8 @@ pub(super) mod tests {
     use hadal_proto::client::{BlockToken, ReplicaTarget};
     use hadal_types::{Block, BlockId, DatanodeUuid, GenerationStamp, InodeId, StorageUuid};
 
-    /// Builds a file with a replication factor of 3 and one ten-byte block per entry in `replicas`,
-    /// which gives that block's replica count.
+    /// Builds a file with a replication factor of 3. Each entry in `replicas` adds a ten-byte block
+    /// with that many replicas.
     pub(in crate::admin::fsck) fn file(path: &str, replicas: &[usize], corrupt: bool) -> FileCheck {
         let block = |(at, replicas): (usize, &usize)| LocatedBlock {
             block: Block {
@@ -283,7 +283,7 @@ pub(super) mod tests {
 
     #[test]
     fn replicas_on_leaving_datanodes_are_not_live() {
-        // Three of the nodes dn0 through dn10 are leaving.
+        // Three of the 11 DataNodes are decommissioning or decommissioned.
         let file = file("/f", &[11, 3], false);
         let expected = Replicas {
             live: 8,

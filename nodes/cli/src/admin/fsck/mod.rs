@@ -74,8 +74,9 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
     })
 }
 
-/// Warns if the NameNode is in safe mode, and returns the final exit code. Stale metadata is a
-/// failure, because newer files are missing even if every known file is healthy.
+/// Warns if the NameNode is in safe mode, and returns the final exit code. If the metadata is
+/// stale, the check fails even when every known file is healthy, because newer files are missing
+/// from the namespace.
 async fn check_safe_mode(operator: &Operator, code: i32) -> i32 {
     let action = SafeModeAction::Get;
     let request = operators::Request::SafeMode { action };
@@ -106,8 +107,8 @@ async fn list_corrupt(operator: &Operator, path: &str) -> Result<i32> {
             other => return Err(anyhow!("unexpected response {}", other.name())),
         };
         found.extend(paths);
-        // Do not stop at an empty page, because all of its files may have been in other
-        // directories.
+        // Do not stop at an empty page. A page can be empty because all of its files were outside
+        // `path`.
         if next == cookie {
             break;
         }
@@ -227,8 +228,8 @@ fn leaving(nodes: &[DatanodeStatus]) -> Leaving {
     }
 }
 
-/// Applies `-move` and `-delete` to a file that has lost blocks. The file is not deleted unless all
-/// of its readable data was copied.
+/// Applies `-move` and `-delete` to a file that has lost blocks. If both are given, the file is
+/// deleted only after all of its readable data has been copied.
 async fn handle_corrupt_file(
     operator: &Operator,
     args: &FsckArgs,

@@ -17,9 +17,9 @@ pub(super) struct Remains {
     pub(super) files: u32,
 }
 
-/// Copies the readable data to the directory `/lost+found/PATH`. As in HDFS, each of the files `0`,
-/// `1`, ... in it holds one contiguous run of bytes. They get the owner and permissions of the
-/// original file.
+/// Copies the readable data to the directory `/lost+found/PATH`. As in HDFS, each contiguous run of
+/// bytes goes into its own numbered file, starting with `0`. These files get the owner and
+/// permissions of the original file.
 ///
 /// # Errors
 /// Fails if the directory already exists, or if data that should be readable could not be copied.

@@ -305,7 +305,10 @@ mod tests {
             "  MISSING BLOCKS:\t1",
             "  MISSING SIZE:\t\t10 B",
         ] {
-            assert!(text.contains(part), "{part}\nin\n{text}");
+            assert!(
+                text.contains(part),
+                "expected {part}\nin the summary:\n{text}"
+            );
         }
     }
 

@@ -198,8 +198,8 @@ async fn all_states(operator: &Operator) -> Result<i32> {
     ))
 }
 
-/// Returns how far the NameNode lags behind the committed edits that it knows about, in edits and
-/// in milliseconds. Returns `None` if it does not report its lag.
+/// Returns the NameNode's lag behind the last committed edit that it knows of, as a number of edits
+/// and in milliseconds. Returns `None` if the NameNode does not report its lag.
 async fn behind(operator: &Operator, member: &Member) -> Option<(u64, u64)> {
     match operator.ask_namenode(member, &Request::NamenodeStats).await {
         Ok(Response::NamenodeStats { stats }) => Some((stats.behind_txids, stats.behind_ms)),
@@ -275,8 +275,8 @@ async fn transition(operator: &Operator, id: &str, to: HaState, force: bool) -> 
     }
 }
 
-/// Performs a failover in the only safe order. First it demotes the old active NameNode, then
-/// fences it if demotion failed and fencing is required, and finally promotes the target. If
+/// Performs a failover in the only safe order: demote the old active NameNode, fence it if
+/// necessary, and then promote the target. Fencing runs if it is required and demotion failed. If
 /// fencing fails, no NameNode is promoted. The inner error corresponds to Hadoop's
 /// `FailoverFailedException`.
 async fn failover(operator: &Operator, plan: FailoverPlan) -> Result<Result<(), String>> {
@@ -305,8 +305,8 @@ async fn fence_off(operator: &Operator, member: &Member) -> FenceOutcome {
     fence::run(fence, fence_environment(&member.id, &host, port)).await
 }
 
-/// Returns the target to standby after a failed promotion. Any failure means that the target is not
-/// confirmed to be standby.
+/// Transitions the target back to standby after a failed promotion. If this returns an error, the
+/// target may still be active.
 async fn withdraw(operator: &Operator, member: &Member) -> Result<(), String> {
     let request = Request::Transition {
         to: HaState::Standby,
@@ -348,8 +348,8 @@ async fn demote(
 ) -> Result<()> {
     match operator.status(source).await.1 {
         Ok(status) if status.state == HaState::Active => {}
-        // With a shared directory there is no lease, so this NameNode could be in the middle of
-        // becoming active. Send it the transition to standby anyway.
+        // A shared directory has no lease, so a NameNode that reports standby could be about to
+        // become active. Send it a transition to standby anyway.
         Ok(status) if status.state == HaState::Standby && shares_edits(operator) => {}
         Ok(_) => {
             failover.handle_demoted(Ok(()));
@@ -388,8 +388,8 @@ async fn demote(
     Ok(())
 }
 
-/// Makes the NameNode active if it is not already. It must still acquire the lease. `force` only
-/// lets an operator request this while automatic failover is enabled.
+/// Makes the NameNode active if it is not already. The request sets `force` so that it is accepted
+/// while automatic failover is enabled, but the NameNode must still acquire the lease.
 async fn promote(operator: &Operator, member: &Member) -> Result<Result<(), String>> {
     let request = Request::Transition {
         to: HaState::Active,

@@ -11,8 +11,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::SystemTime;
 
-/// A certificate that expires within this many days is an error rather than a warning, so that
-/// scripts see it in the exit code.
+/// If a certificate expires within this many days, it is reported as an error rather than a
+/// warning, so that scripts can detect it from the exit code.
 const URGENT_DAYS: i64 = 7;
 
 /// Checks the client certificate and all other certificates on this host.
@@ -32,7 +32,7 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     let journalnodes = cluster.all_journalnodes();
     let journalnodes = journalnodes.map(|it| (it, Role::Journalnode));
     for (member, role) in namenodes.chain(journalnodes) {
-        // The file may be too corrupt to identify its holder, so look it up by name.
+        // The certificate may be too corrupt to identify its holder, so look for it by file name.
         if dir.join(format!("{}.pem", member.id)).exists() {
             here.insert(member.id.clone(), Some(role));
         }

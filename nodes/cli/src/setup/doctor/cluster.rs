@@ -17,10 +17,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// How long to wait for a node to respond, in milliseconds.
 const RESPONSE_TIMEOUT_MS: u64 = 3_000;
-/// Clock skew above this many milliseconds is a warning.
+/// Clock skew above this many milliseconds is reported as a warning.
 const SKEW_WARNING_MS: u64 = 1_000;
-/// Clock skew above this many milliseconds is an error, because certificates and tokens may be
-/// rejected. Kerberos uses the same limit.
+/// Clock skew above this many milliseconds is reported as an error, because certificates and tokens
+/// may be rejected. Kerberos uses the same limit.
 const SKEW_ERROR_MS: u64 = 5 * 60_000;
 
 /// The result of querying a node's status.
@@ -33,7 +33,7 @@ enum QueryResult {
         /// How far the node's clock is ahead of this host's, in milliseconds.
         ahead_ms: i64,
     },
-    /// The node is up, but returned only this error.
+    /// The node is up, but responded with this error instead of its status.
     Rejected(String),
     /// The node did not respond, for the given reason.
     NoResponse(String),
@@ -54,8 +54,8 @@ pub(super) struct Cluster {
     queried: Vec<QueriedNode>,
     /// Names and versions of the live DataNodes.
     datanodes: Vec<(String, String)>,
-    /// What this host's DataNode stores for each nameservice. Set only if there are several
-    /// nameservices and the DataNode responds.
+    /// The result of checking the block pools on this host's DataNode. Present only if there are
+    /// several nameservices and the DataNode responds.
     pools: Option<Finding>,
     /// The reason no nodes could be queried, if any.
     problem: Option<String>,
@@ -185,7 +185,7 @@ impl Cluster {
             .queried
             .iter()
             .any(|queried| !matches!(queried.answer, QueryResult::NoResponse(_)));
-        // This host may not run a DataNode.
+        // Do not report on the DataNode's reachability, because this host may not run one.
         let members = self
             .queried
             .iter()
@@ -321,7 +321,7 @@ fn node(queried: &QueriedNode, is_up: bool) -> Finding {
         }
         QueryResult::NoResponse(reason) => reason,
     };
-    // It is normal for no node to respond before the cluster's first start.
+    // If no node responds at all, the cluster may simply not have been started yet, so only warn.
     let verdict = if is_up { Verdict::Bad } else { Verdict::Poor };
     Finding::new(
         check,

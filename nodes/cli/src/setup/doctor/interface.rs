@@ -8,7 +8,7 @@ use std::process::Command;
 
 const JUMBO_MTU: u32 = 9000;
 
-/// Offload features, by their `ethtool` names, and the cost of running without each one.
+/// Offload features, listed by their `ethtool` names, and the cost of disabling each one.
 const OFFLOADS: [(&str, &str); 3] = [
     (
         "tx-checksumming",
@@ -61,7 +61,7 @@ fn check_mtu(interface: &str, mtu: Option<u32>) -> Finding {
     match mtu {
         None => Finding::skipped(check, "not available in /sys/class/net"),
         Some(mtu @ JUMBO_MTU..) => Finding::good(check, mtu.to_string()),
-        // This figure comes from bench/results/network.md.
+        // The CPU savings quoted below come from bench/results/network.md.
         Some(mtu) => Finding::new(
             check,
             Verdict::Poor,

@@ -22,7 +22,8 @@ fn kernel() -> Finding {
     }
 }
 
-/// Starts a shard, as every daemon does. If that fails, the error explains what to fix.
+/// Checks io_uring support by starting a shard, as every daemon does. If that fails, the error
+/// explains what to fix.
 fn ring() -> Finding {
     match Shard::spawn(ShardOptions::new("doctor"), |_| async {}) {
         Ok(shard) => {

@@ -105,7 +105,7 @@ pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
     }
     let section = &config.datanode;
     let responds = cluster.responds_at(section.address);
-    // An invalid shard count is reported when the DataNode starts.
+    // Fall back to one shard if the count is invalid. The DataNode reports that error at startup.
     let shards = hadal_launcher::datanode_shards(section).unwrap_or(1);
     for shard in 0..shards {
         let address = SocketAddr::new(section.address.ip(), section.address.port() + shard);

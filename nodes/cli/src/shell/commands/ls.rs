@@ -9,7 +9,7 @@ use hadal_client::FileStatus;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 
-/// The column widths so far. As in Hadoop, they never shrink during a command.
+/// The current column widths. As in Hadoop, they never shrink during a command.
 struct Widths {
     replication: usize,
     owner: usize,
@@ -205,7 +205,7 @@ pub(crate) fn to_json(path: &PathData, status: &FileStatus) -> Value {
         "permission": format!("{:03o}", status.permission),
         "owner": status.owner,
         "group": status.group,
-        // Counting the entries of a local directory would require listing it.
+        // Omit the count for local directories, because computing it would require listing them.
         "children": (!path.fs.is_local()).then_some(status.children),
         "under_construction": status.under_construction,
     })

@@ -76,7 +76,8 @@ async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Implements `-safely` by prompting before many files are removed. An empty response means no.
+/// Implements `-safely`: asks for confirmation before removing more than `SAFE_FILES` files. An
+/// empty response means no.
 async fn confirmed(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
     let files = path.summary().await?.files;
     if files <= SAFE_FILES {
@@ -134,7 +135,7 @@ pub(crate) async fn check_destination(
     }
 }
 
-/// Fails unless the parent directory of the nonexistent `path` exists.
+/// Checks that the parent directory of `path` exists. `path` itself does not exist yet.
 async fn check_parent(path: &PathData) -> Result<(), Failure> {
     if let Some(parent) = path.parent().filter(|_| !path.represents_directory())
         && parent.refresh().await?.status.is_some()
@@ -212,8 +213,8 @@ pub(crate) async fn touchz(shell: &Shell) -> Result<(), Failure> {
             Some(status) if status.length > 0 => {
                 Err(Failure::path(&path.shown, "Not a zero-length file"))
             }
-            // FsShell recreates the file, but that would destroy anything another client has
-            // written in the meantime.
+            // Only update the timestamp. FsShell recreates the file, but that would destroy
+            // anything another client has written in the meantime.
             Some(_) => path.set_times(Some(humanize::now_ms()), None).await,
             None => make_empty(shell, &path).await,
         };

@@ -68,7 +68,7 @@ async fn only_file(shell: &Shell) -> Result<PathData, Failure> {
 pub(crate) async fn head(shell: &Shell) -> Result<(), Failure> {
     let path = only_file(shell).await?;
     let mut file = Reader::open(&path).await?;
-    let mut left = usize::try_from(PREVIEW_BYTES).expect("small");
+    let mut left = usize::try_from(PREVIEW_BYTES).expect("the preview size fits in a usize");
     while left > 0 {
         let Some(mut bytes) = file.next().await? else {
             break;

@@ -118,7 +118,7 @@ pub(super) fn delete(path: &Path, recursive: bool) -> io::Result<()> {
 /// Renames a file or directory. Fails if the new name exists.
 pub(crate) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     match renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {
-        // Not every file system supports this flag.
+        // Not every file system supports `RENAME_NOREPLACE`, so fall back to checking first.
         Err(Errno::EINVAL | Errno::ENOSYS) if to.symlink_metadata().is_ok() => {
             Err(ErrorKind::AlreadyExists.into())
         }

@@ -69,9 +69,9 @@ fn next_piece(file: &mut impl Read) -> io::Result<Bytes> {
 
 /// Reads a local file or standard input.
 pub(super) struct LocalReader {
-    /// `None` for standard input.
+    /// The file being read, or `None` for standard input.
     file: Option<Arc<File>>,
-    /// Set by the first read.
+    /// Receives the pieces from the read-ahead thread, which the first read starts.
     pieces: Option<mpsc::Receiver<io::Result<Bytes>>>,
 }
 

@@ -18,8 +18,8 @@ use path::{PathData, absolute};
 use std::sync::{Arc, Mutex, PoisonError};
 use system::{Client, FileSystem};
 
-/// Resolves arguments to file systems. It connects to a nameservice on first use, so a command that
-/// uses only local paths needs neither a cluster nor a certificate.
+/// Resolves path arguments to file systems. A nameservice is contacted only on first use, so a
+/// command that uses only local paths needs neither a cluster nor a certificate.
 pub(crate) struct FileSystems {
     config: Config,
     /// The URI given with `-fs` or `fs.defaultFS`.

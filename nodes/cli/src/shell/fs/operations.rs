@@ -1,5 +1,6 @@
-//! The operations on a [`PathData`]. Each dispatches on the path's file system, so that a command
-//! is written only once. Errors name the path as the user wrote it.
+//! The operations on a [`PathData`]. Each operation dispatches on the path's file system, so one
+//! implementation of a command works for both local and cluster paths. Errors name the path as the
+//! user wrote it.
 
 use super::local;
 use super::path::{Kind, Listing, PathData};
@@ -49,8 +50,8 @@ impl PathData {
         Ok(Self { status, ..self })
     }
 
-    /// Returns a path that still refers to this file after a rename. Local files have no such path,
-    /// so theirs is returned unchanged.
+    /// Returns an inode-based path that still refers to this file after a rename. A local path is
+    /// returned unchanged, because the local disk has no equivalent.
     pub(crate) fn pinned(&self) -> Result<Self, Failure> {
         let mut pinned = self.clone();
         if !self.fs.is_local() {

@@ -12,18 +12,18 @@ use hadal_config::config::Cluster;
 #[derive(Clone)]
 pub(crate) struct PathData {
     pub(crate) fs: FileSystem,
-    /// The path to display, which is what the user wrote or is derived from it.
+    /// The path to show in output, based on what the user wrote.
     pub(crate) shown: String,
     /// The absolute, normalized path.
     pub(crate) path: String,
-    /// `None` if the path does not exist or has not been looked up.
+    /// The file's status, or `None` if the path does not exist or has not been looked up.
     pub(crate) status: Option<FileStatus>,
     pub(crate) kind: Kind,
 }
 
-/// The type of an entry in a local listing. The status does not show this, because it follows
-/// symbolic links. Command-line arguments are always `Regular`, because the user named them
-/// explicitly, so links are followed and pipes are read.
+/// The type of an entry in a local directory listing. `FileStatus` cannot provide this, because it
+/// describes a symbolic link's target. Paths that the user names on the command line are always
+/// `Regular`, so links are followed and pipes are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Regular,

@@ -16,7 +16,7 @@ pub(crate) struct Reader {
     pub(crate) position: u64,
     /// The file's length when it was opened. This is 0 for pipes and standard input.
     pub(crate) length: u64,
-    /// `None` for standard input.
+    /// The file's inode ID, or `None` for standard input.
     pub(crate) inode: Option<InodeId>,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! A regular file is written under a temporary name in the same directory, so it appears either
 //! complete or not at all. As with `cp`, an existing file keeps its owner and mode. Pipes and
-//! devices are written in place, as are files that cannot be replaced without losing their hard
-//! links or their owner.
+//! devices are written in place. So is a regular file if replacing it would break its hard links or
+//! change its owner.
 
 use super::local_writer::LocalWriter;
 use super::temporary::temporary_name;
@@ -33,8 +33,8 @@ pub(super) enum LocalTarget {
 }
 
 impl LocalTarget {
-    /// Chooses how to write the file at `path`, which appears as `shown` in errors. An existing
-    /// file is replaced only if `overwrite` is set.
+    /// Chooses how to write the file at `path`. Error messages refer to the file as `shown`. An
+    /// existing file is replaced only if `overwrite` is set.
     pub(super) fn new(path: &Path, shown: &str, overwrite: bool) -> Result<Self, Failure> {
         let failed = |error| Failure::local(shown, &error);
         let existing = match std::fs::metadata(path) {
@@ -52,7 +52,7 @@ impl LocalTarget {
             }
             None => {}
         }
-        // Keep a symbolic link, and replace the file that it points to.
+        // If the path is a symbolic link, keep the link and replace the file that it points to.
         let to = match &existing {
             Some(_) => path.canonicalize().map_err(failed)?,
             None => path.to_owned(),
@@ -78,8 +78,8 @@ impl LocalTarget {
         })
     }
 
-    /// Returns a writer for the target. Any temporary file exists from now until
-    /// [`LocalTarget::finish`].
+    /// Returns a writer for the target. For a staged write, this creates the temporary file, which
+    /// exists until [`LocalTarget::finish`] is called.
     pub(super) fn writer(&self) -> io::Result<LocalWriter> {
         Ok(match self {
             Self::Staged { partial, .. } => {

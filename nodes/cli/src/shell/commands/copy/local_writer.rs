@@ -6,8 +6,8 @@ use std::io::{self, IoSlice, Write};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// Number of bytes to batch per write. Data arrives from the network in small pieces, and system
-/// calls are not free.
+/// Number of bytes to batch per write. Data arrives from the network in small pieces, so batching
+/// reduces the number of system calls.
 const BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of pieces per batch, which is the limit for a single `writev`.
 const BATCH_PIECES: usize = 1024;
@@ -19,7 +19,7 @@ type Open = Box<dyn FnOnce() -> io::Result<File> + Send>;
 
 /// A file being written.
 pub(super) struct LocalWriter {
-    /// Opens the file. Consumed by the first write to disk.
+    /// The function that opens the file. It is consumed by the first write to disk.
     open: Option<Open>,
     batch: Vec<Bytes>,
     batch_bytes: usize,

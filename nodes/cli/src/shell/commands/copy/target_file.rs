@@ -240,8 +240,8 @@ impl<'a> TargetFile<'a> {
         self.output.write(bytes, &self.target.shown).await
     }
 
-    /// Completes the file if writing its contents succeeded, according to `outcome`. Otherwise,
-    /// removes it.
+    /// Completes the file if `outcome`, the result of writing its contents, is `Ok`. Otherwise,
+    /// removes the file.
     pub(super) async fn finish(self, outcome: Result<(), Failure>) -> Result<(), Failure> {
         let (target, interrupt) = (self.target, &self.shell.interrupt);
         match (self.output, self.staging, target.fs.client()) {

@@ -14,8 +14,8 @@ use crate::shell::fs::Reader;
 use crate::shell::fs::path::{Kind, PathData};
 use std::sync::Arc;
 
-/// Maximum number of concurrent local-to-local copies. Each one holds a reader thread and a writer
-/// thread that wait for each other, so they must never exhaust the thread pool.
+/// Maximum number of concurrent local-to-local copies. Each copy uses a reader thread and a writer
+/// thread that wait for each other, so exhausting the thread pool would cause a deadlock.
 const LOCAL_COPIES_MAX: usize = session::BLOCKING_THREADS_MAX / 4;
 
 /// Runs `-put` or `-copyFromLocal`, or `-moveFromLocal` if `moves` is set.
@@ -99,8 +99,8 @@ fn common_flags(shell: &Shell) -> CopyFlags {
 struct Transfer {
     source: PathData,
     target: PathData,
-    /// Whether the target needs to be looked up. It cannot exist if its parent directory was just
-    /// created.
+    /// Whether the target may already exist and must be looked up. This is false if its parent
+    /// directory was just created.
     may_exist: bool,
 }
 
@@ -235,8 +235,8 @@ impl Copier {
 
     async fn file(&self, transfer: &Transfer) -> Result<(), Failure> {
         let source = &transfer.source;
-        // Skip special files inside a tree, where a pipe could block forever. A pipe named on the
-        // command line is read to the end.
+        // Skip special files inside a tree, because reading a pipe could block forever. A pipe
+        // named on the command line is still read to the end.
         if matches!(source.kind, Kind::Special | Kind::Link { to_special: true }) {
             let problem = "neither a file nor a directory";
             return Err(Failure::path(&source.shown, problem));
