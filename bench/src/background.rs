@@ -1,5 +1,5 @@
-//! `background`: client latency while DataNodes replicate, move and scan blocks. Measured both with
-//! the default limit on background disk time and with no limit.
+//! `background`: measures client latency while DataNodes replicate, move and scan blocks. It runs
+//! once with the default limit on background disk time and once with no limit.
 
 use crate::cluster::{Cluster, Shape, describe, runtime};
 use crate::load::{closed, deal};
@@ -12,14 +12,14 @@ use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
 use std::time::{Duration, Instant};
 
-/// The default and maximum total size of the files; 3 GiB did not fit on the DataNodes. Each file
-/// has one block.
+/// The total size of the test files, each of which has one block. This is both the default and the
+/// maximum, because 3 GiB did not fit on the DataNodes.
 const TOTAL_BYTES: u64 = 2 << 30;
 const FILE_BYTES: u64 = 16 << 20;
 const CHUNK: usize = 1 << 20;
 const DATANODES: u16 = 3;
-/// The small-file load: number of callers, file size and files per second. It is light enough not
-/// to saturate the machine.
+/// The small-file load: the number of callers, the file size, and the files written per second. The
+/// load is light enough not to saturate the machine.
 const CALLERS: usize = 8;
 const SMALL_BYTES: usize = 64 << 10;
 const WRITES: f64 = 50.0;

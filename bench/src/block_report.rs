@@ -18,11 +18,13 @@ use std::time::{Duration, Instant};
 const BLOCKS: [usize; 2] = [100_000, 1_000_000];
 /// The number of DataNodes. Each has one storage, which holds a replica of every block.
 const DATANODES: usize = 3;
-/// The number of repeated reports that each DataNode sends per run.
+/// The number of full reports that each DataNode sends per run after its first one.
 const REPORTS: usize = 2;
-/// The number of replicas that are silently dropped for the next digest report to detect.
+/// The number of replicas that each DataNode silently drops, so that its next digest report has
+/// differences to find.
 const CHANGES: u64 = 10;
-/// How long to send unmeasured digest reports after the full reports.
+/// How long the benchmark sends unmeasured digest reports after the full reports. See
+/// `World::settle`.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 const FIRST_BLOCK: u64 = 1 << 30;
 const STAMP: u64 = 1001;
@@ -241,8 +243,8 @@ impl World {
     }
 
     /// Sends unmeasured digest reports until the allocator has released the memory used by the full
-    /// reports. The allocator defers that work to a later allocation, where it was seen to take ten
-    /// times as long as a digest report.
+    /// reports. The allocator defers the release until a later allocation, and we have seen it take
+    /// ten times as long as a digest report.
     fn settle(&mut self, datanodes: &mut [FakeDatanode]) -> Result<()> {
         let begun = Instant::now();
         while begun.elapsed() < SETTLE_TIME {
@@ -293,8 +295,9 @@ mod tests {
             .iter()
             .filter_map(|row| Some(row.latency.as_ref()?.samples))
             .collect();
-        // Each measured run has one first report and four repeated reports per DataNode. Digest
-        // reports come from one DataNode at first, and then from all of them.
+        // In each measured run, every DataNode sends one initial and four repeated full reports.
+        // The first digest report comes from a single DataNode, and the other two come from all
+        // five.
         assert_eq!(samples, [3 * 5, 3 * 5 * 4, 3, 3 * 5, 3 * 5]);
         let median = |figure: &str| {
             let row = result.rows.iter().find(|row| row.figure == figure);

@@ -99,8 +99,8 @@ pub struct Cluster {
     dir: PathBuf,
     config: Config,
     processes: Vec<(String, i32)>,
-    /// The cluster's directory, if the benchmark started it. On drop, the cluster is stopped and
-    /// the directory is removed.
+    /// The cluster's temporary directory, if the benchmark started the cluster. Such a cluster is
+    /// stopped on drop, and its directory is removed.
     own: Option<TempDir>,
 }
 
@@ -231,10 +231,7 @@ impl Cluster {
         self.dir.join("data").join(id)
     }
 
-    /// Makes a DataNode accept its emptied data directory as a new disk.
-    ///
-    /// # Errors
-    /// Fails if the directory is not empty.
+    /// Makes a DataNode accept its data directory, which the caller has emptied, as a new disk.
     pub fn accept_new_disk(&self, id: &str) -> Result<()> {
         let config = self.config_file(id);
         let (config, data) = (config.display().to_string(), self.data(id));
@@ -571,12 +568,9 @@ pub fn runtime() -> Result<Runtime> {
         .build()?)
 }
 
-/// Builds a runtime for workloads of many small RPCs. One worker is enough, because a single thread
-/// handles each end of a connection anyway. With two workers, tokio wakes the second one for every
-/// response, which costs 3 us per call.
-///
-/// # Errors
-/// Fails if the runtime cannot be created.
+/// Builds a runtime for workloads that consist of many small RPCs. One worker is enough, because
+/// each end of a connection is handled by a single thread anyway. With two workers, tokio would
+/// wake the second one for every response, which costs 3 us per call.
 pub fn one_worker() -> Result<Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -614,7 +608,8 @@ pub fn binary() -> Result<PathBuf> {
     Ok(sibling)
 }
 
-/// Returns the given port or, if there is none, the base of a range whose first ports are free.
+/// Returns the `given` base port. If it is `None`, searches for a range whose first ten ports are
+/// free and returns the start of that range.
 ///
 /// # Errors
 /// Fails if no range is free.
@@ -643,7 +638,7 @@ mod tests {
         let other = free_ports(None).unwrap();
         assert!(
             other > base && other.is_multiple_of(PORTS),
-            "{base} and {other}"
+            "the new base port {other} should be the start of a range above {base}"
         );
         assert_eq!(free_ports(Some(base)).unwrap(), base);
     }

@@ -3,13 +3,13 @@
 //! A two-core machine cannot show the throughput of four shards. However, the work done per CPU
 //! second of the busiest thread predicts what a machine with enough cores would achieve.
 //!
-//! The daemon is pinned to one core, and all other processes share the rest. As a result, its
-//! shards always have work when they are scheduled, just as they would with a core each and enough
-//! clients to saturate them. If four shards ran on all cores, they would sleep and wake for almost
+//! The daemon is pinned to one core, and all other processes share the remaining cores. As a
+//! result, a shard always has work when it is scheduled, just as it would if it had its own core
+//! and enough clients to saturate it. Without pinning, four shards would sleep and wake for almost
 //! every call.
 //!
-//! The clusters take turns (several times per run for calls and reads), so that drift in the
-//! machine's speed affects all results equally.
+//! Measurements on the different clusters are interleaved (several times per run for calls and
+//! reads), so that drift in the machine's speed affects all results equally.
 
 use crate::cluster::{Cluster, PORTS, Shape, one_worker, runtime, use_all_processors};
 use crate::cpu::ThreadTimes;
@@ -59,7 +59,7 @@ const SHARDS: [Shards; 3] = [
         ],
     ),
 ];
-/// The number of connections and of callers per connection.
+/// The number of connections, and the number of callers on each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Clients {
     connections: usize,
@@ -78,10 +78,10 @@ impl Display for Clients {
     }
 }
 
-/// The NameNode workloads, each with its number of passes over the files. Tasks make one call at a
-/// time, so each call gets its own datagram. Services keep many calls in flight, which share
-/// datagrams and are much cheaper, so they need several passes to occupy the busiest thread for a
-/// few tenths of a second.
+/// The NameNode workloads, each with the number of passes it makes over the files. `TASKS` models
+/// clients that make one call at a time, so each call needs its own datagram. `SERVICES` models
+/// clients that keep many calls in flight. Those calls share datagrams and are much cheaper, so it
+/// takes several passes to keep the busiest thread occupied for a few tenths of a second.
 const TASKS: (Clients, usize) = (
     Clients {
         connections: 128,
@@ -96,8 +96,8 @@ const SERVICES: (Clients, usize) = (
     },
     5,
 );
-/// The DataNode workload. With only one file in flight per connection, four shards would often be
-/// idle.
+/// The DataNode workload. Each connection has several files in flight, because with only one, a
+/// DataNode with four shards would often be idle.
 const STREAMS: Clients = Clients {
     connections: 32,
     callers: 4,
@@ -108,13 +108,14 @@ const REPORTERS: Clients = Clients {
 };
 /// The number of files queried per pass. The number of mkdirs calls equals the number of queries.
 const NAMES: usize = 40_000;
-/// The number of turns each cluster takes during one run of calls.
+/// The number of parts that each run of NameNode calls is split into, so that the clusters can be
+/// interleaved.
 const PARTS: usize = 8;
 /// The number and size of the single-block files.
 const FILES: usize = 1_000;
 const FILE_BYTES: usize = 1 << 20;
-/// How many times each file is read. With four shards, one pass occupies each shard for only a
-/// quarter of a second.
+/// How many times each file is read. A single pass is too short to measure: with four shards, it
+/// keeps each one busy for only a quarter of a second.
 const READ_PASSES: usize = 4;
 /// The number of single-block files whose replicas are reported.
 const REPORTED_FILES: usize = 500_000;
@@ -171,7 +172,7 @@ impl Sample {
 struct Job {
     work: Work,
     amount: f64,
-    /// The other clusters take their turns between parts.
+    /// The job's work, split into parts that are interleaved with those of the other clusters.
     parts: VecDeque<LocalBoxFuture<'static, Result<Measured>>>,
 }
 
@@ -369,9 +370,9 @@ async fn calls(
     ])
 }
 
-/// Prepares the DataNode jobs: block writes and reads. The files are not deleted, because the
-/// deletion would spill into the next run. The writes form a single part, because each caller has
-/// too few files to split them up.
+/// Prepares the DataNode jobs: block writes and reads. The files are not deleted afterward, because
+/// the deletion would still be in progress during the next run. The write job is not split into
+/// parts, because each caller has too few files.
 async fn blocks(clients: &[Dfs], round: usize) -> Result<[Job; 2]> {
     let content = Bytes::from(vec![0x5A; FILE_BYTES]);
     let paths = (0..FILES).map(|number| format!("{ROOT}/r{round}/f{number}"));
@@ -410,8 +411,8 @@ async fn read((dfs, content): (Dfs, Bytes), path: String) -> Result<()> {
     Ok(())
 }
 
-/// Restarts the NameNode several times and measures the first block reports after each restart.
-/// Replaces the namespace.
+/// Restarts the NameNode several times and measures the first block reports after each restart. The
+/// cluster's existing namespace is overwritten.
 fn reports(cluster: &Cluster, settings: &Settings) -> Result<Vec<Sample>> {
     let runtime = runtime()?;
     let (info, _) = runtime.block_on(cluster.as_datanode("nn1", "dn0"))?;

@@ -83,8 +83,8 @@ impl ThreadTimes {
         Ok(Self(times))
     }
 
-    /// Returns the name of the busiest thread since `before`, its CPU seconds, and the total for
-    /// all threads.
+    /// Returns the name and CPU seconds of the thread that has been busiest since `before`,
+    /// followed by the CPU seconds of all threads combined.
     #[must_use]
     pub fn since(&self, before: &Self) -> (String, f64, f64) {
         let mut busiest = (String::new(), 0.0);

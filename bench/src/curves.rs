@@ -1,5 +1,5 @@
-//! `curves`: how costs scale. Measures at several sizes and generates tables, charts and the cost
-//! model in `SCALE.md`.
+//! `curves`: measures how costs scale with size, and generates tables, charts and the cost model in
+//! `SCALE.md`.
 
 use crate::growth::{self, Series};
 use crate::report::{BenchmarkResult, Document, Row, number};
@@ -26,7 +26,7 @@ pub enum Part {
     Cluster,
 }
 
-/// Runs all the benchmarks in one part.
+/// Runs all the benchmarks that belong to `part`.
 ///
 /// # Errors
 /// Returns an error if any benchmark fails.
@@ -444,7 +444,10 @@ mod tests {
         save(&document, &out, &model).unwrap();
         let page = std::fs::read_to_string(out.join("README.md")).unwrap();
         assert!(page.contains("digest-report.svg") && page.contains("digest report, first"));
-        assert!(!page.contains("memory.svg"), "not measured");
+        assert!(
+            !page.contains("memory.svg"),
+            "a benchmark that did not run should have no chart"
+        );
         for file in [
             "full-report.svg",
             "digest-bytes.svg",

@@ -16,7 +16,7 @@ use std::time::Instant;
 const BULK_BYTES: u64 = 1 << 30;
 /// Bytes per request.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Queue depths to measure: that of a block stream, and a single request.
+/// The queue depths to measure. The first is the depth that a block stream uses.
 const IN_FLIGHT: [usize; 2] = [8, 1];
 /// Durable appends per run.
 const APPENDS: usize = 3000;
@@ -63,8 +63,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     })
 }
 
-/// Measures only bulk writes and reads, as the limit rows for another benchmark. Ignores `--bytes`,
-/// which that benchmark may use for its own purposes.
+/// Measures only bulk writes and reads, so that another benchmark can show them as its upper bound.
+/// Ignores `--bytes`, which that benchmark may use for its own purposes.
 ///
 /// # Errors
 /// See [`run`].
@@ -83,7 +83,7 @@ fn limit_with(settings: &Settings, bytes: u64) -> Result<Vec<Row>> {
     Ok(rows.into_iter().map(limit).collect())
 }
 
-/// Measures only the group commit, as the limit row for another benchmark.
+/// Measures only the group commit, so that another benchmark can show it as its upper bound.
 ///
 /// # Errors
 /// See [`run`].

@@ -235,7 +235,9 @@ async fn load(journal: &Rc<JournalDriver>, callers: usize, time: Duration) -> Re
             .front()
             .is_some_and(|(last, _)| *last <= committed)
         {
-            let (_, batch) = in_flight.pop_front().expect("checked above");
+            let (_, batch) = in_flight
+                .pop_front()
+                .expect("the loop condition checked that the queue is not empty");
             for submitted in batch {
                 latencies.record(now - submitted);
                 if now - start < time {
@@ -251,8 +253,8 @@ async fn load(journal: &Rc<JournalDriver>, callers: usize, time: Duration) -> Re
     })
 }
 
-/// Returns the maximum number of records per batch. If all callers waited on the same batch, the
-/// JournalNodes would sit idle while the next one was built.
+/// Returns the maximum number of records per batch, which is half the number of callers. If all
+/// callers waited on the same batch, the JournalNodes would sit idle while the next one was built.
 fn batch_records(callers: usize) -> usize {
     callers.div_ceil(2)
 }

@@ -12,7 +12,7 @@ use std::time::Instant;
 const ROOT: &str = "/bench/endurance";
 /// The number of callers that load the NameNode.
 const CALLERS: usize = 64;
-/// The number of callers that write and read files, and the file size.
+/// The number of callers that write and read files, and the size of each file.
 const WRITERS: usize = 2;
 const FILE_BYTES: usize = 4 << 20;
 const SHARDS: &[(&str, &str)] = &[
@@ -20,12 +20,12 @@ const SHARDS: &[(&str, &str)] = &[
     ("HADAL_DATANODE__SHARDS", "2"),
 ];
 
-/// Runs the benchmark on a dedicated cluster. Callers delete what they create, so it can run for
-/// hours.
+/// Runs the benchmark on a dedicated cluster. Callers delete what they create, so the benchmark can
+/// run for hours.
 ///
 /// # Errors
-/// Returns an error if the cluster does not start, a call fails, a file reads back differently, or
-/// a failover occurs.
+/// Returns an error if the cluster does not start, a call fails, the data read from a file differs
+/// from what was written, or a failover occurs.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
         settings.cluster.is_none(),

@@ -19,7 +19,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// The directories of the superuser, whose calls are measured, and of the heavy user.
+/// The root directories for the two users. `QUIET` belongs to the superuser, whose calls are
+/// measured, and `LARGE` is for the heavy user.
 const QUIET: &str = "/bench/quiet";
 const LARGE: &str = "/bench/large";
 /// A tree that is renamed continuously.
@@ -31,8 +32,8 @@ const DIRECTORIES: usize = 5_000_000;
 const CHAIN: usize = 50;
 /// The number of callers that create the directories.
 const FILL_CALLERS: usize = 64;
-/// The number of callers whose mkdirs latency is measured, and their combined calls per second.
-/// This load is light enough not to saturate the machine.
+/// The number of callers whose mkdirs latency is measured, and their combined rate in calls per
+/// second. This load is light enough not to saturate the machine.
 const CALLERS: usize = 16;
 const RATE: f64 = 400.0;
 /// Disables checkpoints on the standby. Creating this many directories would trigger one, and the
@@ -45,8 +46,8 @@ const COUNTS: usize = 6;
 const LISTINGS: usize = 16;
 /// How long the load runs before measurement starts.
 const WARM_UP: Duration = Duration::from_millis(500);
-/// The nice value for the heavy user's client. It would normally run on another machine, but here
-/// it competes with the NameNode for CPU time.
+/// The nice value for the heavy user's client. That client would normally run on another machine,
+/// but here it competes with the NameNode for CPU time.
 const NICENESS: i32 = 10;
 /// The timeout for deleting a tree. The delete may have to wait for all of the user's content
 /// summaries.
@@ -101,7 +102,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
                 (HeavyUser::start(&cluster, run)?, delete)
             };
             let base = format!("{QUIET}/{run}-loaded");
-            // The run covers the permission check and the start of the removal.
+            // Keep measuring past the delete call, so that the run covers both its permission check
+            // and the start of the tree's removal.
             let deleted = async {
                 let deleted = tokio::time::timeout(DELETE_TIMEOUT, delete).await;
                 deleted.context("timed out deleting the tree")???;
@@ -190,8 +192,8 @@ impl Measured {
     }
 }
 
-/// Creates `trees` trees for the heavy user, plus the one to be renamed. Each has `directories`
-/// directories.
+/// Creates `trees` trees for the heavy user to delete, plus one to rename. Each tree has
+/// `directories` directories.
 async fn fill(cluster: &Cluster, directories: usize, trees: usize) -> Result<()> {
     let chain: String = (0..CHAIN - 1).map(|_| "/d").collect();
     let chains = directories.div_ceil(CHAIN);

@@ -12,7 +12,8 @@ use hadal_types::{
     GenerationStamp, NamespaceInfo, StorageUuid, digest_leaf_keys, mix,
 };
 
-/// The size of one part of a full report, which holds as many replicas as fit in one call.
+/// The size in bytes of one part of a full report. A part holds as many replicas as fit in one
+/// call.
 const PART_BYTES: usize = REPORT_PART_MAX * ReportEntries::ENTRY_LEN;
 const DISK_BYTES: u64 = 1 << 50;
 
@@ -288,7 +289,13 @@ impl FakeDatanode {
 }
 
 fn block_at(entry: &[u8]) -> Block {
-    let word = |at: usize| u64::from_le_bytes(entry[at..at + 8].try_into().expect("eight bytes"));
+    let word = |at: usize| {
+        u64::from_le_bytes(
+            entry[at..at + 8]
+                .try_into()
+                .expect("the slice is eight bytes long"),
+        )
+    };
     Block {
         id: BlockId(word(0)),
         generation_stamp: GenerationStamp(word(8)),
@@ -305,8 +312,8 @@ pub fn namespace() -> NamespaceInfo {
     }
 }
 
-/// Picks the `replication` distinct DataNodes, out of `datanodes`, that hold block `number`.
-/// Placement is uniform and pseudorandom.
+/// Picks `replication` distinct DataNodes out of `datanodes` to hold block `number`. Placement is
+/// uniform and pseudorandom.
 ///
 /// # Errors
 /// Fails if there are not enough DataNodes.

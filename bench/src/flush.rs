@@ -12,7 +12,8 @@ use hadal_client::{CreateOptions, Dfs};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// The number of files written concurrently: a single log, and a busy application's logs.
+/// The numbers of files to write concurrently. The first models a single log, and the second a busy
+/// application.
 const FILES: [usize; 2] = [1, 16];
 /// The size of a record in bytes.
 const RECORD_BYTES: usize = 512;

@@ -273,7 +273,8 @@ mod tests {
         assert!(text.contains("not measured"), "{text}");
     }
 
-    /// "61 callers" must not match 1 caller, and 11,000,000 must not match 1,000,000.
+    /// A pattern for 1 caller must not match "61 callers", and a pattern for 1,000,000 must not
+    /// match 11,000,000.
     #[test]
     fn load_patterns_match_whole_numbers() {
         let mut one = row("mkdirs", &[1.0, 2.0, 3.0], Better::Higher);

@@ -2,8 +2,8 @@
 //!
 //! Each system runs on three hosts, which are network namespaces on a bridge with a standard
 //! Ethernet MTU. The load comes from unmodified Java programs that use Hadoop's native library.
-//! Both clusters stay up throughout and take turns under load, so that a temporary slowdown of the
-//! machine affects both.
+//! Both clusters stay up throughout, and the load alternates between them, so that a temporary
+//! slowdown of the machine affects both.
 
 mod apache;
 mod block_reports;

@@ -39,7 +39,7 @@ impl Host {
         format!("hadal-bench-{}-{}", std::process::id(), self.0)
     }
 
-    /// `ip netns exec` mounts the files in this directory over those in `/etc`.
+    /// Returns the directory whose files `ip netns exec` mounts over those in `/etc` for this host.
     fn etc(self) -> PathBuf {
         Path::new("/etc/netns").join(self.namespace())
     }
@@ -123,8 +123,8 @@ impl Hosts {
             .expect("the thread should not panic")?)
     }
 
-    /// Returns the path of a DataNode's socket for short-circuit reads. The path is unique because
-    /// all hosts share one file system.
+    /// Returns the path of a DataNode's socket for short-circuit reads. Each DataNode needs its own
+    /// path, because all hosts share one file system.
     pub(crate) fn socket(&self, system: &str, host: Host) -> String {
         format!("{}/{system}{}", self.sockets.path().display(), host.0)
     }

@@ -148,8 +148,8 @@ fn write_image(directory: &Path, info: &NamespaceInfo, files: usize) -> Result<(
             let disk = shard.disk();
             let mut writer =
                 ImageWriter::create(disk, directory, info, view.txid(), version).await?;
-            // The journal digest comes first. No journal precedes this image, so use the default
-            // digest.
+            // An image starts with the journal digest. No journal precedes this image, so use the
+            // default digest.
             writer.section(SectionId(0), false);
             let digest = LogDigest::default();
             writer.write(Bytes::copy_from_slice(&digest.0)).await?;

@@ -1,9 +1,9 @@
 //! Hadal's benchmarks. Every claim about Hadal's performance is backed by a row in one of their
 //! tables.
 //!
-//! Each benchmark has its own module and returns a [`report::Question`]; `README.md` lists them
-//! all. [`report`] prints and stores results, [`compare`] compares two results, and [`plot`] draws
-//! a chart.
+//! Each benchmark has its own module and returns a [`report::BenchmarkResult`]; `README.md` lists
+//! them all. [`report`] prints and stores results, [`compare`] compares two results, and [`plot`]
+//! draws a chart.
 //!
 //! Each row shows the median and spread of at least three runs, following a warm-up. Latencies come
 //! from HDR histograms. Loads are closed-loop: a caller sends its next request only after receiving

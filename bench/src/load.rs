@@ -115,7 +115,10 @@ mod tests {
                 assert_eq!(counts.len(), callers);
                 assert_eq!(counts.iter().sum::<usize>(), operations);
                 let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
-                assert!(most - least <= 1, "{operations} over {callers}: {counts:?}");
+                assert!(
+                    most - least <= 1,
+                    "uneven split of {operations} operations across {callers} callers: {counts:?}"
+                );
             }
         }
     }

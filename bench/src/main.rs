@@ -15,8 +15,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// RPCs make many small allocations. This allocator and link-time optimization together cut the CPU
-/// time per mkdirs by 12%.
+/// We use mimalloc because RPCs make many small allocations. Together with link-time optimization,
+/// it cut the CPU time per mkdirs call by 12%.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -53,10 +53,10 @@ enum Benchmark {
     BlockReport,
     /// Saving and loading the namespace.
     Image,
-    /// Time from image load to serving in the NameNode core, with digest reports and with full
-    /// reports.
+    /// NameNode core startup time, from loading the image to serving requests, with digest reports
+    /// and with full reports.
     Restart,
-    /// Memory per file with one block and three replica locations.
+    /// NameNode memory per file, where each file has one block and three replicas.
     Memory,
     /// Time from killing the active NameNode to the next successful write.
     Failover,
@@ -152,7 +152,7 @@ struct Options {
     /// Base port for clusters that the benchmark starts.
     #[arg(long, global = true)]
     port_base: Option<u16>,
-    /// Numbers of callers, with one row for each (namespace, edits, small-files).
+    /// Caller counts to measure, one per row (namespace, edits, small-files).
     #[arg(long, global = true, value_delimiter = ',')]
     threads: Vec<usize>,
     /// Number of connections that the callers share (namespace, small-files). Defaults to one,
@@ -171,7 +171,7 @@ struct Options {
     /// workload names. For network: cpu or links.
     #[arg(long, global = true, value_delimiter = ',')]
     op: Vec<String>,
-    /// Numbers of blocks per storage, with one row for each (block-report).
+    /// Blocks per storage to measure, one value per row (block-report).
     #[arg(long, global = true, value_delimiter = ',')]
     blocks: Vec<usize>,
     /// Number of reporting DataNodes (block-report).

@@ -1,4 +1,5 @@
-//! `memory`: how much memory the NameNode core needs per file with one block and three replicas.
+//! `memory`: how much memory the NameNode core needs per file, where each file has one block and
+//! three replicas.
 
 use crate::fake_datanode::{FakeDatanode, homes};
 use crate::image::{NOW, block_of, build, save};
@@ -23,9 +24,9 @@ const BATCH: u64 = 10_000;
 pub struct Footprint {
     /// Resident memory, as reported by the kernel.
     pub resident: f64,
-    /// Inodes, names, directory entries and block lists, as counted by the NameNode.
+    /// Memory used by inodes, names, directory entries and block lists, as counted by the NameNode.
     pub tree: f64,
-    /// The block map, including locations and digests, as counted by the NameNode.
+    /// Memory used by the block map, including locations and digests, as counted by the NameNode.
     pub map: f64,
 }
 
@@ -113,8 +114,8 @@ pub fn grown(files: usize) -> Result<Namesystem> {
     for fake in &mut fakes {
         let name = fake.name();
         call(&mut namesystem, &name, fake.registration(&info))?;
-        // Send a full report first. Until a storage has sent one, its changes are kept in a
-        // separate list.
+        // Send a full report first. Until a storage has sent one, the NameNode keeps its
+        // incremental changes in a separate list.
         for part in fake.encoded_report() {
             call(
                 &mut namesystem,

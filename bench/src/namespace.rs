@@ -9,17 +9,18 @@ use anyhow::{Context, Result, bail, ensure};
 use hadal_client::{CreateOptions, Dfs};
 use std::time::Duration;
 
-/// The number of connections that the callers share. Callers in one process share a file system
-/// client, and the HDFS client likewise opens one connection per server and user. (HDFS was
-/// measured with 64 callers on 16 connections, which gave it better results.)
+/// The number of connections that the callers share. The default is one, because callers in the
+/// same process share a file system client. The HDFS client also opens only one connection per
+/// server and user. (HDFS was measured with 64 callers on 16 connections, because it performs
+/// better that way.)
 const CONNECTIONS: usize = 1;
-/// Caller counts: one, an odd number that does not divide the work evenly, and the number used in
-/// the goals.
+/// The caller counts to measure. Three is included because it does not divide the work evenly, and
+/// 64 because the goals use it.
 const THREADS: [usize; 3] = [1, 3, 64];
 /// Operations per run.
 const FILES: usize = 20_000;
-/// The default cap on operations per caller per run, so that a single caller does not have to
-/// perform all 20,000.
+/// The default limit on how many operations each caller performs in a run. It keeps a single caller
+/// from having to perform all 20,000.
 const FILES_PER_THREAD: usize = 2_000;
 /// The number of files per directory.
 const FILES_PER_DIR: usize = 100;
@@ -72,8 +73,8 @@ impl Operation {
     /// Parses an operation name.
     ///
     /// # Errors
-    /// Fails if the name is unknown. The error lists the valid names, and points out when the name
-    /// is an NNThroughputBenchmark operation that is not supported here.
+    /// Fails if the name is unknown. The error lists the valid names. If the name is an
+    /// NNThroughputBenchmark operation that this benchmark does not support, the error says so.
     pub fn parse(name: &str) -> Result<Self> {
         if let Some(operation) = Self::ALL
             .into_iter()
@@ -276,8 +277,8 @@ async fn remove(admin: &Dfs, paths: &Paths) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the inode count stops falling. The NameNode removes a deleted tree incrementally,
-/// after it has responded.
+/// Waits until the inode count stops falling. The NameNode replies to a delete first, and then
+/// removes the tree incrementally.
 pub(crate) async fn until_removed(dfs: &Dfs) -> Result<()> {
     let mut last = u64::MAX;
     loop {
@@ -290,8 +291,8 @@ pub(crate) async fn until_removed(dfs: &Dfs) -> Result<()> {
     }
 }
 
-/// Creates what the operations need before measurement starts: the directories, and also the files
-/// unless a measured operation creates them.
+/// Creates the directories that the operations need, before measurement starts. Also creates the
+/// files, unless a measured operation will create them.
 pub(crate) async fn prepare(
     clients: &[Dfs],
     paths: &Paths,

@@ -109,7 +109,7 @@ async fn runs_of(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
         let mut file = local_reader.open(&path).await?;
         read(&mut file).await?;
         let local = run(start, cpu)?;
-        // A reader keeps using the replicas that it has opened.
+        // Reuse the same reader, so that it keeps using the replicas it has already opened.
         let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
         file.seek(0);
         read(&mut file).await?;

@@ -91,7 +91,7 @@ fn buffers() -> Result<Option<String>> {
     }))
 }
 
-/// The client and server sockets, and the options that they share.
+/// The client and server sockets, and the transport options that both ends use.
 pub(crate) struct Ends {
     pub(crate) server: UdpSocket,
     pub(crate) client: UdpSocket,

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
 use std::time::Instant;
 
-/// The number and size of the small files. With `--files 150000`, the failed DataNode holds 100,000
-/// of them: it comes back empty, so when the next DataNode fails, the two replicas of each block
-/// are spread over only three nodes.
+/// The number and size of the small files. With `--files 150000`, each failure loses 100,000
+/// replicas. This is because the previously failed DataNode rejoins empty, which leaves the two
+/// replicas of each block spread over only three nodes.
 const SMALL_FILES: usize = 3_000;
 const SMALL_BYTES: u64 = 16 << 10;
-/// The total size of the large files, each of which is at most 32 MiB. With `--bytes 30GiB`, the
-/// disk holds 60 GiB and each failure loses 20 GiB.
+/// The total size of the large files. Each file is at most 32 MiB. With `--bytes 30GiB`, the
+/// replicas take up 60 GiB on disk, and each failure loses 20 GiB of them.
 const LARGE_TOTAL: u64 = 1 << 30;
 const LARGE_BYTES: u64 = 32 << 20;
 const LARGE_FILES: u64 = 16;
@@ -28,14 +28,14 @@ const DATANODES: u16 = 4;
 const CALLERS: usize = 16;
 /// Bytes per write call.
 const CHUNK: usize = 1 << 20;
-/// The maximum block size, and the number of blocks written after a DataNode dies. The first block
-/// is not measured.
+/// The maximum block size and the number of blocks in the file that is written while a DataNode is
+/// dead. The first block is not measured.
 const BLOCK_BYTES: u64 = 64 << 20;
 const BLOCKS: u64 = 9;
 const ROOT: &str = "/bench/recovery";
 
-/// Lets re-replication use the whole machine. As in HDFS, the default rates are tuned for thousands
-/// of DataNodes that are also serving clients.
+/// Lifts the re-replication throttles so that recovery can use the whole machine. As in HDFS, the
+/// default rates are tuned for thousands of DataNodes that are also serving clients.
 const FAST: &[(&str, &str)] = &[
     ("HADAL_NAMENODE__REPLICATION_INTERVAL", "50ms"),
     ("HADAL_NAMENODE__REPLICATION_WORK_MULTIPLIER", "1000"),
@@ -125,9 +125,9 @@ fn figure(value: f64) -> Run {
     }
 }
 
-/// Fills the cluster once, and then fails one DataNode at a time, wiping its disk. Each one rejoins
-/// empty before the next one fails, so the shared device never holds more than one full set of
-/// replicas.
+/// Fills the cluster once, and then kills one DataNode at a time and wipes its disk. Each DataNode
+/// rejoins empty before the next is killed, so the shared device never holds more than one full set
+/// of replicas.
 async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Result<RecoveryRuns> {
     let dfs = cluster.clients(1, true)?.remove(0);
     let start = Instant::now();
@@ -222,8 +222,9 @@ async fn fill(dfs: &Dfs, files: usize, bytes: u64) -> Result<()> {
     Ok(())
 }
 
-/// Alternates between two writes with three replicas: one on five DataNodes, where a node in the
-/// pipeline dies at the start, and one on four healthy DataNodes.
+/// Compares two writes with three replicas, in alternating runs. The first starts with five
+/// DataNodes, and a node in its pipeline is killed right away. The second runs on the four
+/// remaining DataNodes.
 async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
     let shape = Shape {
         datanodes: 5,

@@ -1,4 +1,4 @@
-//! `restart`: how long the NameNode core takes from loading its image to serving requests.
+//! `restart`: how long the NameNode core takes to load its image and start serving requests.
 //! DataNodes either confirm the image's block locations with digests or send full reports.
 
 use crate::cpu::own_seconds;
@@ -151,8 +151,8 @@ fn rows_of(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>> {
 
 type Image = Vec<(Section, Bytes)>;
 
-/// Returns the image of a NameNode that knows every replica, the size of the image's location
-/// sections, and the DataNodes.
+/// Returns three things: an image saved after all replicas were reported, the size of its location
+/// sections in bytes, and the DataNodes.
 fn prepare(files: usize, count: usize) -> Result<(Image, usize, Vec<FakeDatanode>)> {
     let mut namesystem = build(files);
     namesystem.start(NOW);
@@ -304,8 +304,8 @@ fn restart(
 mod tests {
     use super::*;
 
-    /// This is why the image stores block locations: each storage sends one call of under 300
-    /// bytes, instead of 24 bytes per replica.
+    /// The image stores block locations to keep restart traffic small. Each storage then sends one
+    /// call of under 300 bytes, instead of 24 bytes per replica.
     #[test]
     fn digests_keep_restart_traffic_small() {
         let settings = Settings {

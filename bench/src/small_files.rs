@@ -13,7 +13,7 @@ const THREADS: [usize; 2] = [1, 16];
 /// The number of connections per node that the callers share. Callers in one process share a file
 /// system client.
 const CONNECTIONS: usize = 1;
-/// Files per run, and the cap on files per caller per run.
+/// The number of files per run, and the limit on how many of them each caller writes.
 const FILES: usize = 2_000;
 const FILES_PER_THREAD: usize = 200;
 /// The size of each file.

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tokio::task::{JoinHandle, JoinSet};
 
 const ROOT: &str = "/bench/standby";
-/// The number of files in each checkpoint.
+/// The number of files in the namespace while the standby is checkpointing.
 const FILES: usize = 100_000;
 /// The number of callers that write while lag is measured, and the number of connections they
 /// share.
@@ -24,8 +24,8 @@ const CONNECTIONS: usize = 4;
 /// The number of callers whose latency is measured during checkpoints. This is the same as in
 /// `failover`.
 const CALLERS: usize = 16;
-/// The fraction of their peak rate at which the callers run. With the CPUs saturated, any other
-/// activity would show up in their latency.
+/// The fraction of their peak rate at which the callers run. If they saturated the CPUs, any other
+/// activity on the machine would show up in their latency.
 const LOAD: f64 = 0.5;
 /// The timeout for a checkpoint, from its start until the active NameNode has received the image.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -41,8 +41,8 @@ const WARM_UP: Duration = Duration::from_millis(500);
 /// How long the load runs before the standby starts its first checkpoint. The standby checks once a
 /// second whether one is needed.
 const UNTIL_IMAGE: Duration = Duration::from_millis(2_500);
-/// Makes the standby checkpoint continuously and the active NameNode accept every image. The active
-/// then rolls its segment every 40,000 edits, which is as often as its callers can tolerate.
+/// Makes the standby checkpoint continuously, and makes the active NameNode accept every image. The
+/// active then rolls its edit log every 40,000 edits. Rolling more often would hurt its callers.
 const FREQUENT_CHECKPOINTS: [(&str, &str); 2] = [
     ("checkpoint_txns", "20000"),
     ("checkpoint_check_period", "\"100ms\""),
@@ -197,7 +197,8 @@ struct CheckpointImpact {
     alone: Vec<Run>,
     /// The p99 of mkdirs while the standby is checkpointing, for each run.
     checkpointing: Vec<Run>,
-    /// The p99 of writes to the journal device during the same runs.
+    /// The p99 of the [`Probe`]'s writes to the journal device, in the runs without and with
+    /// checkpoints.
     device_alone: Vec<Run>,
     device_checkpointing: Vec<Run>,
     /// The number of images that the active NameNode received across all runs.
@@ -218,7 +219,8 @@ async fn checkpoint_impact(
     let reconfigure = |id: &str, how: &[(&str, &str)]| {
         tokio::task::block_in_place(|| cluster.reconfigure(id, how))
     };
-    // The NameNode configured to accept every image becomes active and stays active.
+    // The current standby is configured to accept every image, and is then made active for the rest
+    // of the benchmark.
     let (old, active) = cluster.settled(admin).await?;
     // The other NameNode restarts for every run. Save an image so that it does not have to replay
     // all the edits.
@@ -323,8 +325,8 @@ async fn measure_run(
     })
 }
 
-/// Writes to the journal device once every [`PROBE`], timing a late write from its scheduled start.
-/// This shows how much latency the device alone would add to a call.
+/// Measures how much latency the journal device alone would add to a call, by writing to it once
+/// every [`PROBE`]. A write that starts late is timed from its scheduled start.
 struct Probe {
     stop: Arc<AtomicBool>,
     writes: JoinHandle<Result<Latencies>>,
@@ -491,7 +493,7 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// Creates the schedule for caller number `caller`, out of `callers` that together make `rate`
+    /// Creates the schedule for the caller with index `caller`. All `callers` together make `rate`
     /// calls per second.
     fn new(rate: f64, callers: usize, caller: usize) -> Self {
         let interval = Duration::from_secs_f64(callers as f64 / rate.max(f64::MIN_POSITIVE));
@@ -501,8 +503,9 @@ impl Schedule {
         }
     }
 
-    /// Waits for the next call and returns its start time. This is the scheduled time if the caller
-    /// is running late. Otherwise it is the current time, so that timer delays are not counted.
+    /// Waits until the next call should start, and returns the time from which to measure its
+    /// latency. This is the scheduled time if the caller is running late. Otherwise it is the
+    /// current time, so that timer delays are not counted.
     async fn next(&mut self) -> Instant {
         let due = self.due;
         self.due += self.interval;

@@ -10,9 +10,10 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Enough files to make fixed costs negligible. `hadal-bench memory` measures 1 M and 10 M files.
 const FILES: usize = 100_000;
-/// Upper bounds on bytes per file, which catch any data structure that grows. They assume one
-/// block, three locations, 13-byte names and a hundred files per directory. Digests account for 20
-/// bytes at 100,000 files and 2 bytes at 1 M files, where the goal is 110 bytes in total.
+/// Upper bounds on bytes per file, so that the test fails if any data structure grows. They assume
+/// one block, three locations, 13-byte names and a hundred files per directory. Digests account for
+/// 20 bytes per file with 100,000 files, but only 2 bytes with 1 M files. The goal at that size is
+/// 110 bytes in total.
 const GROWN_MAX: f64 = 140.0;
 const LOADED_MAX: f64 = 130.0;
 
@@ -31,10 +32,13 @@ fn bytes_per_file_are_bounded_and_reported_accurately() {
     let counted = namesystem.memory_estimate().tree_bytes + namesystem.blocks().map_bytes();
     let reported = counted as f64 / FILES as f64;
     eprintln!("grown: {grown:.1} B/file, {reported:.1} reported");
-    assert!(grown <= GROWN_MAX, "{grown:.1} B/file");
+    assert!(
+        grown <= GROWN_MAX,
+        "too much memory after replaying edits: {grown:.1} B/file"
+    );
     assert!(
         (reported / grown - 1.0).abs() < 0.1,
-        "{reported:.1} reported, {grown:.1} allocated"
+        "the NameNode reports {reported:.1} B/file, but allocated {grown:.1}"
     );
 
     let namesystem = reloaded(namesystem, FILES).unwrap();
@@ -42,9 +46,12 @@ fn bytes_per_file_are_bounded_and_reported_accurately() {
     let counted = namesystem.memory_estimate().tree_bytes + namesystem.blocks().map_bytes();
     let reported = counted as f64 / FILES as f64;
     eprintln!("loaded: {loaded:.1} B/file, {reported:.1} reported");
-    assert!(loaded <= LOADED_MAX, "{loaded:.1} B/file");
+    assert!(
+        loaded <= LOADED_MAX,
+        "too much memory after a restart: {loaded:.1} B/file"
+    );
     assert!(
         (reported / loaded - 1.0).abs() < 0.05,
-        "{reported:.1} reported, {loaded:.1} allocated"
+        "the NameNode reports {reported:.1} B/file, but allocated {loaded:.1}"
     );
 }

@@ -109,7 +109,7 @@ impl Cluster {
         let conn = net.connect(member.address, &expect).await?;
         let (client, driver) = CallClient::open(&conn).await?;
         tokio::spawn(async move {
-            // Keep both alive until the connection closes.
+            // Keep the endpoint and the connection alive until the driver finishes.
             let _open = (net, conn);
             driver.await
         });

@@ -1,5 +1,5 @@
-//! `failover`: measures the impact on callers when the active NameNode is killed under load or
-//! replaced by a graceful failover.
+//! `failover`: measures the impact of a failover on callers. The active NameNode is either killed
+//! under load or replaced gracefully.
 
 mod load;
 mod split;
@@ -18,13 +18,14 @@ use std::time::{Duration, Instant, SystemTime};
 const ROOT: &str = "/bench/failover";
 /// The number of files in the smallest namespace, which is the baseline for larger ones.
 const FILES: usize = 1_000;
-/// How long the load runs before the NameNode is killed, and again after the first write that
-/// follows.
+/// How long the load runs before the failover, and how long it continues after the first successful
+/// write that follows.
 const STEADY: Duration = Duration::from_millis(1_500);
 /// How long after the NameNode's death an in-flight response may still arrive.
 const IN_FLIGHT_GRACE: Duration = Duration::from_millis(10);
 
-/// Runs the benchmark with a thousand files, and again with `files` files if that number is larger.
+/// Runs the benchmark with a thousand files, and again with `settings.files` files if that number
+/// is larger.
 ///
 /// # Errors
 /// Returns an error if the cluster does not start, a call fails, or an acknowledged write is lost.

@@ -1,5 +1,6 @@
-//! Sends full block reports to a real NameNode process of each system. The systems use different
-//! internal protocols, so each has its own fake, diskless DataNodes.
+//! Sends full block reports to a real NameNode process in each system. The reports come from fake,
+//! diskless DataNodes, which are implemented separately for Hadal and HDFS because the internal
+//! protocols differ.
 
 use super::java::{BLOCK_REPORTS, Java};
 use super::plan::{REPORTS, WARM_UP_ROUNDS};
@@ -31,8 +32,8 @@ pub(super) fn run(settings: &Settings, java: &Java, hosts: &Hosts, hdfs: &System
     let mut row = Comparison::of(&REPORTS);
     for round in 0..WARM_UP_ROUNDS + settings.runs {
         let theirs = measure(&hdfs.pids(), &hdfs.dir, || program.run(&REPORTS))?;
-        // Register again in each round, because these DataNodes send no heartbeats during HDFS's
-        // turn.
+        // Register again in each round, because these DataNodes send no heartbeats while HDFS is
+        // being measured.
         let clients = runtime.block_on(namespace.register(&cluster))?;
         let hadal = [cluster.pid("nn1")?.as_raw()];
         let ours = measure(&hadal, &hdfs.dir, || {

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/hdfs");
-/// Apache does not publish the native library with its jars, but Trino's build of Hadoop includes
-/// it.
+/// The jar that provides Hadoop's native library. Apache does not publish the library with its
+/// jars, but Trino's build of Hadoop includes it.
 const NATIVE_JAR: &str = "io.trino.hadoop:hadoop-apache:3.3.5-3";
 /// JDK packages whose internals Spark and HBase access. Their own launch scripts open these
 /// packages too.
@@ -33,7 +33,7 @@ pub(super) struct Source {
     libraries: &'static [&'static str],
 }
 
-/// The libraries of this program include the HDFS servers.
+/// The program that issues file system calls. Its libraries also include the HDFS servers.
 pub(super) const CALLS: Source = Source {
     title: "Hadoop 3.5.0 client",
     class: "FileSystemCalls",
@@ -49,9 +49,9 @@ pub(super) const BLOCK_REPORTS: Source = Source {
     ..CALLS
 };
 
-/// Uses an older client because short-circuit reads need `NativeIO`, which Hadoop 3.4 and later
-/// cannot initialize from [`NATIVE_JAR`]. With those versions, the JVM crashes if a DataNode offers
-/// shared memory anyway.
+/// Like [`CALLS`], but with an older client that can do short-circuit reads. Those reads need
+/// `NativeIO`, which Hadoop 3.4 and later cannot initialize from [`NATIVE_JAR`]. With those
+/// versions, the JVM also crashes if a DataNode offers shared memory.
 pub(super) const LOCAL_CALLS: Source = Source {
     title: "Hadoop 3.3.6 client",
     libraries: &[

@@ -59,12 +59,12 @@ impl Workload {
     }
 }
 
-/// The number of unmeasured warm-up rounds. Without them, HDFS uses three times as much CPU time
-/// per write.
+/// The number of unmeasured warm-up rounds. Without a warm-up, HDFS uses three times as much CPU
+/// time per write.
 pub(super) const WARM_UP_ROUNDS: usize = 2;
 
-/// Each thread is a DataNode, each operation is a full report, and `bytes` is the number of
-/// replicas per report.
+/// The block report workload. Each thread is a DataNode, each operation is a full report, and
+/// `bytes` is the number of replicas per report.
 pub(super) const REPORTS: Workload = Workload::new("block-report", "report", 3, 300, 32_000);
 
 /// Removes the files left over from a round.
@@ -89,7 +89,8 @@ const CALL_WORKLOADS: [Workload; 15] = [
 ];
 /// The workloads that are sensitive to the MTU, encryption and client location.
 const OF_DATA: [&str; 4] = ["write", "read", "pread-4k", "hflush"];
-/// These workloads run in several setups, so they use a smaller file.
+/// The maximum file size for the [`OF_DATA`] workloads. It is kept small because they run in
+/// several setups.
 const DATA_BYTES_MAX: u64 = 256 * MIB;
 
 const SPARK_WORKLOADS: [Workload; 2] = [
@@ -105,8 +106,8 @@ const HBASE_WORKLOADS: [Workload; 2] = [
 /// A network configuration with both clusters running on it.
 pub(super) struct Setup {
     pub(super) mtu: u16,
-    /// Applies only to HDFS. Hadal always encrypts traffic between its nodes and never encrypts
-    /// traffic to Hadoop clients.
+    /// Whether HDFS encrypts data transfers. This does not affect Hadal, which always encrypts
+    /// traffic between its nodes and never encrypts traffic to Hadoop clients.
     pub(super) is_hdfs_encrypted: bool,
     pub(super) sections: Vec<Section>,
     /// Whether to run [`REPORTS`] after the sections. It runs last because it leaves fake DataNodes
@@ -140,8 +141,8 @@ impl Section {
     }
 }
 
-/// Returns the setups to run. `names` restricts them to those workloads and their dependencies, and
-/// `mtu` restricts them to one network.
+/// Returns the setups to run. If `names` is not empty, only the named workloads and their
+/// dependencies are included. If `mtu` is set, only setups with that MTU are included.
 pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
     let all: Vec<_> = [
         &CALL_WORKLOADS[..],

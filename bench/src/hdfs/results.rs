@@ -11,7 +11,8 @@ use std::fmt;
 use std::path::Path;
 use svg::node::element::{Line, Rectangle};
 
-/// CPU time is read in clock ticks. Values below one tick are rounded up to keep the ratios finite.
+/// The resolution of CPU time measurements (one clock tick), in seconds. Smaller values are rounded
+/// up to this to keep the ratios finite.
 const CPU_RESOLUTION: f64 = 0.01;
 
 /// One run of a workload on one system.
@@ -21,7 +22,7 @@ pub(super) struct Measurement {
     /// Total CPU time of all servers, excluding the client.
     pub(super) cpu_seconds: f64,
     pub(super) disk_requests: u64,
-    /// The busiest thread's share of the busiest server's CPU time.
+    /// The share of the busiest server's CPU time that was used by its busiest thread.
     pub(super) busiest_thread: f64,
 }
 
@@ -69,7 +70,7 @@ impl Comparison {
             .map(move |(hadal, hdfs)| cost(hdfs) / cost(hadal))
     }
 
-    /// Describes the workload for readers who do not know its name.
+    /// Returns a human-readable description of the workload.
     fn label(&self) -> String {
         let work = match self.name.as_str() {
             "write" | "write-8" => "Sequential write",
@@ -216,13 +217,13 @@ limits the speed ratios, and server CPU time is more informative. The last colum
         )
     }
 
-    /// Draws the first table, which covers every workload with a remote client. Each bar runs from 1
-    /// to its ratio on a logarithmic scale.
+    /// Draws the first table, which covers every workload with a remote client. Each bar runs from
+    /// 1 to its ratio on a logarithmic scale.
     fn chart(&self) -> svg::Document {
         const WIDTH: f64 = 860.0;
         const TOP: f64 = 78.0;
         const ROW: f64 = 19.0;
-        /// The width of one doubling.
+        /// The bar length that represents a factor of two.
         const OCTAVE: f64 = 72.0;
         const INK: &str = "#57606a";
         type Ratio = fn(&Comparison) -> f64;
