@@ -244,8 +244,8 @@ pub(crate) async fn run_namenode_with<E: Env>(
 pub async fn only_namenode<E: Env>(env: E, block_size: u64) {
     let mut config = namenode_config(0, 1, 1);
     config.namesystem.block_size = block_size;
-    // This is shorter than the default lease renewal interval, so clients have to get the limit
-    // from the NameNode.
+    // This limit is shorter than the default lease renewal interval, so clients only keep their
+    // leases if they fetch the limit from the NameNode.
     config.namesystem.lease_soft_limit_ms = 20_000;
     only_namenode_with(env, config).await;
 }

@@ -5,19 +5,19 @@
 //! Every file and directory has two versions: the one that programs see (the page cache) and the
 //! one stored on the medium.
 //!
-//! * **Durability**: Bytes, and the file length needed to read them, are durable once `sync_data`
-//!   on their file or an `O_DSYNC` write has returned. Creates, renames and removals are durable
-//!   once `sync_dir` on their directory has returned. Directories are durable once `create_dir_all`
-//!   has returned. `O_DIRECT` alone makes nothing durable, because the device's cache is also
-//!   volatile.
+//! * **Durability**: A file's data and length are durable once `sync_data` or an `O_DSYNC` write
+//!   has returned. Creating, renaming or removing a file is durable once `sync_dir` on the parent
+//!   directory has returned. New directories are durable once `create_dir_all` has returned.
+//!   `O_DIRECT` alone makes nothing durable, because the device's cache is also volatile.
 //! * **Process crash** ([`Crash::Process`](crate::Crash)): Completed operations are kept. Each
-//!   in-flight operation is applied, dropped or, for writes, partially applied in 4 KiB units.
-//! * **Power failure** ([`Crash::Power`](crate::Crash)): For each failure, the seed decides whether
-//!   the unsynced changes are all lost, all kept, kept up to some point, or kept as an arbitrary
-//!   subset in any order. Writes may be torn at 512 B or 4 KiB sector boundaries, and a file may
-//!   grow without its new bytes being written, in which case they read as zero. An older write
-//!   never reappears over a newer write to the same sector. Once a file has more than 512 unsynced
-//!   changes or 4 MiB of unsynced data, the kernel writes back the oldest changes on its own.
+//!   in-flight operation is either applied or dropped. A write may also be partially applied, in 4
+//!   KiB units.
+//! * **Power failure** ([`Crash::Power`](crate::Crash)): For each failure, the seed decides which
+//!   unsynced changes survive: none, all, those up to some point, or an arbitrary subset regardless
+//!   of order. Writes may be torn at 512 B or 4 KiB sector boundaries. A file may grow without its
+//!   new bytes being written, in which case they read as zero. An older write never overwrites a
+//!   newer write to the same sector. Once a file has more than 512 unsynced changes or 4 MiB of
+//!   unsynced data, the kernel writes back the oldest changes on its own.
 //! * **Faults at rest**: Bits can flip ([`SimDisk::flip_bit`], [`SimDisk::rot`]), and the disk can
 //!   be wiped ([`SimDisk::wipe`]) or restored from an old image ([`SimDisk::put_back`]).
 //! * **Per-operation faults**, either planned ([`SimDisk::fail_op`]) or random
@@ -25,16 +25,17 @@
 //!   writes; running out of space; a crash before, during or after the operation; lost writes,
 //!   which are acknowledged but never performed; and misdirected reads and writes, which are off by
 //!   a few pages. A failed sync marks pages as clean, so some of their bytes never reach the medium
-//!   even if a later sync succeeds. Reads may also start returning the old bytes immediately.
+//!   even if a later sync succeeds. Reads of those pages may also start returning the old bytes
+//!   immediately.
 //! * **Whole-disk faults**: The disk can be full ([`SimDisk::set_capacity`]), slow
 //!   ([`SimDisk::set_slow`]) or dead ([`SimDisk::set_dead`]).
 //! * **No preallocation** ([`SimDisk::refuse_reservations`]): The disk can reject space
 //!   reservations, as many network file systems do.
 //!
-//! An operation takes effect when it completes, after a latency determined by the seed, even if the
-//! caller has stopped waiting for it. Concurrent operations can complete in any order. Unaligned
-//! direct I/O is a bug in the caller and causes a panic. So does direct I/O on a page that was
-//! written through the page cache since the last sync, and vice versa.
+//! The seed determines each operation's latency. An operation takes effect when it completes, even
+//! if the caller has stopped waiting for it. Concurrent operations can complete in any order.
+//! Unaligned direct I/O is a bug in the caller and causes a panic. So does mixing direct and cached
+//! I/O on a page without syncing after the write.
 
 mod buf;
 mod content;
@@ -513,7 +514,7 @@ impl File for SimFile {
             .await
     }
 
-    /// The kernel can evict pages at any time, so the result is random.
+    /// Returns a random result, because the kernel can evict pages at any time.
     fn is_cached(&self, _: Range<u64>) -> bool {
         self.disk.cell.state.borrow_mut().rng.chance(2, 3)
     }

@@ -1,5 +1,5 @@
-//! The simulator's implementation of the `engine/env` traits, which is the environment that the
-//! code under test runs in.
+//! The environment that the code under test runs in: the simulator's implementation of the
+//! `engine/env` traits.
 
 use crate::disk::SimDisk;
 use crate::network::SimNet;

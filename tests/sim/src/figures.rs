@@ -10,9 +10,9 @@ use std::process::Command;
 pub struct Record<'a> {
     /// The name of the scenario.
     pub scenario: &'a str,
-    /// The seed range, in command-line syntax.
+    /// The seed range, as written on the command line.
     pub seeds: String,
-    /// Virtual minutes of faults per seed.
+    /// The duration of fault injection per seed, in virtual minutes.
     pub minutes: u64,
     /// Number of seeds that had no violation.
     pub passed: u64,

@@ -5,10 +5,10 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use tracing::subscriber::{NoSubscriber, with_default};
 use tracing::{Dispatch, Level};
 
-/// A dummy second subscriber. With only one subscriber, `tracing` decides whether a log statement
-/// is enabled by asking the first thread to reach it, and caches the result for all threads. That
-/// thread may be running another test that captures nothing. With two subscribers, `tracing` asks
-/// all of them.
+/// A dummy second subscriber that keeps log statements enabled. With only one subscriber, the first
+/// thread to reach a log statement determines whether it is enabled, and `tracing` caches that
+/// result for all threads. That thread may belong to another test that does not capture logs. With
+/// two subscribers, `tracing` checks both.
 static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
 
 /// A shared buffer of captured log lines.
@@ -26,8 +26,8 @@ impl Write for Lines {
     }
 }
 
-/// Runs `act` and returns its result along with everything that simulated nodes on this thread
-/// logged in the meantime. Captures `info` and above, which is what operators see by default.
+/// Runs `act` and returns its result along with the log output of the simulated nodes on this
+/// thread. Captures `info` and above, which is what operators see by default.
 pub fn logged<T>(act: impl FnOnce() -> T) -> (T, String) {
     LazyLock::force(&SECOND);
     let lines = Lines::default();

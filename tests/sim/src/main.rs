@@ -45,11 +45,12 @@ struct Options {
     /// Record the run in tests/FIGURES.md.
     #[arg(long)]
     record: bool,
-    /// Run and record the nightly suite: the determinism check, every planted bug, duels and QUIC,
-    /// followed by full-cluster seeds (0..50000) until two hours have passed.
+    /// Run and record the nightly suite. It runs the determinism check, every planted bug, and the
+    /// duel and QUIC scenarios, and then runs full-cluster seeds (0..50000) until two hours have
+    /// passed.
     #[arg(long, conflicts_with_all = ["planted", "trace", "scenario", "hashes"])]
     nightly: bool,
-    /// With --nightly, run only this percentage of the seeds for everything except full clusters.
+    /// With --nightly, run only this percentage of the seeds. Does not apply to full-cluster seeds.
     /// Useful as a smoke test.
     #[arg(long, hide = true, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=100))]
     percent: u64,
@@ -73,7 +74,7 @@ fn parse_range(text: &str) -> Result<Range<u64>, String> {
     }
 }
 
-/// The exit code for invalid arguments, which matches that of `hadal`.
+/// The exit code for invalid arguments. `hadal` uses the same code.
 const USAGE: u8 = 255;
 const NIGHTLY_TIME: Duration = Duration::from_secs(2 * 3600);
 

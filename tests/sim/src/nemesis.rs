@@ -95,7 +95,7 @@ pub struct Nemesis {
     rng: Rng,
     /// Nodes that faults can target.
     nodes: Vec<NodeId>,
-    /// Nodes that can be partitioned but are never killed, namely clients.
+    /// Client nodes, which can be partitioned but are never killed.
     bystanders: Vec<NodeId>,
     faults: Vec<Fault>,
     /// Mean time between faults.
@@ -189,8 +189,8 @@ impl Nemesis {
         self.handle.at(wait, action);
     }
 
-    /// Crashes a node, either now or during one of its next few disk operations. Nodes are idle
-    /// most of the time, but crashes only do damage when they land between two writes.
+    /// Crashes a node, either now or during one of its next few disk operations. A crash only does
+    /// damage between two writes, and a crash at a random time would usually hit an idle node.
     fn end(&mut self, node: NodeId, crash: Crash) {
         if self.rng.chance(1, 3) {
             self.handle.crash(node, crash);

@@ -1,5 +1,5 @@
-//! The simulated network, modeled at the message level. It provides what QUIC provides to the
-//! layers above: connections between authenticated peers that carry ordered, reliable byte streams.
+//! The simulated network, modeled at the message level. Like QUIC, it provides connections between
+//! authenticated peers, and each connection carries ordered, reliable byte streams.
 //!
 //! # Fault model
 //!
@@ -7,25 +7,26 @@
 //!   is no ordering between streams. As in QUIC, lost packets only show up as extra delay, and
 //!   duplicates are invisible.
 //! * A **cut** link (one-way or two-way) holds back messages until it is repaired. A side that
-//!   hears nothing for the idle timeout loses the connection
+//!   receives nothing within the idle timeout loses the connection
 //!   ([`NetErrorKind::Lost`](hadal_env::NetErrorKind)). Keepalives are implicit. Partitions are
 //!   sets of cut links: see [`Handle::isolate`], [`Handle::split`], [`Handle::cut`] and
 //!   [`Handle::cut_one_way`]. [`Handle::clog`] adds a fixed delay, and [`Handle::set_loss`] adds
 //!   random delays.
 //! * When a node **crashes**, the seed decides whether its peers lose their connections immediately
-//!   or after the idle timeout. A restarted node responds to packets from old connections with
-//!   resets. A paused node appears silent.
+//!   or after the idle timeout. A restarted node sends a reset when it receives a packet for an old
+//!   connection. A paused node appears silent.
 //! * A close message is lost if the link is cut.
 //! * **Identity**: A node's role and name stand in for its certificate. A dial fails with
 //!   `Untrusted` if the peer does not match the [`Expect`] value. It also fails if either side's
 //!   certificate is revoked ([`Handle::revoke`]) or has expired according to the other side's
-//!   clock, and existing connections close for the same reasons. [`Handle::certify`] issues a new
+//!   clock. Revocation and expiry close existing connections too. [`Handle::certify`] issues a new
 //!   certificate to a node.
 //! * **Backpressure**: Each stream has at most one window of bytes in flight. Writers wait for
-//!   credit, which travels in the opposite direction and can be blocked by a cut. The number of
-//!   streams per side is limited.
-//! * As in quinn, a stream keeps its connection open, opening stream n announces all earlier
-//!   streams, and dropping an unfinished half resets or stops it.
+//!   credit, which travels in the opposite direction and can be blocked by a cut link. The number
+//!   of streams per side is limited.
+//! * Streams behave as in quinn. An open stream keeps its connection alive. Opening a stream also
+//!   announces all earlier streams to the peer. Dropping an unfinished send half resets the stream,
+//!   and dropping an unfinished receive half stops it.
 
 mod conn;
 mod events;
@@ -70,7 +71,7 @@ pub struct NetConfig {
     /// On average, one in this many messages takes an extra 2 to 30 ms. Set to 0 to disable these
     /// delays.
     pub hiccup_one_in: u64,
-    /// A side that hears nothing for this long loses the connection.
+    /// The idle timeout. A side that receives nothing for this long loses the connection.
     pub idle_timeout_ms: u64,
     /// A dial that gets no response fails after this long.
     pub handshake_timeout_ms: u64,

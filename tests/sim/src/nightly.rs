@@ -1,5 +1,6 @@
-//! The nightly run. It checks determinism and every planted bug, runs the duel, contention and QUIC
-//! scenarios, and then runs full clusters until time runs out.
+//! The nightly run. It checks determinism, verifies that every planted bug is found, and runs the
+//! duel, contention and QUIC scenarios. It then runs full clusters until the time budget is used
+//! up.
 
 use sim::figures::{Record, record};
 use sim::runner::sweep;
@@ -33,9 +34,9 @@ pub(crate) struct Nightly {
     pub(crate) minutes: u64,
     /// Number of threads. Each thread runs one seed at a time.
     pub(crate) threads: usize,
-    /// No new full-cluster seeds are started once this much time has passed.
+    /// The time budget. No new full-cluster seeds are started once it is used up.
     pub(crate) budget: Duration,
-    /// The percentage of seeds to run for the other scenarios.
+    /// The percentage of seeds to run for everything except the full-cluster scenario.
     pub(crate) percent: u64,
 }
 
@@ -121,7 +122,10 @@ fn is_deterministic(scenario: &dyn Scenario, seeds: Range<u64>) -> bool {
     let here: Vec<(u64, u64, u64)> = seeds
         .map(|seed| (seed, hash_of(scenario, seed), hash_of(scenario, seed)))
         .collect();
-    let elsewhere = match elsewhere.join().expect("the thread only runs a subprocess") {
+    let elsewhere = match elsewhere
+        .join()
+        .expect("the thread that runs the subprocess should not panic")
+    {
         Ok(output) => String::from_utf8_lossy(&output.stdout).into_owned(),
         Err(error) => {
             println!("determinism: cannot start the second process: {error}");

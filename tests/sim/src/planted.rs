@@ -6,13 +6,13 @@ pub(crate) const fn built_in(names: &'static [&'static str]) -> &'static [&'stat
     if cfg!(planted_faults) { names } else { &[] }
 }
 
-/// Enables the named fault until the returned guard is dropped. Does nothing for faults in the
-/// simulated disk or in the simulator's own servers.
+/// Enables the named fault until the returned guard is dropped. Does nothing if the fault belongs
+/// to the simulated disk or to one of the simulator's own servers.
 #[cfg(planted_faults)]
 pub(crate) fn plant(name: &str) -> hadal_types::Planting {
     use hadal_types::Planted;
     let faults = match name {
-        // Either rule alone would prevent the damage, so disable both.
+        // Two safeguards each prevent this bug, so disable both.
         "serve-after-lapse" => vec![Planted::ResumeAfterLapse, Planted::AcceptOldRenewals],
         _ => {
             let all = Planted::ALL.iter().copied();

@@ -9,11 +9,11 @@
 //! # Determinism
 //!
 //! The seed determines which task runs next, when datagrams arrive and which are lost. It also
-//! seeds quinn's own random numbers, through `EndpointConfig::rng_seed`. It does not determine
-//! keys, connection IDs, or the reserved transport parameter of random length in each handshake,
-//! which all come from the operating system. These affect only the ciphertext and, by a few bytes,
-//! the length of the first flights. A seed therefore reproduces the outcome of a run, but not its
-//! trace hash.
+//! determines quinn's own random numbers, through `EndpointConfig::rng_seed`. Three things still
+//! use the operating system's randomness: keys, connection IDs, and the random-length reserved
+//! transport parameter in each handshake. These only affect the ciphertext and change the length of
+//! the first handshake messages by a few bytes. A seed therefore reproduces the outcome of a run,
+//! but not its trace hash.
 //!
 //! Certificates are validated against the host's wall clock, not the simulated one.
 
@@ -38,8 +38,8 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 thread_local! {
-    /// The networks of all worlds on this thread. quinn requires its state to be `Send`, which a
-    /// world is not, so quinn holds an index into this list instead.
+    /// The networks of all worlds on this thread. quinn requires its state to be `Send`. A world is
+    /// not `Send`, so quinn holds an index into this list instead of a reference.
     static HUBS: RefCell<Vec<Weak<Hub>>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -147,8 +147,8 @@ impl Datagrams {
         self.0.state.borrow_mut().cuts.clear();
     }
 
-    /// Makes the socket bound to `bound` appear to its peers at `seen`, as after a NAT rebinding or
-    /// an interface change. Datagrams sent to the old address are dropped.
+    /// Changes the address that peers see for the socket at `bound` to `seen`, simulating a NAT
+    /// rebinding or an interface change. Datagrams sent to the old address are dropped.
     pub fn move_to(&self, bound: SocketAddr, seen: SocketAddr) {
         self.0.state.borrow_mut().moves.insert(bound, seen);
     }

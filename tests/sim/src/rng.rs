@@ -1,7 +1,7 @@
 //! Seeded random numbers, with an independent stream for each purpose.
 
-/// The purpose of a random stream. Streams are independent, so an extra draw for the network does
-/// not change the disk's behavior under the same seed.
+/// The purpose of a random stream. Streams are independent, so drawing an extra number for the
+/// network does not change how the disk behaves for a given seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stream {
     /// The choice of which ready task runs next.

@@ -33,14 +33,15 @@ pub struct Summary {
     pub busy_seconds: f64,
 }
 
-/// The minimum value that each counter in [`Scenario::exercised`] must reach in a full sweep, which
-/// runs [`FULL_SEEDS`] seeds for [`FULL_MINUTES`] virtual minutes each.
+/// The minimum value that each counter in [`Scenario::exercised`] must reach in a full sweep. A
+/// full sweep runs [`FULL_SEEDS`] seeds for [`FULL_MINUTES`] virtual minutes each.
 pub const FLOOR: u64 = 100;
 /// The number of seeds in a full sweep. See [`FLOOR`].
 pub const FULL_SEEDS: u64 = 1_000;
 /// Virtual minutes per seed in a full sweep. See [`FLOOR`].
 pub const FULL_MINUTES: u64 = 10;
-/// With fewer seeds than this, a counter below its floor is not significant.
+/// The minimum number of seeds for checking counters against their floors. In smaller sweeps, a low
+/// count is not significant.
 const SEEDS_MIN: u64 = 300;
 
 /// A counter that stayed below its floor, meaning that the sweep did not exercise the event often
@@ -79,7 +80,7 @@ pub fn short(
         .collect()
 }
 
-/// Returns whether a sweep is large enough for a counter below its floor to count as a failure.
+/// Returns whether this is a full sweep, in which a counter below its floor is a failure.
 #[must_use]
 pub fn is_full(seeds: u64, minutes: u64) -> bool {
     seeds >= FULL_SEEDS && minutes >= FULL_MINUTES
@@ -97,7 +98,7 @@ fn cpu_seconds() -> f64 {
 }
 
 /// Runs every seed in `seeds`, and calls `report` for each failure as it occurs. If `until_first`
-/// is set, stops at the first failure after finishing all lower seeds.
+/// is set, the sweep stops at the first failing seed, but all lower seeds still run to completion.
 pub fn sweep(
     scenario: &dyn Scenario,
     seeds: Range<u64>,
@@ -149,8 +150,8 @@ pub fn sweep(
     let mut summary = summary.into_inner().unwrap_or_else(PoisonError::into_inner);
     summary.failures.sort_by_key(|failure| failure.seed);
     if until_first && let Some(first) = summary.failures.first() {
-        // Ignore seeds past the failure, because how many of them other threads ran depends on
-        // timing.
+        // Ignore seeds past the first failure. Other threads may have run some of them, and how
+        // many depends on timing.
         summary.passed = first.seed - seeds.start;
         summary.failures.truncate(1);
     }

@@ -31,8 +31,9 @@ impl<'a> Run<'a> {
         } else {
             ""
         };
-        // Include the build profile, because it changes how a seed unfolds: only debug builds have
-        // a next version, so only they perform rolling upgrades.
+        // Include the build profile, because the same seed behaves differently in debug and release
+        // builds. Only debug builds have a newer version to upgrade to, so only they perform
+        // rolling upgrades.
         let build = if cfg!(debug_assertions) {
             "--profile test"
         } else {
@@ -100,8 +101,8 @@ pub trait Scenario: Sync {
     /// [`Scenario::finds_disk_bugs`].
     fn planted(&self) -> &'static [&'static str];
 
-    /// Returns the faults that can be planted but that this scenario cannot detect, because other
-    /// rules still prevent the damage.
+    /// Returns the faults that can be planted in this scenario but go undetected, because other
+    /// safeguards still prevent the damage.
     fn unproven(&self) -> &'static [&'static str] {
         &[]
     }
@@ -139,8 +140,8 @@ pub const DISK_BUGS: [&str; 4] = [
     "swallow-write-errors",
 ];
 
-/// Returns the steps that the disk skips under the given planted fault. The disk skips nothing for
-/// other kinds of faults.
+/// Returns the steps that the disk skips under the given planted fault. If it is not a disk fault,
+/// no steps are skipped.
 #[must_use]
 pub fn omissions(planted: Option<&str>) -> Omissions {
     let mut omissions = Omissions::default();

@@ -57,8 +57,8 @@ pub(crate) enum Fire {
     Call(Box<dyn FnOnce(&Handle)>),
 }
 
-/// The entire state of a world. Its cells are borrowed only briefly, and never while a task is
-/// running.
+/// The entire state of a world. Its `RefCell`s are borrowed only briefly, and no borrow is held
+/// across a task poll.
 pub(crate) struct WorldState {
     pub(crate) config: WorldConfig,
     pub(crate) now: Cell<u64>,
@@ -162,7 +162,8 @@ impl Drop for World {
         shared.drop_killed_now();
         let timers = shared.timers.borrow_mut().drain();
         drop(timers);
-        // Start closures may hold handles to this world, which would keep it alive.
+        // Drop the nodes' start closures. They may hold handles to this world, which would keep it
+        // alive.
         let starts: Vec<_> = shared
             .nodes
             .borrow_mut()

@@ -1,5 +1,5 @@
-//! Tests the real client against several scripted NameNodes: which one it calls, when it fails
-//! over, and what it reports when none of them responds.
+//! Tests for the real client against several scripted NameNodes. They cover which NameNode it
+//! calls, when it fails over, and what it reports when no NameNode responds.
 
 use futures_util::future::select;
 use hadal_client::{ClientError, ClientOptions, DistributedFileSystem, FaultClass};
@@ -177,8 +177,8 @@ impl Scene {
 
     fn succeeds_within(&self, ms: u64) {
         let (outcome, took) = self.mkdirs();
-        assert!(outcome.expect("a NameNode is active"));
-        assert!(took <= ms, "took {took} ms");
+        assert!(outcome.expect("the call should succeed on the active NameNode"));
+        assert!(took <= ms, "the call took too long: {took} ms");
     }
 }
 
@@ -263,8 +263,8 @@ fn unanswered_call_fails_over_with_same_call_id() {
     );
 }
 
-/// Such an expensive call may be what killed the NameNode, so the client must not try it on every
-/// NameNode in turn.
+/// A content summary is expensive and may be what killed the NameNode, so the client must not try
+/// it on every NameNode in turn.
 #[test]
 fn content_summary_is_retried_only_once() {
     let scene = scene(&[
@@ -303,8 +303,8 @@ fn client_abandons_long_calls_that_bring_down_namenodes() {
     }
 }
 
-/// NameNodes that were already unresponsive were not brought down by this call, so they must not
-/// count against its retry limit.
+/// If a NameNode was already unresponsive, this call cannot have brought it down. Attempts on such
+/// a NameNode must not count against the call's retry limit.
 #[test]
 fn recursive_delete_skips_namenodes_that_were_not_active() {
     let standby = Behavior::Standby("");
@@ -325,7 +325,7 @@ fn recursive_delete_skips_namenodes_that_were_not_active() {
     let dfs = scene.dfs.clone();
     let delete = async move { dfs.delete("/small", true).await };
     let deleted = scene.world.block_on(scene.client, delete);
-    assert!(deleted.expect("nn3 is active"));
+    assert!(deleted.expect("the delete should succeed once nn3 is active"));
 }
 
 #[test]
@@ -361,7 +361,9 @@ fn standby_error_is_returned_when_failover_window_ends() {
     let scene = scene(&[Behavior::Standby(""), Behavior::Standby("")]);
     let (outcome, took) = scene.mkdirs();
     assert_eq!(
-        outcome.expect_err("no NameNode is active").class(),
+        outcome
+            .expect_err("the call should fail without an active NameNode")
+            .class(),
         Some(FaultClass::Standby)
     );
     assert!((14_000..=15_100).contains(&took), "gave up after {took} ms");
@@ -386,7 +388,7 @@ fn last_fault_is_returned_when_namenode_goes_silent() {
             .world
             .at(Duration::from_secs(5), move |_| mute.set(Behavior::Mute));
         let (outcome, took) = scene.mkdirs();
-        let error = outcome.expect_err("no majority of JournalNodes");
+        let error = outcome.expect_err("the call should fail without a JournalNode quorum");
         assert_eq!(error.class(), Some(FaultClass::JournalUnavailable));
         assert_eq!(error.to_string(), "jn2 and jn3 do not answer");
         // The silent NameNode gets one more second to show that it is still alive.
@@ -394,8 +396,8 @@ fn last_fault_is_returned_when_namenode_goes_silent() {
     }
 }
 
-/// Some calls, such as deleting a very large tree, take minutes. The client waits for as long as
-/// the NameNode is responsive, but no longer.
+/// Some calls, such as deleting a very large tree, take minutes. The client keeps waiting while the
+/// NameNode is responsive, and gives up once it is not.
 #[test]
 fn client_waits_for_long_call_while_namenode_is_active() {
     for other in [None, Some(Behavior::Standby("nn1")), Some(Behavior::Mute)] {
@@ -409,7 +411,7 @@ fn client_waits_for_long_call_while_namenode_is_active() {
             .world
             .at(Duration::from_secs(100), move |_| world.pause(node));
         let (outcome, took) = scene.mkdirs();
-        outcome.expect_err("the NameNode was paused");
+        outcome.expect_err("the call should fail once the NameNode is paused");
         assert!(
             (100_000..=103_000).contains(&took),
             "gave up after {took} ms"
@@ -426,7 +428,7 @@ fn error_names_every_unreachable_namenode() {
     let error = scene
         .mkdirs()
         .0
-        .expect_err("all NameNodes are down")
+        .expect_err("the call should fail when all NameNodes are down")
         .to_string();
     for part in [
         "nn1 at 10.0.1.1:8020",
@@ -466,20 +468,24 @@ fn dropping_client_closes_all_connections() {
     } = scene(&[Behavior::Active]);
     let using = dfs.clone();
     let made = world.block_on(client, async move { using.mkdirs("/a", 0o755, true).await });
-    assert!(made.expect("the NameNode is active"));
+    assert!(made.expect("the call should succeed on the active NameNode"));
     assert_eq!(fakes[0].connections.get(), 1);
     drop(dfs);
     world.run_for(Duration::from_millis(50));
     assert_eq!(fakes[0].connections.get(), 0);
 }
 
-/// Otherwise, reads from standbys would wait for a transaction that no longer exists.
+/// If the client kept the higher txid, its reads from standbys would wait for a transaction that no
+/// longer exists.
 #[test]
 fn client_lowers_seen_txid_after_namenode_is_restored() {
     let scene = scene(&[Behavior::Active]);
     for txid in [TxId(900), TxId(40)] {
         scene.fakes[0].txid.set(txid);
-        scene.mkdirs().0.expect("a NameNode is active");
+        scene
+            .mkdirs()
+            .0
+            .expect("the call should succeed on the active NameNode");
         assert_eq!(scene.dfs.seen_txid(), txid);
     }
 }

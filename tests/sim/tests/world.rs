@@ -49,8 +49,8 @@ fn the_same_seed_gives_the_same_trace() {
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
         .args(["--hashes", "--seeds", "0..4", "--minutes", "1"])
         .output();
-    let text =
-        String::from_utf8(output.expect("failed to run the simulator").stdout).expect("text");
+    let text = String::from_utf8(output.expect("failed to run the simulator").stdout)
+        .expect("the output should be valid UTF-8");
     let expected: String = here
         .iter()
         .enumerate()
@@ -76,7 +76,8 @@ fn every_planted_bug_is_found_within_300_seeds() {
             let minutes = if scenario.name() == "duel" { 1 } else { 2 };
             let summary = sweep(*scenario, 0..300, minutes, Some(bug), true, 2, &|_| {});
             let first = summary.failures.first();
-            let first = first.unwrap_or_else(|| panic!("{}: {bug} is not found", scenario.name()));
+            let first = first
+                .unwrap_or_else(|| panic!("{}: planted bug {bug} was not found", scenario.name()));
             assert!(first.repeat.contains(bug), "{}", first.repeat);
         }
     }
@@ -89,8 +90,8 @@ fn assert_cluster_seed_passes(seed: u64, minutes: u64) {
     run_caught(cluster, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
 }
 
-/// After a partition, a NameNode heard from the first of four DataNodes, considered the rest dead,
-/// and dropped a block that two of them held. Synced bytes were lost.
+/// After a partition, a NameNode heard from only one of four DataNodes and considered the rest
+/// dead. It then dropped a block that two of the other nodes held, so synced bytes were lost.
 #[test]
 fn seed_620_block_is_not_dropped_while_datanodes_reconnect() {
     assert_cluster_seed_passes(620, 10);
@@ -104,23 +105,23 @@ fn seed_758_recovery_waits_for_better_replicas() {
     assert_cluster_seed_passes(758, 10);
 }
 
-/// A NameNode rejected DataNode reports while it was stepping down, then became active again and
-/// dropped a block that had never been reported to it. Synced bytes were lost.
+/// A NameNode rejected DataNode reports while it was stepping down. It then became active again and
+/// dropped a block for which it had received no report, so synced bytes were lost.
 #[test]
 fn seed_434_block_is_not_dropped_before_all_datanodes_report() {
     assert_cluster_seed_passes(434, 10);
 }
 
-/// A NameNode lost the active role during an upload. On becoming active again, it immediately
+/// A NameNode lost the active role during an image upload. On becoming active again, it immediately
 /// requested the next upload, and the cycle repeated forever.
 #[test]
 fn seed_344_active_namenode_does_not_request_uploads() {
     assert_cluster_seed_passes(344, 10);
 }
 
-/// All nodes lost power while a flush was waiting for a NameNode, after its bytes had reached the
-/// DataNodes. The durability ledger wrongly assumed that the nodes had been running continuously
-/// since the flush. This was a bug in the ledger.
+/// All nodes lost power during a flush, after its bytes had reached the DataNodes but while it was
+/// still waiting for a NameNode. The simulator's durability checker wrongly assumed that the nodes
+/// had been running ever since they received the bytes. The bug was in the checker.
 #[test]
 fn seed_13_restart_during_flush_does_not_count_as_still_running() {
     assert_cluster_seed_passes(13, 1);
@@ -135,11 +136,12 @@ fn seed_22_transfer_is_retried_after_full_disk() {
     }
 }
 
-/// At startup, two nodes each failed twice to read the same synced replica, and discarded it. The
-/// disk recovered a moment later, but the replica was lost. Reads are now retried more times.
+/// At startup, two nodes each failed twice to read the same synced replica, and discarded it. Their
+/// disks recovered a moment later, but the data was already lost. Reads are now retried more times
+/// before the replica is discarded.
 ///
-/// This seed later exposed a DataNode that denied having a replica after its volume failed, which
-/// made a reader treat the block as empty.
+/// This seed later exposed a second bug. After its volume failed, a DataNode reported that it had
+/// no replica, which made a reader treat the block as empty.
 #[test]
 fn seed_16_replica_survives_transient_read_errors() {
     assert_cluster_seed_passes(16, 1);
@@ -172,27 +174,30 @@ fn seed_1000_uncommitted_tail_is_not_mistaken_for_acknowledged_edits() {
 /// a write. Recovery waited forever for the first, so no NameNode became active. The fix uses the
 /// third JournalNode's log to bound what the torn record could have been.
 ///
-/// This seed has since taken a different course and passes even without the fix. A test in
+/// This seed no longer reproduces the bug and passes even without the fix. A test in
 /// `nodes/core/qjournal` covers the rule directly.
 #[test]
 fn seed_70_torn_journal_is_recovered_despite_rolled_back_peer() {
     assert_cluster_seed_passes(70, 2);
 }
 
-/// The counter for edits from a deposed writer that a JournalNode rejected.
+/// The name of the counter for writes that a JournalNode rejected because the writer was deposed.
 const FENCED: &str = "fenced writes";
 
 /// Overlapping claims on the journal and the active role leave exactly one writer and lose no
 /// acknowledged edit. Takes about 15 CPU seconds.
 #[test]
 fn duels_leave_one_writer_and_every_acknowledged_edit() {
-    let duel = find(Some("duel")).expect("duels");
+    let duel = find(Some("duel")).expect("the duel scenario exists");
     let summary = sweep(duel, 1000..1004, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
     });
     assert!(summary.failures.is_empty());
     for name in duel.floors().iter().chain([&FENCED, &"elections"]) {
-        assert!(summary.counters.get(name) > 0, "{name} is zero");
+        assert!(
+            summary.counters.get(name) > 0,
+            "the counter `{name}` should be nonzero"
+        );
     }
 }
 
@@ -207,11 +212,14 @@ fn bugs_planted_in_the_cluster_are_found_within_300_seeds() {
     // a test in `nodes/core/blocks`.
     for bug in bugs.into_iter().filter(|bug| *bug != "trust-any-digest") {
         let summary = sweep(cluster, 0..300, 1, Some(bug), true, 2, &|_| {});
-        assert!(!summary.failures.is_empty(), "{bug} is not found");
+        assert!(
+            !summary.failures.is_empty(),
+            "planted bug {bug} was not found"
+        );
     }
 }
 
-/// The cluster upholds its invariants, and the sweep actually exercises what it checks.
+/// The cluster upholds its invariants, and the sweep triggers the events that the checks depend on.
 #[test]
 fn cluster_upholds_invariants() {
     let cluster = find(Some("cluster")).expect("the cluster scenario exists");
@@ -220,7 +228,10 @@ fn cluster_upholds_invariants() {
     });
     assert!(summary.failures.is_empty());
     for name in cluster.floors() {
-        assert!(summary.counters.get(name) > 0, "{name} is zero");
+        assert!(
+            summary.counters.get(name) > 0,
+            "the counter `{name}` should be nonzero"
+        );
     }
     for (call, kind) in Request::KINDS {
         let is_mutation = matches!(kind, Kind::Mutation { .. });
@@ -229,11 +240,14 @@ fn cluster_upholds_invariants() {
             "no client sent {call}: add it to the workload and the model of `cluster`"
         );
     }
-    // Deposed writers rarely get to write while leases are in effect, so the `duel` scenario covers
-    // that case instead.
+    // Skip the counter for fenced writes. Deposed writers rarely get to write while leases are in
+    // effect, so the `duel` scenario covers that case instead.
     let exercised = cluster.exercised().iter();
     for name in exercised.filter(|name| **name != FENCED) {
-        assert!(summary.counters.get(name) > 0, "{name} is zero");
+        assert!(
+            summary.counters.get(name) > 0,
+            "the counter `{name}` should be nonzero"
+        );
     }
 }
 
@@ -247,7 +261,10 @@ fn cluster_survives_a_year_of_operation() {
     });
     assert!(summary.failures.is_empty());
     for name in year.floors() {
-        assert!(summary.counters.get(name) > 0, "{name} is zero");
+        assert!(
+            summary.counters.get(name) > 0,
+            "the counter `{name}` should be nonzero"
+        );
     }
 }
 
@@ -260,7 +277,10 @@ fn files_stay_isolated_under_path_contention() {
     });
     assert!(summary.failures.is_empty());
     for name in contention.floors() {
-        assert!(summary.counters.get(name) > 0, "{name} is zero");
+        assert!(
+            summary.counters.get(name) > 0,
+            "the counter `{name}` should be nonzero"
+        );
     }
 }
 
@@ -271,9 +291,9 @@ fn assert_contention_seed_passes(seed: u64) {
     run_caught(contention, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
 }
 
-/// The response to a create was lost, and the call was retried after other clients had closed the
-/// file and the same client had reopened it. The client ended up with two streams for one file, and
-/// one of them removed what the other had written.
+/// The response to a create call was lost. By the time the call was retried, other clients had
+/// closed the file and the original client had reopened it. That client ended up with two streams
+/// for one file, and one stream removed what the other had written.
 #[test]
 fn client_has_at_most_one_stream_per_file() {
     for seed in [2, 27, 1011] {
@@ -281,8 +301,8 @@ fn client_has_at_most_one_stream_per_file() {
     }
 }
 
-/// A client that is recovering one of its own files must not take it away from another client that
-/// has opened it in the meantime.
+/// A client that is recovering one of its own files must not revoke the lease of another client
+/// that has opened the file in the meantime.
 #[test]
 fn client_does_not_recover_file_that_another_client_is_writing() {
     assert_contention_seed_passes(22);
@@ -308,10 +328,16 @@ fn ledger_upholds_invariants_under_every_fault() {
     });
     assert!(records_summary.failures.is_empty());
     for name in records.floors() {
-        assert!(records_summary.counters.get(name) > 0, "{name} is zero");
+        assert!(
+            records_summary.counters.get(name) > 0,
+            "the counter `{name}` should be nonzero"
+        );
     }
     for name in ledger.floors() {
-        assert!(summary.counters.get(name) > 0, "{name} is zero");
+        assert!(
+            summary.counters.get(name) > 0,
+            "the counter `{name}` should be nonzero"
+        );
     }
     for fault in sim::nemesis::Fault::ALL {
         assert!(
@@ -321,8 +347,8 @@ fn ledger_upholds_invariants_under_every_fault() {
     }
 }
 
-/// A counter below its floor is reported only if there are enough seeds to tell. The floor scales
-/// with the number of seeds and minutes.
+/// A counter below its floor is reported only if the sweep has enough seeds for that to be
+/// significant. The floor scales with the number of seeds and minutes.
 #[test]
 fn counter_below_its_floor_is_reported() {
     let cluster = find(Some("cluster")).expect("the cluster scenario exists");
@@ -445,7 +471,7 @@ fn machine_clocks_drift_independently() {
     let starts = (fast_env.now(), slow_env.now());
     assert!(
         starts.0.0.abs_diff(starts.1.0) > 1_000_000_000,
-        "the ticks of two machines should be unrelated"
+        "the monotonic clocks of two machines should be unrelated"
     );
     assert_eq!(fast_env.wall_ms() - slow_env.wall_ms(), 1000);
     let env = fast_env.clone();

@@ -56,20 +56,20 @@ impl Pool {
 }
 
 thread_local! {
-    /// Memory from dropped buffers, refilled with the pattern and reused to avoid allocations.
+    /// Memory from dropped buffers. It is refilled with `PATTERN` and reused to avoid allocations.
     static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
 const SPARE_MAX: usize = 64;
 const PATTERN: u8 = 0xa5;
 
-/// A buffer aligned to [`ALIGN`]. New buffers are filled with a pattern, so that code that relies
+/// A buffer aligned to [`ALIGN`]. New buffers are filled with a fixed pattern, so code that relies
 /// on their initial contents fails deterministically.
 pub struct SimBuf {
     memory: Vec<u8>,
     start: usize,
     size: usize,
-    /// The range that may differ from the pattern.
+    /// The byte range that may no longer contain `PATTERN`.
     dirty: Range<usize>,
     pool: Arc<Pool>,
 }
@@ -124,7 +124,8 @@ impl Drop for SimBuf {
         // memory is simply freed.
         let _ = SPARE.try_with(|spare| {
             if let Ok(mut spare) = spare.try_borrow_mut() {
-                // Large buffers are the most expensive to allocate, so evict the smallest one.
+                // Large buffers are the most expensive to allocate, so keep them and evict the
+                // smallest buffer.
                 if spare.len() >= SPARE_MAX
                     && let Some(smallest) = (0..spare.len()).min_by_key(|at| spare[*at].len())
                 {

@@ -1,4 +1,5 @@
-//! Stores file contents as sparse, shared pages, and writes as lists of page fragments.
+//! In-memory representations of file contents (sparse, shared pages) and of writes (lists of page
+//! fragments).
 
 use std::collections::BTreeMap;
 use std::fmt;

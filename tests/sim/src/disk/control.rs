@@ -50,10 +50,10 @@ impl SimDisk {
         state.names.unsynced_changes() + files
     }
 
-    /// Makes the next power failure, planned or not, keep exactly the unsynced changes whose bit is
-    /// set in `kept`, without tearing any of them. Bits follow the order used by
-    /// [`Self::unsynced_changes`], and changes past the 64th are lost. This lets a test try every
-    /// subset.
+    /// Chooses which unsynced changes survive the next power failure, whether or not that failure
+    /// is planned. A change survives intact if its bit is set in `kept`, and is lost otherwise.
+    /// Bits follow the order used by [`Self::unsynced_changes`], and changes past the 64th are
+    /// lost. This lets a test try every subset.
     pub fn choose_loss(&self, kept: u64) {
         self.cell.state.borrow_mut().chosen_loss = Some(kept);
     }

@@ -2,8 +2,8 @@
 
 use hadal_env::DiskOp;
 
-/// A disk's latencies and sizes. Each pair gives the bounds of a uniform distribution, in
-/// microseconds.
+/// A disk's latencies and sizes. Each latency is given as the minimum and maximum of a uniform
+/// distribution, in microseconds.
 #[derive(Clone, Debug)]
 pub struct DiskConfig {
     /// Capacity in bytes.
@@ -63,10 +63,10 @@ pub enum DiskFault {
     Misdirected,
     /// The node crashes before the operation takes effect.
     CrashBefore(crate::Crash),
-    /// The node crashes during the operation. The seed decides whether the operation is applied,
-    /// dropped or, for writes, partially applied.
+    /// The node crashes during the operation. The seed decides whether the operation is applied or
+    /// dropped. A write may also be partially applied.
     CrashDuring(crate::Crash),
-    /// The node crashes after the operation takes effect, but before it sees the result.
+    /// The node crashes after the operation takes effect, but before the caller sees the result.
     CrashAfter(crate::Crash),
 }
 
@@ -90,8 +90,8 @@ pub struct FaultRates {
     pub misdirected_read: u32,
 }
 
-/// Bugs planted beneath the storage code. The disk skips a requested step, as if the code had never
-/// requested it. Any scenario that lists one of these bugs must detect it.
+/// Planted faults in the disk that imitate bugs in the storage code. The disk skips a step, as if
+/// the code had never requested it. Any scenario that lists one of these faults must detect it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Omissions {
     /// `sync_data` returns without syncing.

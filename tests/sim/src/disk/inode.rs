@@ -1,5 +1,5 @@
-//! A single file: the content that programs see, the content on the medium, and the unsynced writes
-//! that separate the two.
+//! A single file: the content that programs see, the content on the medium, and the writes that
+//! have not been synced yet.
 
 use super::content::{Content, PAGE, SECTOR, WriteOp};
 use crate::rng::Rng;
@@ -24,8 +24,8 @@ pub(crate) enum Loss {
     AllButPrefix,
     /// A random subset is lost. Writes may be torn at 512 B or 4 KiB boundaries.
     Any,
-    /// Only the changes whose bit is set survive, numbered across the whole disk. No writes are
-    /// torn.
+    /// Only the changes whose bit is set survive. Changes are numbered across the whole disk. No
+    /// writes are torn.
     Chosen(u64),
 }
 
@@ -46,8 +46,8 @@ impl<'a> Decision<'a> {
         }
     }
 
-    /// Decides whether each of the `count` changes to one file or directory tree survives, oldest
-    /// first.
+    /// Returns whether each change survives, oldest first. `count` is the number of unsynced
+    /// changes to one file or to the directory tree.
     pub(crate) fn kept(&mut self, count: usize) -> Vec<bool> {
         let prefix = self.rng.below(count as u64 + 1) as usize;
         let keep = |index: usize, decided: u32, rng: &mut Rng| match self.loss {
@@ -96,8 +96,8 @@ pub(crate) struct Inode {
     /// Changes that are not yet durable, oldest first.
     unsynced: VecDeque<Unsynced>,
     unsynced_bytes: u64,
-    /// Whether the medium differs from `live` by more than the unsynced changes. This happens after
-    /// a lost write or a failed sync.
+    /// Whether `durable` would still differ from `live` after applying all unsynced changes. This
+    /// happens after a lost write or a failed sync.
     diverged: bool,
     /// Maps each page written since the last sync to whether it was written with direct I/O.
     written: BTreeMap<u64, bool>,
@@ -162,7 +162,8 @@ impl Inode {
 
     /// Applies an `O_DSYNC` write, which is durable as soon as it returns.
     pub(crate) fn write_durably(&mut self, write: &WriteOp) {
-        // Older unsynced writes to the same range must not reappear over this one after a crash.
+        // Write back older unsynced writes to the same range first, so that they cannot overwrite
+        // this write after a crash.
         let last = self.unsynced.iter().rposition(|older| match older {
             Unsynced::Write(older) => older.overlaps(write),
             Unsynced::Length(_) => true,
@@ -245,8 +246,8 @@ impl Inode {
     pub(crate) fn power_failure(&mut self, decision: &mut Decision<'_>, tally: &mut LossTally) {
         let changes = std::mem::take(&mut self.unsynced);
         self.unsynced_bytes = 0;
-        // The live and durable contents are usually identical already, which saves copying the
-        // whole page list.
+        // The live and durable contents are usually identical already. In that case, skip copying
+        // the page list.
         let is_same = changes.is_empty() && !self.diverged;
         let kept = decision.kept(changes.len());
         for (change, kept) in changes.into_iter().zip(kept) {

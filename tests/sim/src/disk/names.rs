@@ -1,5 +1,5 @@
-//! The directory tree: the names that programs see, the names on the medium, and the unsynced
-//! changes that separate the two.
+//! The directory tree: the names that programs see, the names on the medium, and the changes that
+//! have not been synced yet.
 
 use super::inode::Decision;
 use crate::rng::Rng;
@@ -14,8 +14,8 @@ pub(crate) enum Entry {
     File(u64),
 }
 
-/// Keyed by string, because comparing paths component by component would dominate the cost of a
-/// lookup.
+/// Maps paths to entries. The keys are strings, because comparing paths component by component
+/// would dominate the cost of a lookup.
 type Tree = BTreeMap<String, Entry>;
 
 /// A directory change that is not yet durable. A crash either keeps or loses the whole change.

@@ -292,7 +292,7 @@ impl DiskState {
         op.buf
     }
 
-    /// Releases a lock or open file from a result that will never be collected.
+    /// Releases the lock or closes the file that an abandoned operation acquired.
     fn undo_unwanted(&mut self, reply: Option<&Reply>, by: (NodeId, u32)) {
         match reply {
             Some(Reply::Locked(path)) => {

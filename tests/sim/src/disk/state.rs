@@ -156,7 +156,8 @@ impl DiskState {
         }
     }
 
-    /// Performs the operations that a fault can only fail completely, never partially.
+    /// Performs an all-or-nothing operation. A fault can make it fail, but never leaves it
+    /// partially applied.
     fn change(&mut self, request: Request) -> io::Result<Reply> {
         match request {
             Request::Open { path, options } => self.open(&clean(&path), options).map(Reply::Opened),

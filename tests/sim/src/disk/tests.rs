@@ -1,4 +1,4 @@
-//! Tests the simulated disk's guarantees and the faults it can produce.
+//! Tests for the simulated disk's guarantees and the faults it can produce.
 
 use super::{DiskFault, Omissions};
 use crate::world::on;
@@ -47,7 +47,7 @@ async fn create(env: &SimEnv, options: OpenOptions) -> SimFile {
 
 async fn available(env: &SimEnv) -> u64 {
     let space = env.disk().space(Path::new("/d")).await;
-    space.expect("known").available
+    space.expect("query the available space").available
 }
 
 fn after_power_failure(world: &World, node: NodeId) -> Option<Vec<u8>> {
@@ -65,11 +65,11 @@ fn synced_bytes_survive_and_unsynced_ones_are_lost_kept_or_torn() {
             let file = create(&env, OpenOptions::create()).await;
             write(env.disk(), &file, &[1; 8192], 0)
                 .await
-                .expect("written");
-            file.sync_data().await.expect("synced");
+                .expect("write the file");
+            file.sync_data().await.expect("sync the file");
             write(env.disk(), &file, &[2; 8192], 8192)
                 .await
-                .expect("written");
+                .expect("write the file");
         });
         let bytes = after_power_failure(&world, node).expect("the name is durable");
         assert_eq!(
@@ -81,7 +81,7 @@ fn synced_bytes_survive_and_unsynced_ones_are_lost_kept_or_torn() {
         for sector in bytes[8192..].chunks(512) {
             assert!(
                 sector.iter().all(|byte| *byte == sector[0]),
-                "seed {seed}: a sector is not atomic"
+                "seed {seed}: a sector was only partially written"
             );
         }
         let written = sectors.iter().filter(|byte| **byte == 2).count();
@@ -117,7 +117,7 @@ fn writes_are_reordered_but_older_never_overwrites_newer() {
             for (byte, offset) in [(1, 0), (2, 512), (3, 0)] {
                 write(env.disk(), &file, &[byte; 512], offset)
                     .await
-                    .expect("written");
+                    .expect("write the file");
             }
         });
         let mut bytes = after_power_failure(&world, node).expect("the name is durable");
@@ -142,15 +142,15 @@ fn writes_are_reordered_but_older_never_overwrites_newer() {
             let file = create(&env, OpenOptions::create()).await;
             write(env.disk(), &file, &[1; 512], 0)
                 .await
-                .expect("written");
+                .expect("write the file");
             drop(file);
             let file = create(&env, OpenOptions::write().dsync()).await;
             write(env.disk(), &file, &[2; 512], 0)
                 .await
-                .expect("written");
+                .expect("write the file");
         });
         assert_eq!(
-            after_power_failure(&world, node).expect("named"),
+            after_power_failure(&world, node).expect("the file should exist"),
             vec![2; 512],
             "seed {seed}"
         );
@@ -168,9 +168,10 @@ fn dsync_writes_are_durable_and_direct_ones_alone_are_not() {
                 let file = create(&env, if dsync { options.dsync() } else { options }).await;
                 write(env.disk(), &file, &[7; ALIGN], 0)
                     .await
-                    .expect("written");
+                    .expect("write the file");
             });
-            let kept = after_power_failure(&world, node).expect("named") == vec![7; ALIGN];
+            let kept =
+                after_power_failure(&world, node).expect("the file should exist") == vec![7; ALIGN];
             assert!(kept || !dsync, "seed {seed}: a dsync write was lost");
             direct_lost |= !kept;
         }
@@ -192,26 +193,32 @@ fn names_are_durable_only_after_sync_dir() {
                 .open(Path::new(FILE), OpenOptions::create())
                 .await
                 .expect("the file opens");
-            write(env.disk(), &file, b"x", 0).await.expect("written");
-            file.sync_data().await.expect("synced");
+            write(env.disk(), &file, b"x", 0)
+                .await
+                .expect("write the file");
+            file.sync_data().await.expect("sync the file");
         });
         lost += u32::from(after_power_failure(&world, node).is_none());
         on(&world, node, |env| async move {
             let file = create(&env, OpenOptions::create()).await;
-            file.truncate(0).await.expect("cut");
-            write(env.disk(), &file, b"old", 0).await.expect("written");
-            file.sync_data().await.expect("synced");
+            file.truncate(0).await.expect("truncate the file");
+            write(env.disk(), &file, b"old", 0)
+                .await
+                .expect("write the old file");
+            file.sync_data().await.expect("sync the old file");
             let new = env
                 .disk()
                 .open(Path::new("/d/new"), OpenOptions::create_new())
                 .await
                 .expect("the file opens");
-            write(env.disk(), &new, b"new", 0).await.expect("written");
-            new.sync_data().await.expect("synced");
+            write(env.disk(), &new, b"new", 0)
+                .await
+                .expect("write the new file");
+            new.sync_data().await.expect("sync the new file");
             env.disk()
                 .rename(Path::new("/d/new"), Path::new(FILE))
                 .await
-                .expect("renamed");
+                .expect("rename the new file");
         });
         let bytes =
             after_power_failure(&world, node).expect("either the old or the new file exists");
@@ -240,12 +247,15 @@ fn page_cache_survives_a_process_crash() {
                 .expect("the file opens");
             write(env.disk(), &file, b"unsynced", 0)
                 .await
-                .expect("written");
+                .expect("write the file");
         });
         world.crash(node, Crash::Process);
         world.restart(node);
         assert_eq!(
-            world.disk_of(node).peek(Path::new(FILE)).expect("there"),
+            world
+                .disk_of(node)
+                .peek(Path::new(FILE))
+                .expect("the file should exist"),
             b"unsynced"
         );
     }
@@ -264,12 +274,12 @@ fn planned_faults_hit_the_chosen_operation_and_a_failed_sync_is_final() {
             disk.fail_op(disk.operations(), DiskFault::Full);
             let error = write(env.disk(), &file, &[1; 4096], 0)
                 .await
-                .expect_err("planned");
+                .expect_err("the planned fault should fail the write");
             assert!(error.is_full(), "{error}");
-            file.truncate(0).await.expect("cut");
+            file.truncate(0).await.expect("truncate the file");
             write(env.disk(), &file, &[1; 4096], 0)
                 .await
-                .expect("written");
+                .expect("write the file");
             disk.fail_op(disk.operations(), DiskFault::Eio);
             assert!(file.sync_data().await.is_err());
             file.sync_data()
@@ -277,7 +287,7 @@ fn planned_faults_hit_the_chosen_operation_and_a_failed_sync_is_final() {
                 .expect("the second sync falsely reports success");
         });
         assert_eq!(world.disk_of(node).disk_counters().errors, 1);
-        lost |= after_power_failure(&world, node).expect("named") != vec![1; 4096];
+        lost |= after_power_failure(&world, node).expect("the file should exist") != vec![1; 4096];
     }
     assert!(lost, "a failed sync should sometimes lose bytes");
 }
@@ -304,7 +314,7 @@ fn crashes_can_be_planned_before_and_after_an_operation() {
             world
                 .disk_of(node)
                 .peek(Path::new(FILE))
-                .expect("named")
+                .expect("the file should exist")
                 .len(),
             expected
         );
@@ -318,17 +328,19 @@ fn space_runs_out_and_comes_back() {
     disk.set_capacity(10_000);
     on(&world, node, move |env| async move {
         let file = create(&env, OpenOptions::create()).await;
-        write(env.disk(), &file, &[1; 8000], 0).await.expect("fits");
+        write(env.disk(), &file, &[1; 8000], 0)
+            .await
+            .expect("the write should fit on the disk");
         assert!(
             write(env.disk(), &file, &[1; 8000], 8000)
                 .await
-                .expect_err("the write does not fit")
+                .expect_err("the write should exceed the capacity")
                 .is_full()
         );
         assert!(
             file.allocate(0, 20_000)
                 .await
-                .expect_err("the allocation does not fit")
+                .expect_err("the allocation should exceed the capacity")
                 .is_full()
         );
         write(env.disk(), &file, &[2; 8000], 0)
@@ -339,7 +351,7 @@ fn space_runs_out_and_comes_back() {
         env.disk()
             .remove_file(Path::new(FILE))
             .await
-            .expect("removed");
+            .expect("remove the file");
         assert_eq!(available(&env).await, 10_000);
     });
 }
@@ -350,14 +362,19 @@ fn files_grow_where_space_cannot_be_reserved() {
     world.disk_of(node).refuse_reservations();
     on(&world, node, |env| async move {
         let file = create(&env, OpenOptions::create()).await;
-        write(env.disk(), &file, &[1; 100], 0).await.expect("fits");
-        let refused = file.reserve(0, 8000).await.expect_err("refused");
+        write(env.disk(), &file, &[1; 100], 0)
+            .await
+            .expect("the write should fit on the disk");
+        let refused = file
+            .reserve(0, 8000)
+            .await
+            .expect_err("the disk should reject the reservation");
         assert!(refused.is_unsupported(), "{refused}");
         for end in [8000, 50] {
             file.allocate(0, end)
                 .await
                 .expect("the file grows without a reservation");
-            assert_eq!(file.length().await.expect("known"), 8000);
+            assert_eq!(file.length().await.expect("get the file length"), 8000);
         }
     });
 }
@@ -401,8 +418,17 @@ fn locks_are_exclusive_and_released_on_process_exit() {
     let path = Path::new("/d/lock");
     let env = world.env_of(node);
     world.spawn_on(node, "holder", async move {
-        let _lock = env.disk().lock(path).await.expect("free");
-        let again = env.disk().lock(path).await.err().expect("held");
+        let _lock = env
+            .disk()
+            .lock(path)
+            .await
+            .expect("the lock should be free");
+        let again = env
+            .disk()
+            .lock(path)
+            .await
+            .err()
+            .expect("the lock should already be held");
         assert!(again.is_locked(), "{again}");
         std::future::pending::<()>().await;
     });
@@ -435,29 +461,36 @@ fn bit_rot_lost_writes_wipes_and_restores_work() {
             let file = create(&env, OpenOptions::create()).await;
             write(env.disk(), &file, &[0; 4096], 0)
                 .await
-                .expect("written");
-            file.sync_data().await.expect("synced");
+                .expect("write the file");
+            file.sync_data().await.expect("sync the file");
             let image = disk.image();
             disk.fail_op(disk.operations(), DiskFault::LostWrite);
             write(env.disk(), &file, &[9; 4096], 0)
                 .await
-                .expect("confirmed");
-            file.sync_data().await.expect("synced");
+                .expect("a lost write should still be acknowledged");
+            file.sync_data().await.expect("sync the file");
             image
         }
     });
     assert_eq!(
-        after_power_failure(&world, node).expect("named"),
+        after_power_failure(&world, node).expect("the file should exist"),
         vec![0; 4096],
         "the lost write should never reach the medium"
     );
     assert!(disk.flip_bit(Path::new(FILE), 8 * 100 + 3));
-    assert_eq!(disk.peek(Path::new(FILE)).expect("named")[100], 8);
+    assert_eq!(
+        disk.peek(Path::new(FILE)).expect("the file should exist")[100],
+        8
+    );
     assert_eq!(disk.rot(), Some(FILE.into()));
     disk.wipe();
     assert!(disk.files().is_empty());
     disk.put_back(&image);
-    assert_eq!(disk.peek(Path::new(FILE)).expect("back"), vec![0; 4096]);
+    assert_eq!(
+        disk.peek(Path::new(FILE))
+            .expect("the file should be restored"),
+        vec![0; 4096]
+    );
     on(&world, node, |env| async move {
         let file = env
             .disk()
@@ -468,13 +501,13 @@ fn bit_rot_lost_writes_wipes_and_restores_work() {
         disk.fail_op(disk.operations(), DiskFault::Misdirected);
         write(env.disk(), &file, &[5; ALIGN], 0)
             .await
-            .expect("confirmed");
+            .expect("a misdirected write should still be acknowledged");
         assert_eq!(
-            disk.peek(Path::new(FILE)).expect("named")[..ALIGN],
+            disk.peek(Path::new(FILE)).expect("the file should exist")[..ALIGN],
             [0; ALIGN],
             "the write should have landed elsewhere"
         );
-        assert!(file.length().await.expect("known") > ALIGN as u64);
+        assert!(file.length().await.expect("get the file length") > ALIGN as u64);
     });
     assert_eq!(disk.disk_counters().lies, 2);
 }
@@ -492,10 +525,14 @@ fn omissions_make_syncs_lie() {
             let file = create(&env, OpenOptions::create()).await;
             write(env.disk(), &file, &[1; 512], 0)
                 .await
-                .expect("written");
-            file.sync_data().await.expect("believed");
+                .expect("write the file");
+            file.sync_data()
+                .await
+                .expect("a skipped sync should report success");
         });
-        lost |= after_power_failure(&world, node).expect("named").is_empty();
+        lost |= after_power_failure(&world, node)
+            .expect("the file should exist")
+            .is_empty();
     }
     assert!(lost);
 }
@@ -511,9 +548,9 @@ fn dropped_operations_still_take_effect() {
             assert!(futures_util::poll!(write.as_mut()).is_pending());
         }
         drop(write);
-        assert_eq!(file.length().await.expect("known"), 0);
+        assert_eq!(file.length().await.expect("get the file length"), 0);
         env.world().sleep(std::time::Duration::from_secs(1)).await;
-        assert_eq!(file.length().await.expect("known"), 4);
+        assert_eq!(file.length().await.expect("get the file length"), 4);
     });
 }
 
@@ -528,13 +565,13 @@ fn test_can_choose_which_changes_survive_a_power_failure() {
             for place in 0..3 {
                 write(env.disk(), &file, &[1; 1], place)
                     .await
-                    .expect("written");
+                    .expect("write the file");
             }
         });
         let disk = world.disk_of(node);
         assert_eq!(disk.unsynced_changes(), 3);
         disk.choose_loss(kept);
-        let mut bytes = after_power_failure(&world, node).expect("named");
+        let mut bytes = after_power_failure(&world, node).expect("the file should exist");
         bytes.resize(3, 0);
         assert_eq!(
             bytes,
@@ -557,12 +594,15 @@ fn a_crash_during_a_write_tears_it() {
             let file = create(&env, OpenOptions::create().direct().dsync()).await;
             write(env.disk(), &file, &[1; 2 * ALIGN], 0)
                 .await
-                .expect("written");
+                .expect("write the file");
             disk.fail_op(disk.operations(), DiskFault::CrashDuring(Crash::Power));
             let _ = write(env.disk(), &file, &[2; 2 * ALIGN], 0).await;
         });
         assert!(world.run_until(std::time::Duration::from_secs(9), || !world.is_up(node)));
-        let bytes = world.disk_of(node).peek(Path::new(FILE)).expect("named");
+        let bytes = world
+            .disk_of(node)
+            .peek(Path::new(FILE))
+            .expect("the file should exist");
         seen.insert(match bytes.iter().filter(|byte| **byte == 2).count() {
             0 => "not there",
             count if count == 2 * ALIGN => "there",

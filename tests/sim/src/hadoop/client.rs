@@ -112,7 +112,10 @@ impl Client {
         };
         let response: GetBlockLocationsResponseProto =
             self.call("getBlockLocations", &request).await?;
-        Ok(response.locations.expect("a file has locations").blocks)
+        Ok(response
+            .locations
+            .expect("the response should include the file's block locations")
+            .blocks)
     }
 
     /// Reads a range of a closed file.

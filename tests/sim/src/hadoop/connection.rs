@@ -96,7 +96,11 @@ impl Connection {
 
     /// Connects to a DataNode's data port.
     pub async fn to_datanode(env: &SimEnv, node: &DatanodeInfoProto) -> io::Result<Self> {
-        let host = node.id.ip_addr.parse().expect("an IP address");
+        let host = node
+            .id
+            .ip_addr
+            .parse()
+            .expect("the DataNode should have a valid IP address");
         Self::open(env, SocketAddr::new(host, node.id.xfer_port as u16)).await
     }
 
@@ -119,8 +123,8 @@ impl Connection {
         }
     }
 
-    /// Reads until the connection closes and returns the remaining bytes. Fails only if the server
-    /// keeps the connection open.
+    /// Reads until the connection closes and returns the remaining bytes. Fails only if the read
+    /// times out because the server keeps the connection open.
     pub async fn read_to_end(&mut self) -> io::Result<Bytes> {
         match self.next(|_| None::<()>).await {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
@@ -182,7 +186,7 @@ impl Connection {
     pub async fn response_frame(&mut self) -> io::Result<Bytes> {
         self.next(|buffer| {
             let length = frame_length(buffer)
-                .expect("a frame")
+                .expect("the server should send a valid frame")
                 .filter(|length| *length <= buffer.len())?;
             Some(buffer.split_to(length).freeze().slice(4..))
         })
@@ -192,13 +196,17 @@ impl Connection {
     /// Reads the result of the next call to complete.
     pub async fn response<R: Message + Default>(&mut self) -> Result<R, Error> {
         let mut frame = self.response_frame().await?;
-        let header = RpcResponseHeaderProto::decode_length_delimited(&mut frame).expect("a header");
+        let header = RpcResponseHeaderProto::decode_length_delimited(&mut frame)
+            .expect("the server should send a valid response header");
         match header.exception_class_name {
             Some(class) => Err(Error::Remote {
                 class,
                 message: header.error_msg.unwrap_or_default(),
             }),
-            None => Ok(R::decode_length_delimited(frame).expect("a response")),
+            None => {
+                Ok(R::decode_length_delimited(frame)
+                    .expect("the server should send a valid response"))
+            }
         }
     }
 
@@ -206,10 +214,10 @@ impl Connection {
     pub async fn message<M: Message + Default>(&mut self) -> io::Result<M> {
         self.next(|buffer| {
             let before = buffer.len();
-            let message = take_message(buffer, "response").expect("a message")?;
+            let message = take_message(buffer, "response").expect("the server should send a valid message")?;
             assert!(
                 before - buffer.len() >= 5,
-                "the Go client always starts by reading 5 bytes"
+                "a message must be at least 5 bytes long, because the Go client always reads 5 bytes first"
             );
             Some(message)
         })
@@ -273,7 +281,7 @@ impl Connection {
         let mut data = BytesMut::new();
         for seqno in 0.. {
             let packet = self
-                .next(|buffer| take_packet(buffer).expect("a packet"))
+                .next(|buffer| take_packet(buffer).expect("the server should send a valid packet"))
                 .await?;
             assert_eq!(
                 (packet.header.seqno, packet.offset()),

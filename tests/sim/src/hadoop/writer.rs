@@ -1,5 +1,5 @@
-//! Writes a file the way Java's `DataStreamer` does, including pipeline recovery. This writer never
-//! replaces a failed DataNode and sends nothing between flushes.
+//! Writes a file the way Java's `DataStreamer` does, including pipeline recovery. Unlike
+//! `DataStreamer`, this writer never replaces a failed DataNode and sends nothing between flushes.
 
 use super::client::Client;
 use super::connection::{Connection, Error, JAVA_CHECKSUM, write_request};
@@ -45,7 +45,7 @@ struct Pipeline {
     seqno: i64,
 }
 
-/// What a packet requests in addition to storing its data.
+/// The action that a packet requests once its data has been stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
     Flush,
@@ -322,7 +322,8 @@ impl Pipeline {
         packet_bytes: usize,
         ending: Ending,
     ) -> Result<(), usize> {
-        // Resend a partial chunk together with the bytes that follow it.
+        // If the acknowledged data ends in a partial chunk, resend that chunk along with the new
+        // bytes.
         let mut start = if self.acked < data.len() {
             self.acked - self.acked % CHUNK
         } else {

@@ -163,8 +163,8 @@ fn deliver(shared: &WorldState, net: &mut NetState, conn: ConnKey, stream: Strea
             )
         },
     );
-    // A stream becomes visible to the peer with its first frame, along with all streams opened
-    // before it.
+    // The peer learns about a stream when the stream's first frame arrives. At that point, it also
+    // learns about all streams opened earlier.
     if state
         .stream(stream)
         .is_some_and(|stream| stream.opener == side)
@@ -203,8 +203,8 @@ pub(super) fn end_side(
     listen(shared, net, key);
 }
 
-/// The maximum delay before a connection with an expired certificate is closed. Nodes stagger these
-/// closes, so that no peer loses all of its connections at once.
+/// The maximum delay before a connection with an expired certificate is closed. Nodes close such
+/// connections at staggered times, so that no peer loses all of its connections at once.
 pub(crate) const REFUSED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Closes connections on which one side no longer accepts the other's certificate. A node that has
@@ -284,8 +284,8 @@ pub(super) fn close(
     );
 }
 
-/// Checks whether each side of a connection can hear its peer, and starts or stops the idle timers
-/// accordingly.
+/// Starts or stops the idle timer on each side of a connection, depending on whether packets from
+/// the peer can reach that side.
 fn listen(shared: &WorldState, net: &mut NetState, key: ConnKey) {
     let now = shared.now.get();
     let idle = net.config.idle_timeout_ms * 1_000_000;
@@ -321,7 +321,7 @@ fn listen(shared: &WorldState, net: &mut NetState, key: ConnKey) {
     }
 }
 
-/// Rechecks which sides can hear their peers after a link or node has changed.
+/// Updates the idle timers of all connections after a link or node changes state.
 pub(crate) fn hearing_changed(shared: &WorldState) {
     let mut net = shared.net.borrow_mut();
     for key in net.keys() {
@@ -378,8 +378,8 @@ pub(super) fn links_healed(shared: &WorldState) {
     hearing_changed(shared);
 }
 
-/// Handles a process exit. The seed decides whether peers find out immediately, because the host
-/// responds to their packets, or only when their idle timeout expires.
+/// Handles a process exit. The seed decides when peers notice: either immediately, because the host
+/// resets their connections, or only when their idle timeout expires.
 pub(crate) fn node_ended(shared: &WorldState, node: NodeId) {
     {
         let mut net = shared.net.borrow_mut();
@@ -419,8 +419,7 @@ pub(crate) fn node_ended(shared: &WorldState, node: NodeId) {
     hearing_changed(shared);
 }
 
-/// Handles a process start. The new process responds to packets from unknown connections with
-/// resets.
+/// Handles a process start. The new process does not know the old connections, so it resets them.
 pub(crate) fn node_started(shared: &WorldState, node: NodeId) {
     let mut net = shared.net.borrow_mut();
     for key in net.keys() {

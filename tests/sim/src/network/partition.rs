@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 impl Handle {
-    /// Changes the format versions that a node speaks, reads and writes, to simulate a different
-    /// software version. The node must also be restarted.
+    /// Sets the format versions that a node supports on the wire and on disk, to simulate a
+    /// different software version. The node must also be restarted.
     pub fn set_formats(&self, node: NodeId, formats: FormatRange) {
         self.shared.net.borrow_mut().formats.insert(node, formats);
     }
@@ -114,8 +114,8 @@ impl Handle {
         self.shared.net.borrow_mut().link(from, to).extra_ns = crate::world::nanos(extra);
     }
 
-    /// Sets how many messages per million from `from` to `to` lose a packet and therefore arrive
-    /// late.
+    /// Sets the packet loss rate from `from` to `to`, in messages per million. An affected message
+    /// still arrives, but late.
     pub fn set_loss(&self, from: NodeId, to: NodeId, loss_ppm: u32) {
         self.shared.net.borrow_mut().link(from, to).loss_ppm = loss_ppm;
     }
@@ -171,7 +171,7 @@ impl Handle {
         let old = net.endpoints[endpoint].addr;
         net.by_addr.remove(&old);
         let taken = net.by_addr.insert(addr, endpoint);
-        assert!(taken.is_none(), "two endpoints at {addr}");
+        assert!(taken.is_none(), "the address {addr} is already in use");
         net.endpoints[endpoint].addr = addr;
     }
 

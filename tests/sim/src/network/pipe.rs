@@ -26,7 +26,7 @@ impl Item {
 /// One direction of a stream.
 #[derive(Default)]
 pub(super) struct Pipe {
-    /// Items in flight with their arrival times, in nondecreasing order.
+    /// The items in flight and their arrival times, earliest first.
     in_flight: VecDeque<(u64, Item)>,
     /// The arrival time of the most recently sent item.
     pub(super) last_at: u64,
@@ -38,7 +38,7 @@ pub(super) struct Pipe {
     arrived: VecDeque<Bytes>,
     fin_arrived: bool,
     reset_arrived: Option<u64>,
-    /// Number of bytes sent that have not been credited back yet.
+    /// The number of bytes sent for which the sender has not received credit yet.
     outstanding: usize,
     /// Credit that is held back because the link to the sender is cut.
     pub(super) held_credit: usize,

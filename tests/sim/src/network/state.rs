@@ -33,14 +33,14 @@ pub(crate) enum NetEvent {
         stream: StreamKey,
         side: usize,
     },
-    /// Flow control credit arrives at `side` for bytes that it sent.
+    /// `side` receives flow control credit for bytes that it sent earlier.
     Credit {
         conn: ConnKey,
         stream: StreamKey,
         side: usize,
         bytes: usize,
     },
-    /// The reader's stop request arrives at `side`, the sender.
+    /// `side`, the sender, receives the reader's stop request.
     Stop {
         conn: ConnKey,
         stream: StreamKey,
@@ -53,7 +53,7 @@ pub(crate) enum NetEvent {
         side: usize,
         error: NetError,
     },
-    /// The idle timer fires for `side`, which has heard nothing since `since`.
+    /// The idle timer fires for `side`, which has received nothing since the time `since`.
     Idle {
         conn: ConnKey,
         side: usize,
@@ -160,8 +160,8 @@ impl ConnState {
             return false;
         };
         stream.halves -= 1;
-        // Keep the stream until every half is released, so that written data is still delivered
-        // while it has a reader.
+        // Keep the stream until all four halves are released, so that a remaining reader still
+        // receives the data that was written.
         stream.halves == 0 && self.drop_stream(key)
     }
 
@@ -257,7 +257,7 @@ impl NetState {
             .map(|addr| {
                 let index = self.endpoints.len();
                 let old = self.by_addr.insert(*addr, index);
-                assert!(old.is_none(), "two endpoints at {addr}");
+                assert!(old.is_none(), "the address {addr} is already in use");
                 self.endpoints.push(Endpoint {
                     node,
                     addr: *addr,

@@ -1,9 +1,8 @@
 //! Simulated TCP, modeled as a connection with a single stream and no certificates.
 //!
-//! TCP connections are subject to the same faults as other connections. That includes the idle
-//! timeout: real TCP would survive the silence, but a firewall or NAT gateway can drop an idle
-//! connection at any time. Reads and writes stop at random points, so code cannot rely on message
-//! boundaries.
+//! TCP connections are subject to the same faults as other connections, including the idle timeout.
+//! Real TCP has no such timeout, but a firewall or NAT gateway can drop an idle connection at any
+//! time. Reads and writes are sometimes short, so code cannot rely on message boundaries.
 
 use super::events::{wait_in, wake_all};
 use super::state::{ConnKey, Side, StreamKey};
@@ -20,7 +19,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::task::{Poll, ready};
 
-/// A listener on the port of a shard's endpoint. It stays open until the process exits.
+/// A TCP listener on a shard's address. It stays open until the process exits.
 pub struct SimListener {
     endpoint: usize,
 }
@@ -45,8 +44,8 @@ impl SimStream {
         })
     }
 
-    /// Picks how many bytes a system call transfers, up to `most`. Usually it transfers all of
-    /// them.
+    /// Picks how many bytes a system call transfers. The result is usually `most`, but sometimes
+    /// less.
     fn portion(&self, most: usize) -> usize {
         let draw = self.env.random_u64();
         if draw.is_multiple_of(8) {
@@ -153,7 +152,7 @@ impl SimEnv {
             side(peer, endpoint),
             Default::default(),
         );
-        let conn = net.conn(key).expect("just added");
+        let conn = net.conn(key).expect("the connection was just added");
         conn.is_tcp = true;
         let made = (key, conn.add_stream(0));
         let listening = &mut net.endpoints[endpoint];
@@ -163,7 +162,7 @@ impl SimEnv {
             .push_back(made);
         wake_all(&mut listening.waiting);
         drop(net);
-        Ok(SimStream::new(self, made, 0).expect("just added"))
+        Ok(SimStream::new(self, made, 0).expect("the connection was just added"))
     }
 
     /// Simulates a round trip to a host. Returns the host's node if a reply can get back.
@@ -235,7 +234,8 @@ impl Sockets for SimEnv {
         if read.map_err(io::Error::other)? < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        // The real system call does not use a buffer, so a slow reader must not tie up this one.
+        // The real system call does not use a buffer, so release this one before waiting for a slow
+        // reader.
         let mut bytes = head.chain(Bytes::copy_from_slice(&buf.as_ref()[..length]));
         drop(buf);
         while bytes.has_remaining() {
@@ -253,7 +253,8 @@ impl Sockets for SimEnv {
             .round_trip(address)
             .await
             .map(|peer| self.world().status(peer));
-        // Sometimes the ICMP error is lost, or the whole host is down.
+        // Sometimes a closed port goes undetected, as if the ICMP error were lost or the whole host
+        // were down.
         !matches!(status, None | Some(Status::Up | Status::Paused))
             && !self.random_u64().is_multiple_of(4)
     }

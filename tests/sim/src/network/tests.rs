@@ -1,4 +1,4 @@
-//! Tests the simulated network's guarantees and the faults it can produce.
+//! Tests for the simulated network's guarantees and the faults it can produce.
 
 use super::NetConfig;
 use crate::world::on;
@@ -47,7 +47,7 @@ async fn dial(env: &SimEnv) -> SimConn {
     env.net()
         .connect(addr(1), &Expect::node(Role::Journalnode, "jn1"))
         .await
-        .expect("a connection")
+        .expect("connect to the server")
 }
 
 async fn read(recv: &mut SimRecv, count: usize) -> Vec<u8> {
@@ -57,8 +57,8 @@ async fn read(recv: &mut SimRecv, count: usize) -> Vec<u8> {
             &recv
                 .read_chunk(count - all.len())
                 .await
-                .expect("bytes")
-                .expect("the stream has not ended"),
+                .expect("read from the stream")
+                .expect("the stream should still be open"),
         );
     }
     all
@@ -67,7 +67,7 @@ async fn read(recv: &mut SimRecv, count: usize) -> Vec<u8> {
 async fn ping(send: &mut SimSend, recv: &mut SimRecv) {
     send.write_chunk(Bytes::from_static(b"ping"))
         .await
-        .expect("written");
+        .expect("write to the stream");
     assert_eq!(read(recv, 4).await, b"ping");
 }
 
@@ -78,10 +78,12 @@ fn streams_are_ordered_and_end() {
         let conn = dial(&env).await;
         assert_eq!(conn.peer().name, "jn1");
         assert_eq!(conn.remote_addr(), addr(1));
-        let (mut send, mut recv) = conn.open().await.expect("a stream");
+        let (mut send, mut recv) = conn.open().await.expect("open a stream");
         let sent: Vec<u8> = (0..50_000u32).map(|number| number as u8).collect();
         let mut chunks: Vec<Bytes> = sent.chunks(777).map(Bytes::copy_from_slice).collect();
-        send.write_chunks(&mut chunks).await.expect("written");
+        send.write_chunks(&mut chunks)
+            .await
+            .expect("write to the stream");
         assert!(
             chunks.iter().all(Bytes::is_empty),
             "the written chunks should be left empty"
@@ -91,7 +93,7 @@ fn streams_are_ordered_and_end() {
         assert_eq!(recv.read_chunk(1).await, Ok(None));
         assert!(
             send.write_chunk(Bytes::from_static(b"x")).await.is_err(),
-            "finished"
+            "writing to a finished stream should fail"
         );
     });
 }
@@ -108,24 +110,24 @@ fn the_expected_peer_is_checked() {
                 .net()
                 .connect(addr(1), &expect)
                 .await
-                .expect_err("the peer does not match");
+                .expect_err("dialing the wrong peer should fail");
             assert_eq!(error.kind, NetErrorKind::Untrusted, "{error}");
         }
         env.net()
             .connect(addr(1), &Expect::role(Role::Journalnode))
             .await
-            .expect("matching the role is enough");
+            .expect("a matching role should be enough");
         let error = env
             .net()
             .connect(addr(9), &Expect::role(Role::Journalnode))
             .await
-            .expect_err("nothing is listening at this address");
+            .expect_err("dialing an unused address should fail");
         assert_eq!(error.kind, NetErrorKind::Unreachable);
     });
 }
 
-/// A certificate is valid until it is revoked or expires according to the peer's clock. At that
-/// point, existing connections close too. The node is accepted again once it has a new certificate.
+/// A certificate is valid until it is revoked or until it expires by the peer's clock. Either event
+/// also closes existing connections. The node is accepted again once it has a new certificate.
 #[test]
 fn certificates_expire_are_revoked_and_renewed() {
     const DAY: Duration = Duration::from_secs(24 * 3_600);
@@ -182,11 +184,11 @@ fn writers_wait_for_credit() {
     let env = world.env_of(client);
     world.spawn_on(client, "writer", async move {
         let conn = dial(&env).await;
-        let (mut send, _recv) = conn.open().await.expect("a stream");
+        let (mut send, _recv) = conn.open().await.expect("open a stream");
         loop {
             send.write_chunk(Bytes::from(vec![0; 3000]))
                 .await
-                .expect("written");
+                .expect("write to the stream");
             assert!(send.in_flight() <= 10_000);
             counter.set(counter.get() + 3000);
         }
@@ -197,10 +199,14 @@ fn writers_wait_for_credit() {
         9000,
         "the fourth chunk should not fit in the window"
     );
-    let conn = conns.borrow().first().expect("accepted").clone();
+    let conn = conns
+        .borrow()
+        .first()
+        .expect("the server should have accepted a connection")
+        .clone();
     let handle = world.handle();
     let _halves = world.block_on(server, async move {
-        let (send, mut recv) = conn.accept().await.expect("a stream");
+        let (send, mut recv) = conn.accept().await.expect("accept a stream");
         read(&mut recv, 5000).await;
         handle.sleep(Duration::from_secs(1)).await;
         (send, recv)
@@ -217,7 +223,7 @@ fn brief_partition_delays_messages_and_long_one_ends_the_connection() {
     let (world, server, client) = world(4);
     on(&world, client, move |env| async move {
         let conn = dial(&env).await;
-        let (mut send, mut recv) = conn.open().await.expect("a stream");
+        let (mut send, mut recv) = conn.open().await.expect("open a stream");
         ping(&mut send, &mut recv).await;
         env.world().cut(server, client);
         let handle = env.world();
@@ -231,7 +237,7 @@ fn brief_partition_delays_messages_and_long_one_ends_the_connection() {
         );
         assert!(
             !conn.is_closed(),
-            "two seconds is less than the idle timeout"
+            "a two-second partition should not trigger the idle timeout"
         );
         env.world().cut(server, client);
         let before = env.now();
@@ -241,13 +247,16 @@ fn brief_partition_delays_messages_and_long_one_ends_the_connection() {
             5,
             "the connection should close after the idle timeout"
         );
-        let error = recv.read_chunk(10).await.expect_err("lost");
+        let error = recv
+            .read_chunk(10)
+            .await
+            .expect_err("reading from a lost connection should fail");
         assert_eq!(error.kind, NetErrorKind::Lost);
         let error = env
             .net()
             .connect(addr(1), &Expect::role(Role::Journalnode))
             .await
-            .expect_err("cut");
+            .expect_err("dialing across a cut link should fail");
         assert_eq!(error.kind, NetErrorKind::Unreachable);
     });
 }
@@ -285,14 +294,14 @@ fn partitions_cut_the_expected_links() {
     assert_eq!(links(&world), "................");
 }
 
-/// When a link is cut in one direction, the side that hears nothing times out first. The other side
-/// follows one timeout later.
+/// When a link is cut in one direction, the side that receives nothing times out first. The other
+/// side times out one idle period later.
 #[test]
 fn a_one_way_cut_ends_the_deaf_side_first() {
     let (world, server, client) = world(6);
     on(&world, client, move |env| async move {
         let conn = dial(&env).await;
-        let (mut send, mut recv) = conn.open().await.expect("a stream");
+        let (mut send, mut recv) = conn.open().await.expect("open a stream");
         ping(&mut send, &mut recv).await;
         env.world().cut_one_way(client, server);
         let before = env.now();
@@ -325,7 +334,7 @@ fn crashed_peer_is_detected_immediately_or_by_timeout() {
     }
     assert!(
         at_once > 0 && late > 0,
-        "{at_once} immediate, {late} after a timeout"
+        "both outcomes should occur: {at_once} crashes detected immediately, {late} after a timeout"
     );
     // A restarted peer does not recognize the old connection.
     for seed in 0..20 {
@@ -337,7 +346,7 @@ fn crashed_peer_is_detected_immediately_or_by_timeout() {
             let before = env.now();
             assert_eq!(conn.closed().await.kind, NetErrorKind::Lost);
             assert!(env.now().since(before) <= Duration::from_secs(1));
-            let (mut send, mut recv) = dial(&env).await.open().await.expect("a stream");
+            let (mut send, mut recv) = dial(&env).await.open().await.expect("open a stream");
             ping(&mut send, &mut recv).await;
         });
     }
@@ -351,7 +360,7 @@ fn connection_to_a_paused_peer_times_out() {
         env.world().pause(server);
         assert_eq!(conn.closed().await.kind, NetErrorKind::Lost);
         env.world().resume(server);
-        let (mut send, mut recv) = dial(&env).await.open().await.expect("a stream");
+        let (mut send, mut recv) = dial(&env).await.open().await.expect("open a stream");
         ping(&mut send, &mut recv).await;
     });
 }
@@ -361,18 +370,21 @@ fn resets_stops_and_closes_reach_the_peer() {
     let world = World::new(8);
     world.add_node("jn1", Role::Journalnode, addr(1), |env| {
         Box::pin(async move {
-            let conn = env.net().accept().await.expect("a connection");
-            let (mut send, mut recv) = conn.accept().await.expect("a stream");
+            let conn = env.net().accept().await.expect("accept a connection");
+            let (mut send, mut recv) = conn.accept().await.expect("accept a stream");
             assert_eq!(
-                recv.read_chunk(10).await.expect("bytes"),
+                recv.read_chunk(10).await.expect("read from the stream"),
                 Some(Bytes::from_static(b"a"))
             );
             assert_eq!(
-                recv.read_chunk(10).await.expect_err("reset").kind,
+                recv.read_chunk(10)
+                    .await
+                    .expect_err("the client should have reset the stream")
+                    .kind,
                 NetErrorKind::Reset(7)
             );
             send.reset(9);
-            let (_send, mut recv) = conn.accept().await.expect("a stream");
+            let (_send, mut recv) = conn.accept().await.expect("accept a stream");
             recv.stop(11);
             assert_eq!(conn.closed().await.kind, NetErrorKind::Closed);
             env.world().count("seen", 1);
@@ -381,17 +393,20 @@ fn resets_stops_and_closes_reach_the_peer() {
     let client = world.add_client("user");
     on(&world, client, |env| async move {
         let conn = dial(&env).await;
-        let (mut send, mut recv) = conn.open().await.expect("a stream");
+        let (mut send, mut recv) = conn.open().await.expect("open a stream");
         send.write_chunk(Bytes::from_static(b"a"))
             .await
-            .expect("written");
+            .expect("write to the stream");
         env.world().sleep(Duration::from_millis(100)).await;
         send.reset(7);
         assert_eq!(
-            recv.read_chunk(10).await.expect_err("reset").kind,
+            recv.read_chunk(10)
+                .await
+                .expect_err("the server should have reset the stream")
+                .kind,
             NetErrorKind::Reset(9)
         );
-        let (mut send, _recv) = conn.open().await.expect("a stream");
+        let (mut send, _recv) = conn.open().await.expect("open a stream");
         let stopped = loop {
             match send.write_chunk(Bytes::from_static(b"b")).await {
                 Ok(()) => env.world().sleep(Duration::from_millis(1)).await,
@@ -405,17 +420,17 @@ fn resets_stops_and_closes_reach_the_peer() {
     assert!(world.run_until(Duration::from_secs(1), || world.counters().get("seen") == 1));
 }
 
-/// As in QUIC, a stream becomes visible to the peer with its first frame, along with all streams
-/// opened before it.
+/// As in QUIC, the peer learns about a stream when its first frame arrives. At that point, the peer
+/// also learns about all streams opened earlier.
 #[test]
 fn first_write_announces_a_stream_and_all_earlier_ones() {
     let world = World::new(9);
     world.add_node("jn1", Role::Journalnode, addr(1), |env| {
         Box::pin(async move {
-            let conn = env.net().accept().await.expect("a connection");
+            let conn = env.net().accept().await.expect("accept a connection");
             let mut held = Vec::new();
             loop {
-                held.push(conn.accept().await.expect("a stream"));
+                held.push(conn.accept().await.expect("accept a stream"));
                 env.world().count("streams", 1);
             }
         })
@@ -423,15 +438,15 @@ fn first_write_announces_a_stream_and_all_earlier_ones() {
     let client = world.add_client("user");
     on(&world, client, |env| async move {
         let conn = dial(&env).await;
-        let _first = conn.open().await.expect("a stream");
-        let mut second = conn.open().await.expect("a stream");
+        let _first = conn.open().await.expect("open the first stream");
+        let mut second = conn.open().await.expect("open the second stream");
         env.world().sleep(Duration::from_secs(1)).await;
         assert_eq!(env.world().counters().get("streams"), 0);
         second
             .0
             .write_chunk(Bytes::from_static(b"x"))
             .await
-            .expect("written");
+            .expect("write to the second stream");
         env.world().sleep(Duration::from_secs(1)).await;
         assert_eq!(env.world().counters().get("streams"), 2);
     });
@@ -447,7 +462,7 @@ fn open_streams_are_bounded() {
     let world = World::with_config(config);
     world.add_node("jn1", Role::Journalnode, addr(1), |env| {
         Box::pin(async move {
-            let conn = env.net().accept().await.expect("a connection");
+            let conn = env.net().accept().await.expect("accept a connection");
             while let Ok((mut send, mut recv)) = conn.accept().await {
                 while let Ok(Some(_)) = recv.read_chunk(10).await {}
                 send.finish();
@@ -461,11 +476,11 @@ fn open_streams_are_bounded() {
         let conn = dial(&env).await;
         let mut held = Vec::new();
         for _ in 0..2 {
-            held.push(conn.open().await.expect("a stream"));
+            held.push(conn.open().await.expect("open a stream"));
         }
         let (env2, conn2) = (env.clone(), conn.clone());
         env.spawn("third", async move {
-            let _third = conn2.open().await.expect("a stream");
+            let _third = conn2.open().await.expect("open the third stream");
             counter.set(3);
             env2.world().sleep(Duration::from_secs(9)).await;
         });
@@ -484,7 +499,7 @@ fn a_dropped_connection_closes_and_an_address_can_move() {
         let conn = dial(&env).await;
         env.world().move_endpoint(server, 0, addr(77));
         assert_eq!(conn.remote_addr(), addr(77));
-        let (mut send, mut recv) = conn.open().await.expect("a stream");
+        let (mut send, mut recv) = conn.open().await.expect("open a stream");
         drop(conn);
         ping(&mut send, &mut recv).await;
     });

@@ -22,7 +22,7 @@ pub(super) mod nodes;
 mod planted;
 mod stale_metadata;
 pub(super) mod tempo;
-// Release builds have no next version to upgrade to.
+// Release builds have no newer version to upgrade to.
 #[cfg(debug_assertions)]
 mod upgrades;
 mod workload;
@@ -84,11 +84,12 @@ const EXERCISED: [&str; 8] = [
 /// How long a new cluster may take to create its first directory.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// Returns the number of NameNodes for a run: one in a third of all seeds, and two in the rest.
+/// Returns the number of NameNodes for a run. A third of all seeds use one NameNode, and the rest
+/// use two.
 ///
-/// Runs with a planted fault use one NameNode unless the fault needs two writers. One is enough to
-/// expose most faults, and with two, a partitioned active NameNode steps down before some of them
-/// can surface.
+/// Runs with a planted fault use one NameNode unless the fault needs two writers. A single NameNode
+/// exposes most faults. With two, a partitioned active NameNode steps down before some faults can
+/// surface.
 fn namenodes(run: &Run<'_>) -> usize {
     match run.planted {
         Some(name) if planted::needs_two(name) => 2,
@@ -113,7 +114,7 @@ pub(crate) struct Operation {
 #[derive(Clone)]
 pub(crate) struct Ctx {
     handle: Handle,
-    /// Set when clients must stop issuing operations for good.
+    /// Set when clients must permanently stop issuing operations.
     stop: Rc<Cell<bool>>,
     /// Set while clients must temporarily stop issuing operations.
     clients_paused: Rc<Cell<bool>>,
@@ -122,8 +123,8 @@ pub(crate) struct Ctx {
     /// The highest txid of an acknowledged mutation.
     frontier: Rc<Cell<u64>>,
     history: Rc<RefCell<Vec<Operation>>>,
-    /// For each create or rename that only one client can win, the client that was told it
-    /// succeeded.
+    /// Maps each contested create or rename to the client that received a success response. Only
+    /// one client can win each of them.
     winners: Rc<RefCell<BTreeMap<String, usize>>>,
     trees: Rc<RefCell<Vec<model::Tree>>>,
     /// Every DataNode that has ever been part of the cluster.
@@ -183,7 +184,7 @@ fn world_of(run: &mut Run<'_>) -> World {
 }
 
 /// Waits for the cluster to come up, then starts two to four clients. Returns their nodes, or
-/// `None` after a violation.
+/// `None` if an invariant was violated.
 fn start_clients(
     world: &Handle,
     ctx: &Ctx,

@@ -32,8 +32,8 @@ use std::time::Duration;
 pub(crate) struct SharedNames;
 
 const DATANODES: usize = 3;
-/// The block size, which is also the range for which a reader requests block locations. It is small
-/// enough that readers must query the NameNode again partway through a file.
+/// The block size, and also the size of the file range covered by each block location request. It
+/// is small enough that readers must query the NameNode again partway through a file.
 const BLOCK_BYTES: u64 = 8 << 10;
 /// The lease soft limit. Once a writer has been silent for this long, other clients may take over
 /// its file.
@@ -42,7 +42,7 @@ const SOFT_LIMIT_MS: u64 = 5_000;
 const MAX_WORKERS: u64 = 3;
 /// How long a new cluster may take to become ready for its first file.
 const START_LIMIT: Duration = Duration::from_secs(120);
-/// How long in-flight operations may take once clients are told to stop.
+/// The time allowed for in-flight operations to finish after the clients are told to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(300);
 /// The timeout for reading everything back at the end.
 const SETTLE_LIMIT: Duration = Duration::from_secs(1_800);
@@ -146,7 +146,7 @@ async fn inject_faults(
         let Some(number) = number.filter(|_| world.is_up(node)) else {
             continue;
         };
-        // This is sometimes long enough for other clients to take over this client's files.
+        // The fault sometimes lasts long enough for other clients to take over this client's files.
         let long = Duration::from_millis(rng.range(100, 3 * SOFT_LIMIT_MS));
         let wall_ms = world.env_of(node).wall_ms();
         match rng.below(10) {

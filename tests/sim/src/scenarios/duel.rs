@@ -1,15 +1,15 @@
 //! Runs JournalNodes and NameNodes, without DataNodes, under faults that target the single-writer
 //! rule. Such a cluster is cheap to simulate, so each run has many rounds.
 //!
-//! * Even seeds run **claims**: three NameNodes, each configured as the only one. With no lease
-//!   between them, their claims on the journal constantly overlap, and only the JournalNodes can
-//!   uphold the invariants. See [`claims`].
-//! * Odd seeds run **roles**: two NameNodes that use a lease to elect the active one. Their reads
-//!   must be linearizable. See [`roles`].
+//! * Even seeds run the **claims** variant, with three NameNodes that are each configured as the
+//!   only NameNode. No lease coordinates them, so their claims on the journal constantly overlap,
+//!   and only the JournalNodes can uphold the invariants. See [`claims`].
+//! * Odd seeds run the **roles** variant, with two NameNodes that use a lease to elect the active
+//!   one. Their reads must be linearizable. See [`roles`].
 //!
 //! The journals are checked whenever a JournalNode's disk changes. Each epoch must have one writer,
 //! and promises must be honored (P3). Acknowledged edits must be on a majority, and finalized edits
-//! must survive (P2). With an elected pair, a read must see everything that was acknowledged before
+//! must survive (P2). In the roles variant, a read must see everything that was acknowledged before
 //! it began (P1). At the end, a NameNode must be able to write (P7), and every acknowledged
 //! directory must exist (P2).
 
@@ -67,21 +67,21 @@ const PLANTED: [&str; 6] = [
     ROLE_FAULTS[1],
 ];
 
-/// Planted faults that this scenario cannot detect, because other rules prevent the damage. See the
-/// README for details.
+/// Planted faults that this scenario cannot detect, because other safeguards prevent the damage.
+/// See the README for details.
 const UNPROVEN: [&str; 2] = ["trust-marks", "count-old-incarnations"];
 
 /// The number of NameNodes that compete for the journal.
 const CLAIMANTS: usize = 3;
 /// The number of NameNodes that compete for the lease.
 const PAIR: usize = 2;
-/// The number of writing callers per NameNode.
+/// The number of callers that write to each NameNode.
 const WRITERS: usize = 4;
-/// The number of reading callers per NameNode.
+/// The number of callers that read from each NameNode.
 const READERS: usize = 1;
 /// How long a new cluster may take to create its first directory.
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// A NameNode must be able to write within this time after the last fault.
+/// The maximum time after the last fault until a NameNode can write again.
 const HEAL_LIMIT: Duration = Duration::from_secs(120);
 
 /// State shared by all parts of a run.

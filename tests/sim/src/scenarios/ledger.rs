@@ -44,7 +44,8 @@ struct Bugs {
     trust_torn_tail: bool,
     /// Appends after a torn record instead of truncating it.
     keep_torn_tail: bool,
-    /// After a restart, appends after bytes that may never have reached the disk.
+    /// After a restart, appends to the existing tail even though the tail may never have reached
+    /// the disk.
     reuse_unsynced_tail: bool,
 }
 
@@ -59,7 +60,7 @@ const PLANTED: [&str; 5] = [
 const SERVERS: u16 = 3;
 const CLIENTS: u16 = 2;
 
-/// The exit code of a server after a disk error.
+/// The exit code that a server uses after a disk error.
 const EXIT_DISK: i32 = 74;
 
 /// The acknowledgments that the clients have received.

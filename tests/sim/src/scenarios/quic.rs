@@ -1,16 +1,16 @@
-//! Tests the real transport under faults. Several clients use `wire/quic` calls and append streams,
-//! over quinn, to talk to one server. Datagrams are dropped, duplicated, delayed, blocked and
-//! limited in size. Clients change addresses, and the server is killed, paused and restarted.
+//! Tests the real transport under faults. Several clients talk to one server over quinn, using the
+//! calls and append streams from `wire/quic`. Datagrams are dropped, duplicated, delayed, blocked
+//! and limited in size. Clients change addresses, and the server is killed, paused and restarted.
 //!
-//! * A call executes at most once, and either gets its own response exactly once or fails with a
-//!   reason (P1).
+//! * A call executes at most once. It either receives its own response exactly once, or fails with
+//!   an error that states the reason (P1).
 //! * The frames of an append stream arrive in order, exactly once and unchanged, and are never
 //!   acknowledged before they arrive (P5).
 //! * A sender is never more than one window ahead of its reader (P9).
-//! * No call, stream or handshake outlives its timeout, and every client gets through once faults
-//!   stop (P7).
-//! * A connection attempt fails if the peer has no cluster certificate, or if it reaches the wrong
-//!   node (P8).
+//! * No call, stream or handshake outlives its timeout, and every client succeeds once faults stop
+//!   (P7).
+//! * A connection attempt fails if the client has no certificate from this cluster, or if it
+//!   reaches a node other than the one it expects (P8).
 
 mod client;
 mod server;
@@ -93,7 +93,7 @@ fn certificates() -> &'static Certificates {
     })
 }
 
-/// Returns transport options with timeouts short enough for faults to outlast them.
+/// Returns transport options with short timeouts, so that the injected faults can trigger them.
 fn options() -> TransportOptions {
     TransportOptions {
         idle_timeout_ms: 3_000,

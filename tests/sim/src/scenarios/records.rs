@@ -1,6 +1,6 @@
-//! Tests small durable records (the real `engine/store/record`) on a faulty disk. Once a version
-//! has been stored or returned by a read, it must never be lost, mixed with another version or
-//! reported as unreadable.
+//! Tests the real `engine/store/record`, which stores small durable records, on a faulty disk. Once
+//! a version has been stored or returned by a read, it must never be lost, mixed with another
+//! version or reported as unreadable.
 
 use crate::env::SimEnv;
 use crate::nemesis::{Fault, Nemesis, repair_all};
@@ -95,8 +95,8 @@ async fn open_and_store(env: &SimEnv, model: &RefCell<Model>) -> Result<(), Reco
         world.count("records stored", 1);
         model.borrow_mut().durable = version;
         env.sleep_until(env.now().after_ms(wait_ms)).await;
-        // Reopen occasionally. A lost write is only detectable until the next write, and few
-        // crashes land in that window.
+        // Reopen the record occasionally to check it. A lost write can only be detected before the
+        // next write, and few crashes happen in that window.
         if model.borrow_mut().rng.chance(1, 32) {
             return Ok(());
         }

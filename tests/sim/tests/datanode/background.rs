@@ -1,10 +1,11 @@
-//! Block replication that runs alongside client traffic.
+//! Tests for block replication that runs alongside client traffic.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_proto::datanode::{Action, TransferWork};
 use hadal_types::ReplicaState;
 
-/// A client reads continuously, so the transfer gets only its fair share of disk time.
+/// A client that reads continuously must not starve a transfer, which still gets its fair share of
+/// disk time.
 #[test]
 fn transfer_completes_while_client_reads_continuously() {
     let scene = Scene::ready(&Plan::new(2));

@@ -1,4 +1,4 @@
-//! A DataNode has a limited number of buffers, so stalled streams must not hold on to them.
+//! Tests that stalled streams do not tie up a DataNode's limited supply of buffers.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_proto::FaultClass;
@@ -6,8 +6,8 @@ use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::WriteStage;
 use std::time::Duration;
 
-/// Returns a plan for DataNodes with room for six or seven group buffers. For a stalled reader, the
-/// network absorbs less than two buffers' worth of data.
+/// Returns a plan for DataNodes with room for only six or seven group buffers. The stream window is
+/// small, so the network holds less than two buffers of data for a stalled reader.
 fn plan(datanodes: usize) -> Plan {
     let mut plan = Plan::new(datanodes);
     plan.world.disk.pool_bytes = 272 << 10;
@@ -15,8 +15,8 @@ fn plan(datanodes: usize) -> Plan {
     plan
 }
 
-/// More writers than there are buffers each write a little and then pause, on every node in their
-/// pipelines. Every writer still gets a buffer and can continue.
+/// There are more writers than buffers on every node in the pipeline. Each writer writes a little
+/// and then pauses. Every writer must still get a buffer when it resumes.
 #[test]
 fn idle_writers_release_their_buffers() {
     let scene = Scene::ready(&plan(2));
@@ -42,7 +42,9 @@ fn idle_writers_release_their_buffers() {
     }
     for (writer, data) in writers.into_iter().zip(&data) {
         let ended = scene.send(writer, data, data.len(), FrameKind::Finish);
-        ended.map(|_| ()).expect("finished");
+        ended
+            .map(|_| ())
+            .expect("the writer should finish the block");
     }
     for (id, data) in (1..).zip(&data) {
         for node in [0, 1] {
@@ -59,16 +61,20 @@ fn datanode_reports_busy_until_stalled_readers_are_dropped() {
     let data = content(1, 250_000);
     scene.put(block(1, 1, 0), &data, &[0]);
     let stalled: Vec<_> = (0..6)
-        .map(|_| scene.open_reader(0, 1).expect("opened"))
+        .map(|_| scene.open_reader(0, 1).expect("open a reader"))
         .collect();
     scene.world.run_for(Duration::from_secs(1));
-    let read = scene.read(0, 1).expect_err("all buffers are in use");
+    let read = scene
+        .read(0, 1)
+        .expect_err("the read should fail while all buffers are in use");
     assert_eq!(read.class, FaultClass::Busy, "{read}");
     let writer = scene
         .open(block(2, 1, 0), WriteStage::Create, &[0])
         .expect("pipeline setup should succeed");
     let written = scene.send(writer, &data[..40_000], 0, FrameKind::Flush);
-    let written = written.map(|_| ()).expect_err("all buffers are in use");
+    let written = written
+        .map(|_| ())
+        .expect_err("the write should fail while all buffers are in use");
     assert_eq!(written.class, FaultClass::Busy, "{written}");
     let mut tries = 0;
     while scene.read(0, 1).map_err(|fault| fault.class) != Ok(data.clone()) {

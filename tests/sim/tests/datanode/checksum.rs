@@ -1,4 +1,4 @@
-//! The HDFS block checksums that DataNodes return to clients.
+//! Tests for the HDFS block checksums that DataNodes return to clients.
 
 use crate::scene::{Plan, Scene, block};
 use hadal_proto::datanode::{Action, TransferWork};
@@ -66,7 +66,8 @@ fn replica_checksums_match_hdfs() {
     }
 }
 
-/// In all these cases, the replica itself stores one CRC32C per 512 bytes.
+/// The block checksum follows the writer's settings, even though the replica itself always stores
+/// one CRC32C per 512 bytes.
 #[test]
 fn checksum_uses_writer_chunk_size_and_type() {
     let data: Vec<u8> = (0..LENGTH).map(|at| (at % 251) as u8).collect();
@@ -118,6 +119,8 @@ fn checksum_uses_writer_chunk_size_and_type() {
             kind: BlockChecksumKind::Md5OfCrcs,
             token: Default::default(),
         };
-        scene.call(0, longer).expect_err("the replica is too short");
+        scene
+            .call(0, longer)
+            .expect_err("a request past the end of the replica should fail");
     }
 }

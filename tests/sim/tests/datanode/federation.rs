@@ -1,5 +1,5 @@
-//! DataNodes that serve several nameservices. The nameservices use the same block IDs, but their
-//! blocks are unrelated.
+//! Tests for DataNodes that serve several nameservices. The nameservices use the same block IDs,
+//! but their blocks are unrelated.
 
 use crate::scene::{Plan, Scene, block, claim, content, pool_of};
 use hadal_datanode::EXIT_VOLUMES_FAILED;
@@ -92,7 +92,7 @@ fn nameservice_works_while_another_is_down() {
         });
     }
     let uuid = scene.target(0).datanode;
-    let dead = scene.world.node("nn1").expect("nn1");
+    let dead = scene.world.node("nn1").expect("nn1 should exist");
     scene.world.crash(dead, Crash::Process);
     scene.world.crash(scene.nodes[0], Crash::Power);
     let reports = scene.namenodes[1].count("dn1", "BlockReport");
@@ -104,14 +104,18 @@ fn nameservice_works_while_another_is_down() {
         assert_eq!(scene.read(0, 1), Ok(data(1)));
         scene.put(block(2, 1, 0), &data(1), &[0]);
     });
-    let fault = scene.read(0, 1).expect_err("the pool's NameNode is down");
+    let fault = scene
+        .read(0, 1)
+        .expect_err("the read should fail while the pool's NameNode is down");
     assert_eq!(fault.class, FaultClass::Retry, "{fault}");
     scene.world.restart(dead);
     scene.until("the other pool is served as well", |scene| {
         scene.read(0, 1) == Ok(data(0))
     });
     for namenode in &scene.namenodes {
-        let registration = namenode.registration("dn1").expect("registered");
+        let registration = namenode
+            .registration("dn1")
+            .expect("the DataNode should be registered");
         assert_eq!(
             registration.uuid, uuid,
             "the DataNode should have the same UUID in both nameservices"
@@ -180,7 +184,7 @@ fn token_is_valid_only_in_its_own_nameservice() {
             let opened = scene.open(block(1, 1, 0), WriteStage::Create, &[0]);
             let refused = opened
                 .map(drop)
-                .expect_err("the token belongs to another nameservice");
+                .expect_err("a token from another nameservice should be rejected");
             assert_eq!(refused.class, FaultClass::InvalidToken, "{refused}");
             *scene.token.borrow_mut() = tokens[nameservice].clone();
             scene.put(block(1, 1, 0), &data(nameservice), &[0]);

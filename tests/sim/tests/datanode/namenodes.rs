@@ -1,5 +1,5 @@
-//! One DataNode with several NameNodes: whose commands it executes, which NameNodes it reports to,
-//! and when it gives up.
+//! Tests for one DataNode with several NameNodes. They cover whose commands it executes, which
+//! NameNodes it reports to, and when it gives up.
 
 use crate::scene::{Plan, Scene, block, claim, content, info};
 use hadal_proto::FaultClass;
@@ -50,7 +50,7 @@ fn every_namenode_receives_registration_and_reports() {
                 Request::BlockReport { report } => Some(report.clone()),
                 _ => None,
             });
-        let report = last.expect("a full report was received");
+        let report = last.expect("a full report should have been received");
         assert_eq!(report.finalized.len(), 24, "one packed entry is 24 bytes");
         assert_eq!(report.acknowledged, Epoch(1));
     }
@@ -77,7 +77,7 @@ fn receiving_received_and_deleted_replicas_are_reported() {
     scene
         .send(writer, &content(1, 700), 0, FrameKind::Finish)
         .map(|_| ())
-        .expect("written");
+        .expect("finish the block");
     reported("finished", 700, ChangeKind::Received);
     scene.namenodes[0].queue_command("dn1", 1, 1, invalidate(1));
     reported("deleted", 700, ChangeKind::Deleted);
@@ -88,15 +88,15 @@ fn receiving_received_and_deleted_replicas_are_reported() {
     };
     let refused = scene
         .call(0, request)
-        .expect_err("the block belongs to another pool");
+        .expect_err("a request for another pool should be rejected");
     assert_eq!(
         refused.message,
         "block belongs to BP BP-other instead of BP BP-test"
     );
 }
 
-/// The DataNode ignores commands from a standby, and executes commands from the active NameNode
-/// that it has acknowledged.
+/// The DataNode ignores commands from a standby. It executes commands only from the active
+/// NameNode, and only in the epoch that it has acknowledged.
 #[test]
 fn only_commands_from_acknowledged_active_are_executed() {
     let scene = Scene::ready(&Plan::pair(1));
@@ -104,7 +104,7 @@ fn only_commands_from_acknowledged_active_are_executed() {
     for epoch in [0, 1] {
         scene.namenodes[1].queue_command("dn1", epoch, 1, invalidate(1));
     }
-    // This epoch has not been acknowledged.
+    // The DataNode has not acknowledged epoch 2, so it must ignore this command too.
     scene.namenodes[0].queue_command("dn1", 2, 1, invalidate(1));
     scene.until("the commands are delivered", |scene| {
         !scene
@@ -181,7 +181,7 @@ fn deletions_in_one_command_share_flushes() {
     let flushes = disk.disk_counters().syncs - before;
     assert!(
         flushes <= REPLICAS / 4,
-        "{flushes} flushes for {REPLICAS} deletions"
+        "too many flushes: {flushes} for {REPLICAS} deletions"
     );
     let reports = scene.namenodes[0].count("dn1", "BlockReport");
     scene.world.crash(scene.nodes[0], Crash::Power);
@@ -192,9 +192,9 @@ fn deletions_in_one_command_share_flushes() {
     assert_eq!(scene.replicas(0), []);
 }
 
-/// Fails each disk operation of storage creation in turn, and also fails the first request to the
-/// first NameNode. Both NameNodes must still see a registration and a storage, the process must
-/// keep running, and both storages must be present after a restart.
+/// Injects an error into each disk operation during storage creation, one per run, and also fails
+/// the first request to the first NameNode. Both NameNodes must still see a registration and a
+/// storage. The process must keep running, and both storages must be present after a restart.
 #[test]
 fn storage_creation_is_retried_after_failure() {
     let plan = Plan {
@@ -242,8 +242,8 @@ fn storage_creation_is_retried_after_failure() {
     );
 }
 
-/// The DataNode retries a NameNode from another cluster only occasionally, and keeps serving its
-/// own NameNode in the meantime.
+/// If one NameNode belongs to another cluster, the DataNode retries it only occasionally and keeps
+/// serving its own NameNode.
 #[test]
 fn foreign_namenode_does_not_block_own_namenode() {
     let plan = Plan {
@@ -318,7 +318,8 @@ fn rejected_datanode_recovers_once_accepted() {
     scene.world.run_for(REJECTION_BACKOFF);
     scene.until("the DataNode registers again", |_| reports() > reported);
     assert!(scene.read(0, 1).is_ok());
-    // The NameNode runs a different version, or the host is missing from its include list.
+    // The NameNode rejects the registration, as it would for a version mismatch or a host missing
+    // from its include list.
     for class in [FaultClass::IncorrectVersion, FaultClass::Forbidden] {
         let before = registrations();
         scene.namenodes[0].fail_next("Register", class);
@@ -333,8 +334,8 @@ fn rejected_datanode_recovers_once_accepted() {
     }
 }
 
-/// The DataNode also checks the identity in the registration response, because a different process
-/// may have started listening since the first response.
+/// The DataNode checks the NameNode's identity again in the registration response, because a
+/// different process may have taken over the address since the version handshake.
 #[test]
 fn registration_response_from_other_namespace_is_rejected() {
     let other = [
@@ -377,8 +378,8 @@ fn datanode_with_wrong_certificate_role_cannot_register() {
     assert_eq!(scene.namenodes[0].count("dn1", "Register"), 0);
 }
 
-/// A failed registration is retried. REGISTER is the only command that the DataNode also accepts
-/// from a standby.
+/// REGISTER is the only command that the DataNode accepts from a standby. If the registration
+/// fails, the DataNode retries it.
 #[test]
 fn register_command_from_standby_is_executed() {
     let scene = Scene::ready(&Plan::pair(1));
@@ -429,13 +430,13 @@ fn corrupt_transfer_source_is_reported_to_every_namenode() {
     for length in [3_000, 100_000] {
         let scene = Scene::ready(&Plan::pair(2));
         scene.put(block(1, 1, 0), &content(1, length), &[0]);
-        let replica = scene.replica(0, 1).expect("here");
+        let replica = scene.replica(0, 1).expect("the replica should exist");
         assert_eq!(replica.state, ReplicaState::Finalized);
         let disk = scene.world.disk_of(scene.nodes[0]);
         let bit = (replica.file_offset + 1_000) * 8;
         assert!(disk.flip_bit(replica.file.as_ref(), bit), "{replica:?}");
         let [active, standby] = &scene.namenodes[..] else {
-            panic!("two")
+            panic!("expected two NameNodes")
         };
         standby.slow_ms.set(5_000);
         standby.fail_next("ReportBadBlocks", FaultClass::Standby);
@@ -478,7 +479,10 @@ fn corrupt_transfer_source_is_reported_to_every_namenode() {
             Request::ReportBadBlocks { blocks } => Some(blocks.clone()),
             _ => None,
         });
-        assert_eq!(reported.expect("told")[0].block, block(1, 1, length as u64));
+        assert_eq!(
+            reported.expect("the corrupt block should have been reported")[0].block,
+            block(1, 1, length as u64)
+        );
     }
 }
 
@@ -511,7 +515,13 @@ fn stale_replica_that_blocks_transfer_is_reported_again() {
     };
     copy(1);
     scene.until("the stale replica is reported again", |_| reported() > 1);
-    assert_eq!(scene.replica(1, 1).expect("kept").block, outdated);
+    assert_eq!(
+        scene
+            .replica(1, 1)
+            .expect("the stale replica should still exist")
+            .block,
+        outdated
+    );
     let blocks = vec![outdated];
     namenode.queue_command("dn2", 1, 1, Action::Invalidate { blocks });
     scene.until("deleted", |scene| scene.replicas(1).is_empty());
@@ -521,12 +531,12 @@ fn stale_replica_that_blocks_transfer_is_reported_again() {
     });
 }
 
-/// A NameNode that is down does not delay the others, and receives the changes it missed when it
-/// returns.
+/// A NameNode that is down does not delay reports to the others. When it returns, it receives the
+/// changes it missed.
 #[test]
 fn dead_namenode_causes_no_delay_and_catches_up() {
     let scene = Scene::ready(&Plan::pair(1));
-    let dead = scene.world.node("nn2").expect("nn2");
+    let dead = scene.world.node("nn2").expect("nn2 should exist");
     scene.world.crash(dead, Crash::Process);
     scene.put(block(1, 1, 0), &content(1, 5_000), &[0]);
     let finished = block(1, 1, 5_000);

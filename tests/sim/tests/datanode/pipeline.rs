@@ -1,5 +1,5 @@
-//! Pipeline operations beyond block creation: append, append recovery, close recovery, and adding
-//! replacement nodes.
+//! Tests for pipeline operations other than block creation: append, append recovery, close
+//! recovery, and adding replacement nodes.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_proto::FaultClass;
@@ -28,8 +28,8 @@ fn assert_finalized(scene: &Scene, nodes: &[usize], id: u64, stamp: u64, data: &
     }
 }
 
-/// Appends to a finalized block with an unaligned length. Every node continues the block under a
-/// new generation stamp.
+/// Appends to a finalized block whose length is not chunk-aligned. Every node continues the block
+/// under a new generation stamp.
 #[test]
 fn append_continues_from_unaligned_tail() {
     for (length, more) in [
@@ -47,13 +47,13 @@ fn append_continues_from_unaligned_tail() {
             .open(block(1, 2, length as u64), stage, &[0, 1])
             .expect("pipeline setup should succeed");
         assert_eq!(
-            scene.replica(0, 1).expect("here").state,
+            scene.replica(0, 1).expect("the replica should exist").state,
             ReplicaState::Rbw,
             "reopened"
         );
         let writer = scene
             .send(writer, &data[..length + more / 2], length, FrameKind::Flush)
-            .expect("flushed");
+            .expect("flush the data");
         for node in [0, 1] {
             assert!(
                 scene
@@ -65,7 +65,7 @@ fn append_continues_from_unaligned_tail() {
         scene
             .send(writer, &data, length + more / 2, FrameKind::Finish)
             .map(|_| ())
-            .expect("written");
+            .expect("finish the block");
         assert_finalized(&scene, &[0, 1], 1, 2, &data);
         scene.until(
             "the replicas are reported with the new generation stamp",
@@ -116,7 +116,7 @@ fn partially_set_up_append_is_recovered() {
     scene
         .send(writer, &data, 1_000, FrameKind::Finish)
         .map(|_| ())
-        .expect("written");
+        .expect("finish the block");
     assert_finalized(&scene, &[0, 1], 1, 4, &data);
     let unknown = scene.open(block(9, 2, 0), stage(1), &[0]);
     assert_eq!(
@@ -142,7 +142,7 @@ fn failed_close_is_recovered() {
     scene
         .open(block(1, 2, 3_000), stage, &[0, 2, 1])
         .map(|_| ())
-        .expect("closed");
+        .expect("close recovery should succeed");
     assert_finalized(&scene, &[0, 1, 2], 1, 2, &data);
     // Every node requires the length to match.
     let short = WriteStage::CloseRecovery {
@@ -160,17 +160,20 @@ fn failed_close_is_recovered() {
         length: 3_000,
     };
     let refused = scene.open(block(1, 3, 3_000), lost, &[0, 1]);
-    assert!(refused.is_err(), "the downstream node is down");
+    assert!(
+        refused.is_err(),
+        "close recovery should fail when the downstream node is down"
+    );
 }
 
-/// Returns what a reader sees on the first node while that node has bytes that the next node has
-/// not acknowledged.
+/// Returns what a reader sees on the first node of a pipeline whose second node is paused and has
+/// not acknowledged the latest bytes.
 fn read_while_downstream_is_paused(data: &[u8]) -> Vec<u8> {
     let scene = Scene::ready(&Plan::new(2));
     let writer = scene.begin(block(1, 1, 0), &[0, 1], &data[..3_000], FrameKind::Flush);
     scene.world.pause(scene.nodes[1]);
     let pushed = scene.push(writer, data, 3_000, FrameKind::Flush);
-    let _writer = pushed.expect("sent");
+    let _writer = pushed.expect("send the data");
     scene.world.run_for(Duration::from_secs(1));
     scene.read(0, 1).expect("the replica should be readable")
 }
@@ -192,9 +195,9 @@ fn planted_exposure_of_unacknowledged_bytes_is_detected() {
     assert!(read_while_downstream_is_paused(&data) == data);
 }
 
-/// A replacement node receives the readable bytes of the open replica and then takes part in the
-/// pipeline. This also works for an empty replica, and for bytes that the client does not know were
-/// acknowledged.
+/// A replacement node receives the readable bytes of the open replica and then joins the pipeline.
+/// This also works if the replica is empty, or if the client missed the acknowledgments for some
+/// bytes.
 #[test]
 fn replacement_node_receives_replica_and_joins_pipeline() {
     for (flushed, end) in [(1_535, 5_000), (0, 100), (40_000, 70_001)] {
@@ -206,7 +209,7 @@ fn replacement_node_receives_replica_and_joins_pipeline() {
         let writer = if flushed > 0 {
             scene
                 .send(writer, &data[..flushed], 0, FrameKind::Flush)
-                .expect("flushed")
+                .expect("flush the data")
         } else {
             writer
         };
@@ -214,8 +217,8 @@ fn replacement_node_receives_replica_and_joins_pipeline() {
         drop(writer);
         scene
             .copy(0, block(1, 1, flushed as u64), 2)
-            .expect("copied");
-        let joined = scene.replica(2, 1).expect("here");
+            .expect("transfer the replica");
+        let joined = scene.replica(2, 1).expect("the replica should exist");
         assert_eq!(joined.state, ReplicaState::Rbw);
         assert_eq!(joined.block, block(1, 1, flushed as u64));
         let stage = WriteStage::StreamingRecovery {
@@ -228,7 +231,7 @@ fn replacement_node_receives_replica_and_joins_pipeline() {
         scene
             .send(writer, &data, flushed / 2, FrameKind::Finish)
             .map(|_| ())
-            .expect("written");
+            .expect("finish the block");
         assert_finalized(&scene, &[0, 2], 1, 2, &data);
     }
 }
@@ -250,12 +253,12 @@ fn node_joins_append_with_existing_replica() {
     scene
         .send(writer, &data, 5_001, FrameKind::Finish)
         .map(|_| ())
-        .expect("written");
+        .expect("finish the block");
     assert_finalized(&scene, &[0, 1], 1, 2, &data);
 }
 
 /// A recovery that failed halfway has already bumped the generation stamp on the source node. The
-/// source still sends its bytes, and the new node joins under the final generation stamp.
+/// source still transfers its replica, and the new node joins under the final generation stamp.
 #[test]
 fn node_joins_after_partially_failed_recovery() {
     let scene = Scene::ready(&Plan::new(3));
@@ -268,20 +271,25 @@ fn node_joins_after_partially_failed_recovery() {
         acked: 5_001,
     };
     let half = scene.open(block(1, 2, 5_001), stage, &[0, 1]);
-    assert!(half.is_err(), "the downstream node is down");
+    assert!(
+        half.is_err(),
+        "recovery should fail when the downstream node is down"
+    );
     assert_eq!(
-        scene.replica(0, 1).expect("here").block,
+        scene.replica(0, 1).expect("the replica should exist").block,
         block(1, 2, 5_001),
         "the generation stamp should already be bumped"
     );
-    scene.copy(0, block(1, 1, 5_001), 2).expect("copied");
+    scene
+        .copy(0, block(1, 1, 5_001), 2)
+        .expect("transfer the replica");
     let writer = scene
         .open(block(1, 3, 5_001), stage, &[0, 2])
         .expect("pipeline recovery should succeed");
     scene
         .send(writer, &data, 5_001, FrameKind::Finish)
         .map(|_| ())
-        .expect("written");
+        .expect("finish the block");
     assert_finalized(&scene, &[0, 2], 1, 3, &data);
 }
 
@@ -300,25 +308,29 @@ fn restarted_node_rejoins_its_pipeline() {
     };
     let writer = scene
         .open(block(1, 2, 3_000), streaming(1, 3_000), &[0])
-        .expect("alone");
+        .expect("pipeline recovery should succeed with a single node");
     let writer = scene
         .send(writer, &data[..7_000], 3_000, FrameKind::Flush)
-        .expect("flushed");
+        .expect("flush the data");
     drop(writer);
     scene.world.restart(scene.nodes[1]);
     scene.until("the DataNode registers again", |scene| {
         scene.namenodes[0].count("dn2", "BlockReport") >= 2
     });
-    let outdated = scene.replica(1, 1).expect("kept");
+    let outdated = scene
+        .replica(1, 1)
+        .expect("the stale replica should survive the restart");
     assert_eq!(outdated.state, ReplicaState::Rwr);
-    scene.copy(0, block(1, 2, 7_000), 1).expect("copied");
+    scene
+        .copy(0, block(1, 2, 7_000), 1)
+        .expect("transfer the replica");
     let writer = scene
         .open(block(1, 3, 7_000), streaming(2, 7_000), &[0, 1])
         .expect("pipeline recovery should succeed");
     scene
         .send(writer, &data, 7_000, FrameKind::Finish)
         .map(|_| ())
-        .expect("written");
+        .expect("finish the block");
     assert_finalized(&scene, &[0, 1], 1, 3, &data);
 }
 
@@ -328,8 +340,13 @@ fn replacement_node_receives_acknowledged_unflushed_bytes() {
     let scene = Scene::ready(&Plan::new(2));
     let data = content(9, 1_535);
     let writer = scene.begin(block(1, 1, 0), &[0], &data, FrameKind::KeepAlive);
-    scene.copy(0, block(1, 1, 1_535), 1).expect("copied");
-    assert_eq!(scene.replica(1, 1).expect("here").block, block(1, 1, 1_535));
+    scene
+        .copy(0, block(1, 1, 1_535), 1)
+        .expect("transfer the replica");
+    assert_eq!(
+        scene.replica(1, 1).expect("the replica should exist").block,
+        block(1, 1, 1_535)
+    );
     drop(writer);
 }
 
@@ -351,8 +368,8 @@ fn stalled_last_node_is_blamed() {
     }
 }
 
-/// Transfers are accepted only from DataNodes, because no other peer may replace a finalized
-/// replica.
+/// Only DataNodes may transfer replicas. A transfer can replace a finalized replica, which no other
+/// peer is allowed to do.
 #[test]
 fn only_datanodes_may_transfer_replicas() {
     let scene = Scene::ready(&Plan::new(1));
@@ -399,7 +416,7 @@ fn transfer_of_missing_or_stale_replica_is_rejected() {
 }
 
 /// The source dies in the middle of a transfer. The target removes the partial replica, even if its
-/// disk is very slow at the time. Otherwise it would reject later transfers.
+/// disk is very slow at the time. A leftover replica would make the target reject later transfers.
 #[test]
 fn interrupted_transfer_leaves_no_replica() {
     for slow in [1, 20_000] {
@@ -418,7 +435,9 @@ fn interrupted_transfer_leaves_no_replica() {
             let files = disk(1).files();
             files.iter().any(|(path, _)| path.ends_with("blk_1"))
         });
-        let partial = scene.replica(1, 1).expect("here");
+        let partial = scene
+            .replica(1, 1)
+            .expect("the partial replica should exist");
         assert_eq!(partial.state, ReplicaState::Temporary);
         disk(1).set_slow(slow);
         scene.world.crash(scene.nodes[0], Crash::Process);
@@ -426,6 +445,8 @@ fn interrupted_transfer_leaves_no_replica() {
             scene.replicas(1).is_empty()
         });
         disk(1).set_slow(1);
-        scene.copy(2, whole, 1).expect("copied");
+        scene
+            .copy(2, whole, 1)
+            .expect("a later transfer should succeed");
     }
 }

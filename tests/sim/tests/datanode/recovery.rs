@@ -1,4 +1,4 @@
-//! Block recovery with real DataNodes.
+//! Tests for block recovery with real DataNodes.
 
 use crate::scene::{Namenode, Plan, Scene, block, claim, content};
 use hadal_proto::FaultClass;
@@ -66,7 +66,9 @@ fn committed(scene: &Scene, namenode: usize) -> Commit {
     scene.until("the recovery is committed", |scene| {
         !commits(&scene.namenodes[namenode]).is_empty()
     });
-    commits(&scene.namenodes[namenode]).pop().expect("one")
+    commits(&scene.namenodes[namenode])
+        .pop()
+        .expect("the NameNode should have received a commit")
 }
 
 #[track_caller]
@@ -136,7 +138,9 @@ fn restarted_replicas_are_used_only_if_none_is_open() {
             })
         });
         for node in restarted {
-            let replica = scene.replica(*node, ID).expect("kept");
+            let replica = scene
+                .replica(*node, ID)
+                .expect("the replica should survive the restart");
             assert_eq!(replica.state, ReplicaState::Rwr);
         }
         recover(&scene, 0, 1, 9, None);
@@ -148,8 +152,8 @@ fn restarted_replicas_are_used_only_if_none_is_open() {
     }
 }
 
-/// A recovery is silently abandoned if another node is running one with a higher ID. A recovery
-/// with an even higher ID succeeds.
+/// A node silently abandons its recovery if another node is running one with a higher recovery ID.
+/// A later recovery with an even higher ID succeeds.
 #[test]
 fn preempted_recovery_commits_nothing() {
     let scene = Scene::ready(&Plan::new(2));
@@ -167,7 +171,11 @@ fn preempted_recovery_commits_nothing() {
     let action = Action::RecoverBlock { work: vec![work] };
     scene.namenodes[0].queue_command("dn2", 1, 1, action);
     scene.until("the replica is frozen for the other recovery", |scene| {
-        scene.replica(1, ID).expect("here").state == ReplicaState::Rur
+        scene
+            .replica(1, ID)
+            .expect("the replica should exist")
+            .state
+            == ReplicaState::Rur
     });
     recover(&scene, 0, 1, 9, None);
     scene.world.run_for(Duration::from_secs(10));
@@ -203,7 +211,8 @@ fn truncate_shortens_every_replica() {
     }
 }
 
-/// The result is committed to whichever NameNode is active by the time the replicas agree.
+/// The recovery is committed to whichever NameNode is active once the replicas have been
+/// synchronized.
 #[test]
 fn recovery_commits_to_new_active_after_failover() {
     let scene = Scene::ready(&Plan::pair(2));
@@ -213,7 +222,11 @@ fn recovery_commits_to_new_active_after_failover() {
     scene.world.pause(scene.nodes[1]);
     recover(&scene, 0, 1, 9, None);
     scene.until("the recovery is running", |scene| {
-        scene.replica(0, ID).expect("here").state == ReplicaState::Rur
+        scene
+            .replica(0, ID)
+            .expect("the replica should exist")
+            .state
+            == ReplicaState::Rur
     });
     *scene.namenodes[0].claim.borrow_mut() = claim(HaState::Standby, 0, 0);
     *scene.namenodes[1].claim.borrow_mut() = claim(HaState::Active, 2, 20);
@@ -237,7 +250,10 @@ fn only_datanodes_may_start_replica_recovery() {
         Some(FaultClass::Forbidden)
     );
     assert_eq!(
-        scene.replica(0, ID).expect("here").state,
+        scene
+            .replica(0, ID)
+            .expect("the replica should exist")
+            .state,
         ReplicaState::Finalized
     );
 }

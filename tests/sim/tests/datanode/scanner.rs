@@ -1,4 +1,4 @@
-//! The block scanner detects corrupt replicas even if no client reads them.
+//! Tests that the block scanner detects corrupt replicas even if no client reads them.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_blockpool::ScannerConfig;
@@ -30,14 +30,14 @@ fn reported_corrupt(scene: &Scene, namenode: usize) -> Vec<BlockId> {
     ids
 }
 
-/// Writes four replicas, and flips a bit in one small one and one large one.
+/// Writes two small and two large replicas, and flips a bit in one of each size.
 fn corrupt_replicas(scene: &Scene) -> [BlockId; 2] {
     for (id, length) in [(1, 5_000), (2, 5_000), (3, 90_000), (4, 90_000)] {
         scene.put(block(id, 1, 0), &content(id, length), &[0]);
     }
     let disk = scene.world.disk_of(scene.nodes[0]);
     for id in [2, 3] {
-        let replica = scene.replica(0, id).expect("here");
+        let replica = scene.replica(0, id).expect("the replica should exist");
         let bit = (replica.file_offset + 700) * 8 + 3;
         assert!(disk.flip_bit(Path::new(&replica.file), bit));
     }
@@ -88,7 +88,7 @@ fn replica_is_scanned_immediately_after_failed_read() {
     let corrupt_replicas = corrupt_replicas(&scene);
     scene.world.run_for(Duration::from_secs(60));
     assert_eq!(reported_corrupt(&scene, 0), []);
-    let replica = scene.replica(0, 2).expect("here");
+    let replica = scene.replica(0, 2).expect("the replica should exist");
     // Flip a bit in the slot header, which the DataNode itself must decode to serve the read.
     let disk = scene.world.disk_of(scene.nodes[0]);
     assert!(disk.flip_bit(
@@ -101,8 +101,8 @@ fn replica_is_scanned_immediately_after_failed_read() {
     });
 }
 
-/// The NameNode has been told that two replicas are corrupt. The DataNode verifies both, and
-/// reports only the one that really is.
+/// The NameNode suspects that two replicas are corrupt. The DataNode verifies both, and reports
+/// only the one that is actually corrupt.
 #[test]
 fn verify_reports_only_corrupt_replicas() {
     let mut plan = plan();
@@ -138,7 +138,7 @@ fn scanner_resumes_after_restart() {
     // The DataNode restarts every 40 seconds, so a scanner that started over each time would never
     // finish.
     for id in 1..=30 {
-        let replica = scene.replica(0, id).expect("here");
+        let replica = scene.replica(0, id).expect("the replica should exist");
         assert!(disk.flip_bit(Path::new(&replica.file), (replica.file_offset + 100) * 8));
     }
     for _ in 0..6 {

@@ -72,7 +72,7 @@ pub(crate) struct Namenode {
     pub(crate) received: Rc<RefCell<Vec<(String, Request)>>>,
     /// Commands to send to DataNodes in the response to their next heartbeat.
     queued: Rc<RefCell<Vec<(String, Command)>>>,
-    /// Faults to return for the next request with each of these names.
+    /// Planned faults. Each one is returned for the next request with the given name.
     faults: Rc<RefCell<VecDeque<(&'static str, Fault)>>>,
     /// The delay before responding to ReportBadBlocks and ErrorReport, in milliseconds.
     pub(crate) slow_ms: Rc<Cell<u64>>,
@@ -164,7 +164,12 @@ impl Namenode {
             .iter()
             .position(|(name, _)| *name == request.name());
         if let Some(index) = planned {
-            return Err(self.faults.borrow_mut().remove(index).expect("planned").1);
+            return Err(self
+                .faults
+                .borrow_mut()
+                .remove(index)
+                .expect("the index was just found")
+                .1);
         }
         let claim = self.claim.borrow().clone();
         Ok(match request {
@@ -583,8 +588,8 @@ impl Scene {
         })
     }
 
-    /// Sends data continuously until the pipeline breaks. Returns the position of the node that is
-    /// blamed.
+    /// Sends data continuously until the pipeline breaks. Returns the position of the node that the
+    /// pipeline reports as bad.
     pub(crate) fn send_until_broken(&self, mut writer: Writer) -> Result<Option<u8>, Fault> {
         let piece = Bytes::from(content(1, 128 * CHUNK));
         let sums = piece
@@ -599,8 +604,8 @@ impl Scene {
                 .await
                 .is_ok()
             {
-                // Nodes accept bytes that they already have, so wrapping around lets this run
-                // forever without exceeding the block size.
+                // Wrap around, so that the loop can run forever without exceeding the block size.
+                // Nodes accept bytes that they already have.
                 at = (at + piece.len() as u64) % (1 << 20);
             }
             loop {

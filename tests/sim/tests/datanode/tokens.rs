@@ -1,5 +1,5 @@
-//! Access control on a DataNode. Clients need a block token signed by a NameNode, and internal
-//! operations are authorized by role alone.
+//! Tests for access control on a DataNode. Clients need a block token signed by a NameNode, and
+//! internal operations are authorized by role alone.
 
 use crate::scene::{Plan, Scene, Task, block, content};
 use hadal_proto::client::BlockToken;
@@ -139,11 +139,14 @@ fn refused(scene: &Scene, operation: &str, attempt: Operation) -> Fault {
     let caller = scene.world.name(scene.client);
     let mut lines = log.lines();
     let is_reported = lines.any(|line| line.contains("rejected") && line.contains(&caller));
-    assert!(is_reported, "{caller} attempting {operation}: {log}");
+    assert!(
+        is_reported,
+        "the log should record that {caller} was denied {operation}: {log}"
+    );
     fault
 }
 
-/// Makes all subsequent requests with a certificate for `role`.
+/// Switches the client to a certificate with `role` for all subsequent requests.
 fn switch_role(scene: &mut Scene, role: Role) {
     let number = (1..).zip(Role::ALL).find(|(_, known)| *known == role);
     let number = number.expect("every role is listed").0;
@@ -242,7 +245,8 @@ fn every_operation_requires_valid_token() {
     }
 }
 
-/// Nodes and operators also need a user's token. A certificate alone grants no access.
+/// Daemons and operators need a block token too, just as users do. A certificate alone grants no
+/// access.
 #[test]
 fn certificate_without_token_grants_no_block_access() {
     let namenode = signer(1);
@@ -256,16 +260,16 @@ fn certificate_without_token_grants_no_block_access() {
             let fault = refused(&scene, operation, attempt);
             // A JournalNode is not allowed to talk to a DataNode at all.
             let is_refused = fault.class == FaultClass::InvalidToken || role == Role::Journalnode;
-            assert!(is_refused, "{role} attempting {operation}: {fault}");
+            assert!(is_refused, "{role} should be denied {operation}: {fault}");
         }
     }
     assert_eq!(scene.replicas(0), before);
     assert!(scene.replicas(1).is_empty() && scene.replicas(2).is_empty());
 }
 
-/// A writer keeps its token after closing a file, and may since have lost permission to write it.
-/// An old token cannot modify the replica, because the replica's generation stamp is already at
-/// least as high as the token allows.
+/// A writer still has its token after closing a file, even if it has since lost write permission.
+/// That token cannot modify the replica, because the replica has already reached the highest
+/// generation stamp that the token allows.
 #[test]
 fn used_token_cannot_modify_closed_replica() {
     let namenode = signer(1);
@@ -303,13 +307,13 @@ fn used_token_cannot_modify_closed_replica() {
     let writer = scene.open(block(1, 2, length), WriteStage::Append { old }, &[0]);
     let writer = writer.expect("pipeline setup should succeed");
     let written = scene.send(writer, &all, length as usize, FrameKind::Finish);
-    drop(written.expect("written"));
+    drop(written.expect("finish the append"));
     attack(2);
     assert_eq!(scene.read(0, 1), Ok(all));
 }
 
-/// An old token also cannot create an additional replica, or recreate one that was deleted. The
-/// NameNode would not be able to tell which replica is correct.
+/// A used token cannot create an additional replica or recreate a deleted one. If it could, the
+/// NameNode would be unable to tell which replica is correct.
 #[test]
 fn used_token_cannot_create_another_replica() {
     let namenode = signer(1);
@@ -367,14 +371,15 @@ fn internal_operations_are_restricted_to_one_role() {
             let fault = refused(&scene, operation, attempt);
             // A JournalNode is not allowed to talk to a DataNode at all.
             let is_refused = fault.class == FaultClass::Forbidden || role == Role::Journalnode;
-            assert!(is_refused, "{role} attempting {operation}: {fault}");
+            assert!(is_refused, "{role} should be denied {operation}: {fault}");
         }
     }
     assert_eq!(scene.replicas(0), before);
     assert!(scene.replicas(1).is_empty());
 }
 
-/// The Java client does this if `replace-datanode-on-failure.min-replication` is set.
+/// The Java client retries a failed pipeline setup this way if
+/// `replace-datanode-on-failure.min-replication` is set.
 #[test]
 fn failed_setup_is_retried_with_new_generation_stamp() {
     let namenode = signer(1);
@@ -390,9 +395,11 @@ fn failed_setup_is_retried_with_new_generation_stamp() {
     let writer = create(2, &[0, 2]).expect("the second setup should succeed");
     let data = content(2, 1000);
     let writer = scene.send(writer, &data, 0, FrameKind::Flush);
-    drop(writer.expect("acknowledged"));
+    drop(writer.expect("the flush should be acknowledged"));
     // A replica that contains data is never replaced.
-    let fault = create(3, &[0]).map(drop).expect_err("refused");
+    let fault = create(3, &[0])
+        .map(drop)
+        .expect_err("replacing a replica that has data should be rejected");
     assert_eq!(fault.class, FaultClass::InvalidToken, "{fault}");
     for node in [0, 2] {
         let replica = scene.replica(node, 2).expect("the replica should exist");

@@ -1,4 +1,4 @@
-//! The deleted replicas that a DataNode keeps in its trash during a rolling upgrade.
+//! Tests for the trash, where a DataNode keeps deleted replicas during a rolling upgrade.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_proto::datanode::{Action, ChangeKind, Request, RolledBack};
@@ -6,7 +6,8 @@ use hadal_types::{GenerationStamp, TxId};
 use sim::Crash;
 
 const UPGRADE: TxId = TxId(50);
-/// The first replica shares an extent with other replicas, and the second gets its own file.
+/// The lengths of the two test replicas. The first is small enough to share an extent, and the
+/// second gets its own file.
 const LENGTHS: [usize; 2] = [5_000, 200_000];
 
 /// Creates a DataNode with a small and a large replica, and moves both to the trash.
@@ -31,7 +32,8 @@ fn set_aside() -> Scene {
     scene
 }
 
-/// Returns the upgrades for which the DataNode had replicas in its trash at its last heartbeat.
+/// Returns the upgrades that still have replicas in the DataNode's trash, according to its last
+/// heartbeat.
 fn kept(scene: &Scene) -> Vec<TxId> {
     let received = scene.namenodes[0].received.borrow();
     let last = received
@@ -41,7 +43,7 @@ fn kept(scene: &Scene) -> Vec<TxId> {
             Request::Heartbeat { heartbeat } => Some(heartbeat.set_aside.clone()),
             _ => None,
         });
-    last.expect("a heartbeat was received")
+    last.expect("a heartbeat should have been received")
 }
 
 /// Makes all NameNodes report that the upgrade was rolled back.

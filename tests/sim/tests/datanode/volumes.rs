@@ -1,4 +1,4 @@
-//! Failed and slow DataNode volumes, including the limit on failed volumes
+//! Tests for failed and slow DataNode volumes, including the limit on failed volumes
 //! (`dfs.datanode.failed.volumes.tolerated` in HDFS).
 
 use crate::scene::{Plan, Scene, block, content};
@@ -72,8 +72,9 @@ fn datanode_reports_and_exits_when_only_volume_fails() {
     }
 }
 
-/// The DataNode tolerates the failure of one of its two volumes. That volume's replicas are lost,
-/// but the other's are still served. A second failure makes the process exit.
+/// The DataNode tolerates the failure of one of its two volumes. The failed volume's replicas are
+/// lost, but replicas on the healthy volume are still served. A second failure makes the process
+/// exit.
 #[test]
 fn other_volume_keeps_serving_after_tolerated_failure() {
     let plan = Plan {
@@ -93,7 +94,9 @@ fn other_volume_keeps_serving_after_tolerated_failure() {
     );
     scene.until("the heartbeat reports the failed volume", |scene| {
         let received = scene.namenodes[0].received.borrow();
-        let (_, last) = received.last().expect("something");
+        let (_, last) = received
+            .last()
+            .expect("the NameNode should have received a request");
         matches!(last, Request::Heartbeat { heartbeat }
             if heartbeat.failed_volumes == 1
                 && heartbeat.storages.iter().filter(|storage| storage.failed).count() == 1)

@@ -1,4 +1,5 @@
-//! A slow, unresponsive or partitioned caller, standby or JournalNode must not delay other callers.
+//! Tests that callers are not delayed when another caller, a standby or a JournalNode is slow,
+//! unresponsive or partitioned.
 
 use crate::cluster::{Cluster, Started, automatic, manual};
 use hadal_client::ClientError;
@@ -24,8 +25,8 @@ fn mkdirs(
     cluster.begin(node, async move { dfs.mkdirs(&path, 0o755, true).await })
 }
 
-/// Calls share journal syncs. With very slow JournalNode disks, 200 calls take only a few times as
-/// long as one, and health probes are as fast as usual.
+/// Concurrent calls share journal syncs. With very slow JournalNode disks, 200 calls take only a
+/// few times as long as one, and health probes are as fast as usual.
 #[test]
 fn many_calls_share_a_slow_sync() {
     let cluster = Cluster::start(31, &manual());
@@ -36,7 +37,10 @@ fn many_calls_share_a_slow_sync() {
     let (one, alone_ms) = cluster.timed(cluster.admin, async move {
         dfs.mkdirs("/alone", 0o755, true).await
     });
-    assert!(one.is_ok() && alone_ms >= 10, "{one:?} after {alone_ms} ms");
+    assert!(
+        one.is_ok() && alone_ms >= 10,
+        "a single call should succeed, but slowly: {one:?} after {alone_ms} ms"
+    );
     let began = cluster.world.now();
     let started: Vec<_> = (0..200)
         .map(|at| mkdirs(&cluster, &cluster.dfs, cluster.admin, format!("/{at}")))
@@ -49,7 +53,12 @@ fn many_calls_share_a_slow_sync() {
     cluster.until("all directories are created", |_| all_done(&started));
     let together_ms = (cluster.world.now() - began).as_millis() as u64;
     for one in &started {
-        assert!(one.borrow_mut().take().expect("done").is_ok());
+        assert!(
+            one.borrow_mut()
+                .take()
+                .expect("the call should have finished")
+                .is_ok()
+        );
     }
     assert!(
         together_ms <= 20 * alone_ms,
@@ -57,9 +66,9 @@ fn many_calls_share_a_slow_sync() {
     );
 }
 
-/// One caller cannot receive responses, and one JournalNode accepts edits but never responds. Other
-/// calls still complete immediately. The caller gets its responses once it is reachable again, and
-/// each of its calls is executed exactly once.
+/// One caller cannot receive responses, and one JournalNode accepts edits but never responds. Calls
+/// from other clients still complete immediately. The cut-off caller gets its responses once it is
+/// reachable again, and each of its calls is executed exactly once.
 #[test]
 fn unreachable_caller_and_silent_journalnode_do_not_delay_others() {
     let cluster = Cluster::start(32, &manual());
@@ -81,7 +90,7 @@ fn unreachable_caller_and_silent_journalnode_do_not_delay_others() {
     for at in 0..30 {
         let (dfs, path) = (bob.clone(), format!("/home/bob-{at}"));
         let (made, ms) = cluster.timed(bob_at, async move { dfs.mkdirs(&path, 0o755, true).await });
-        assert!(made.expect("the active NameNode and two JournalNodes are healthy"));
+        assert!(made.expect("mkdirs should succeed with two healthy JournalNodes"));
         assert!(ms <= AT_ONCE_MS, "bob waited {ms} ms");
     }
     assert!(
@@ -92,7 +101,12 @@ fn unreachable_caller_and_silent_journalnode_do_not_delay_others() {
     cluster.world.heal();
     cluster.until("alice receives her responses", |_| all_done(&cut_off));
     for one in &cut_off {
-        assert!(one.borrow_mut().take().expect("done").expect("made"));
+        assert!(
+            one.borrow_mut()
+                .take()
+                .expect("the call should have finished")
+                .expect("mkdirs should succeed")
+        );
     }
     assert_eq!(cluster.state(0), Some(HaState::Active));
 }
@@ -154,19 +168,30 @@ fn power_failure_of_entire_quorum_loses_no_edits() {
         }
         cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
         for path in &acknowledged {
-            assert!(cluster.exists(path), "seed {seed}: {path}");
+            assert!(
+                cluster.exists(path),
+                "seed {seed}: acknowledged directory {path} is missing"
+            );
         }
         cluster.until("the in-flight calls finish", |_| all_done(&in_flight));
         for (at, one) in in_flight.iter().enumerate() {
-            if one.borrow_mut().take().expect("done").is_ok() {
-                assert!(cluster.exists(&format!("/under-way-{at}")), "seed {seed}");
+            if one
+                .borrow_mut()
+                .take()
+                .expect("the call should have finished")
+                .is_ok()
+            {
+                assert!(
+                    cluster.exists(&format!("/under-way-{at}")),
+                    "seed {seed}: an in-flight mkdirs succeeded, but its directory is missing"
+                );
             }
         }
     }
 }
 
 /// A standby keeps responding to health probes while it applies thousands of edits. Afterward, its
-/// counts match the active NameNode's without a recount.
+/// inode count matches the active NameNode's without a recount.
 #[test]
 fn standby_responds_to_probes_while_catching_up() {
     let cluster = Cluster::start(39, &manual());

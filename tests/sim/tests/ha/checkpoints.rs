@@ -1,4 +1,5 @@
-//! Checkpoints on a standby, while it or the active NameNode is handling other requests.
+//! Tests for checkpoints that run while the standby or the active NameNode is handling other
+//! requests.
 
 use crate::cluster::{Cluster, PERIOD_MS, Setup, automatic, manual, namenode_name};
 use hadal_client::FaultClass;
@@ -76,8 +77,8 @@ fn standby_rejects_reads_immediately_while_saving() {
     let cluster = Cluster::start(25, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
     let standby = cluster.namenodes[1];
-    // With a failover window of half the limit, the client gives up on the last response that
-    // arrives within that window.
+    // Set the failover window to half the latency limit. The client retries until the window ends,
+    // and then returns the last response it received.
     let (reader, dfs) = cluster.client("alice", &[1], AT_ONCE_MS / 2);
     cluster.world.disk_of(standby).set_slow(50_000);
     for at in 0..50 {
@@ -113,8 +114,7 @@ fn standby_rejects_reads_immediately_while_saving() {
 }
 
 /// An image is requested while an edit is in flight to the JournalNodes. The save waits until the
-/// edit is durable, and the image includes it. The journal ends a segment after that edit and
-/// starts the next one there.
+/// edit is durable, and the image includes it. The journal rolls to a new segment after that edit.
 #[test]
 fn image_waits_for_in_flight_edits() {
     // Leave a delay between the messages, because messages sent at the same time can arrive in
@@ -155,8 +155,14 @@ fn image_waits_for_in_flight_edits() {
         cluster.until("all calls finish", |_| {
             making.borrow().is_some() && saving.borrow().is_some() && safe_mode.borrow().is_some()
         });
-        let made = making.borrow_mut().take().expect("done");
-        let saved = saving.borrow_mut().take().expect("done");
+        let made = making
+            .borrow_mut()
+            .take()
+            .expect("the mkdirs call should have finished");
+        let saved = saving
+            .borrow_mut()
+            .take()
+            .expect("the save should have finished");
         let Ok(Response::AtTxid { txid }) = saved else {
             panic!("{saved:?}");
         };
@@ -179,14 +185,17 @@ fn image_waits_for_in_flight_edits() {
             cluster.make_active(0).is_ok()
         });
         for path in ["/a", "/under-way", "/later"] {
-            assert!(cluster.exists(path), "{path} with a lead of {lead_ms} ms");
+            assert!(
+                cluster.exists(path),
+                "{path} is missing (lead time {lead_ms} ms)"
+            );
         }
     }
 }
 
 /// After all nodes restart, the end of the journal is unknown until a NameNode becomes active. An
-/// image saved before then would be missing edits, and starting a new journal from it would lose
-/// them. The request is therefore rejected until a NameNode is active.
+/// image saved before then would be missing edits, and starting a new journal from that image would
+/// lose them. Save requests are therefore rejected until a NameNode is active.
 #[test]
 fn save_is_rejected_until_journal_is_fully_read() {
     let cluster = Cluster::start(31, &manual());
@@ -247,7 +256,10 @@ fn assert_segments_are_contiguous(cluster: &Cluster, image: TxId) {
         let segments = segments(cluster, *jn);
         let mut ended = segments.iter().filter_map(|(_, last)| *last);
         let covered = ended.any(|last| last >= image.0);
-        assert!(covered, "{segments:?}, image {image}");
+        assert!(
+            covered,
+            "no finalized segment in {segments:?} reaches the image at txid {image}"
+        );
         for pair in segments.windows(2) {
             let follows = pair[0].1.map(|last| last + 1) == Some(pair[1].0);
             assert!(follows, "{segments:?}");
@@ -256,7 +268,7 @@ fn assert_segments_are_contiguous(cluster: &Cluster, image: TxId) {
 }
 
 /// An image is slowly uploaded to the active NameNode while the edit log is rolled repeatedly. The
-/// upload does not delay any call. The standby wrote the image at the same slow rate.
+/// upload does not delay any call. The same rate limit applies when the standby writes the image.
 #[test]
 fn image_upload_does_not_delay_calls() {
     let setup = Setup {
@@ -303,8 +315,8 @@ fn image_upload_does_not_delay_calls() {
     assert_eq!(cluster.active().map(namenode_name), Some("nn1".into()));
 }
 
-/// A failover discards the edits that a requested image is waiting for, and different edits reuse
-/// their txids. The image is not published, and the request fails.
+/// A requested image is waiting for edits to commit. A failover then discards those edits, and
+/// different edits reuse their txids. The image must not be published, and the request must fail.
 #[test]
 fn image_never_contains_discarded_edits() {
     let cluster = Cluster::start(28, &automatic());
@@ -330,7 +342,13 @@ fn image_never_contains_discarded_edits() {
     while safe_mode.borrow().is_none() {
         cluster.world.run_for(Duration::from_millis(1));
     }
-    assert!(safe_mode.borrow_mut().take().expect("answered").is_ok());
+    assert!(
+        safe_mode
+            .borrow_mut()
+            .take()
+            .expect("the safe mode request should have a response")
+            .is_ok()
+    );
     let saving = cluster.begin_request(old, Request::SaveNamespace);
     cluster.until("the other NameNode is active", |cluster| {
         cluster.state(1 - old) == Some(HaState::Active)
@@ -342,7 +360,10 @@ fn image_never_contains_discarded_edits() {
     cluster.until("the save request gets a response", |_| {
         saving.borrow().is_some()
     });
-    let outcome = saving.borrow_mut().take().expect("answered");
+    let outcome = saving
+        .borrow_mut()
+        .take()
+        .expect("the save request should have a response");
     let outcome = outcome.expect_err("the save should fail").to_string();
     assert!(outcome.contains("discarded"), "{outcome}");
     cluster.until(

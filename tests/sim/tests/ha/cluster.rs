@@ -28,7 +28,7 @@ pub(crate) type Task = Pin<Box<dyn Future<Output = ()>>>;
 pub(crate) const JOURNALNODES: usize = 3;
 /// The directory where a JournalNode stores its segments.
 pub(crate) const EDITS: &str = "/journal/edits";
-/// The directory that tests move segments to in order to hide them.
+/// The directory where tests hide segments from a JournalNode.
 pub(crate) const HIDDEN_DIR: &str = "/away";
 /// The checkpoint period for tests that need images, in milliseconds.
 pub(crate) const PERIOD_MS: u64 = 20_000;
@@ -269,7 +269,7 @@ impl Cluster {
     pub(crate) fn stats(&self, nn: usize) -> NamenodeStats {
         match self.send_admin(nn, Request::NamenodeStats) {
             Ok(Response::NamenodeStats { stats }) => *stats,
-            other => panic!("nn{}: {other:?}", nn + 1),
+            other => panic!("cannot get statistics from nn{}: {other:?}", nn + 1),
         }
     }
 

@@ -27,7 +27,7 @@ fn failover_happens_only_when_active_dies() {
     for seed in 51..56 {
         let cluster = Cluster::start(seed, &automatic());
         cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
-        let first = cluster.active().expect("active");
+        let first = cluster.active().expect("a NameNode should be active");
         let epoch = cluster.stats(first).epoch;
         let nodes = cluster.namenodes.iter().chain(&cluster.journalnodes);
         for (node, ppm) in nodes.zip([20_000, -20_000, 30_000, -30_000, 0]) {
@@ -50,11 +50,11 @@ fn failover_happens_only_when_active_dies() {
             .crash(cluster.namenodes[first], Crash::Process);
         cluster.mkdirs("/after");
         let ms = (cluster.world.now() - began).as_millis() as u64;
-        assert!(ms <= FAILOVER_MS, "seed {seed}: {ms} ms");
+        assert!(ms <= FAILOVER_MS, "seed {seed}: failover took {ms} ms");
         for second in 0..60 {
             assert!(
                 cluster.exists(&format!("/{second}")),
-                "seed {seed}: {second}"
+                "seed {seed}: directory /{second} is missing"
             );
         }
     }
@@ -94,7 +94,7 @@ fn every_namenode_and_journalnode_reports_the_active() {
     cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     let (alice, _) = cluster.client("alice", &[0, 1], 1_000);
     let check = |cluster: &Cluster, silent: Option<usize>| {
-        let active = cluster.active().expect("active");
+        let active = cluster.active().expect("a NameNode should be active");
         let name = namenode_name(active);
         for nn in (0..2).filter(|nn| Some(*nn) != silent) {
             let (node, dfs) = cluster.client(&format!("asker-{nn}-{active}"), &[nn], 1_000);
@@ -134,8 +134,9 @@ fn every_namenode_and_journalnode_reports_the_active() {
     assert_eq!(check(&cluster, None), second);
 }
 
-/// Sends heartbeats to a NameNode for five seconds. Returns the send time, in milliseconds, of the
-/// last heartbeat to which the NameNode responded with a command while claiming to be active.
+/// Sends heartbeats to a NameNode for five seconds. Finds the last response that carried a command
+/// and claimed the active role, and returns when that heartbeat was sent, in milliseconds since the
+/// start.
 async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
     let expect = Expect::node(Role::Namenode, namenode_name(namenode));
     let address = namenode_address(namenode);
@@ -143,7 +144,7 @@ async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
         .net()
         .connect(address, &expect)
         .await
-        .expect("connected");
+        .expect("failed to connect");
     let opened = CallClient::<DatanodeProtocol>::open(&conn).await;
     let (client, driver) = opened.expect("failed to open a call stream");
     env.spawn("calls", async move {
@@ -178,7 +179,7 @@ async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
 fn namenode_sends_no_commands_after_lease_expires() {
     let cluster = Cluster::start(58, &automatic());
     cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
-    let active = cluster.active().expect("active");
+    let active = cluster.active().expect("a NameNode should be active");
     let address = SocketAddr::from(([10, 0, 2, 1], 9866));
     let spec = NodeSpec::new("dn1", Role::Datanode, address);
     let datanode = cluster

@@ -7,6 +7,6 @@ mod cluster;
 mod election;
 mod promotion;
 mod roles;
-// Release builds have no next version to upgrade to.
+// Release builds have no newer version to upgrade to.
 #[cfg(debug_assertions)]
 mod versions;

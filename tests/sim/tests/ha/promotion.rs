@@ -1,5 +1,6 @@
-//! Promotes a standby while it is saving or uploading an image, or while it is in safe mode. The
-//! promotion must not wait. These tests take about 1 s of CPU time in total.
+//! Tests that promote a standby while it is saving or uploading an image, or while it is in safe
+//! mode. The promotion must not wait for that work to finish. These tests take about 1 s of CPU
+//! time in total.
 
 use crate::cluster::{Cluster, Setup, manual, namenode_name};
 use hadal_namesystem::CheckpointConfig;
@@ -31,7 +32,7 @@ fn write(cluster: &Cluster, name: &str) {
     }
 }
 
-/// A standby does not start a checkpoint that comes due while it is claiming the journal.
+/// A standby does not start a checkpoint while it is claiming the journal, even if one is due.
 #[test]
 fn checkpoint_does_not_start_while_claiming_journal() {
     const CHECK_MS: u64 = 10_000;
@@ -66,15 +67,18 @@ fn checkpoint_does_not_start_while_claiming_journal() {
     assert_eq!(cluster.images(1), images);
     cluster.slow_journal(1);
     cluster.until("the NameNode is active", |_| transition.borrow().is_some());
-    let outcome = transition.borrow_mut().take().expect("answered");
+    let outcome = transition
+        .borrow_mut()
+        .take()
+        .expect("the transition should have a response");
     assert!(outcome.is_ok(), "{outcome:?}");
     assert_eq!(cluster.images(1), images);
     assert!(cluster.exists("/second-0"));
 }
 
 /// A standby is promoted while it is saving an image to a very slow disk. Instead of waiting, the
-/// promotion cancels the save between two writes. The directory remains usable, and the next image
-/// is saved there.
+/// promotion cancels the save between two writes. The image directory remains usable, and the next
+/// save succeeds.
 #[test]
 fn promotion_cancels_save_and_leaves_directory_usable() {
     let cluster = Cluster::start(28, &checked_every(1_000));

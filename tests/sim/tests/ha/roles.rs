@@ -1,4 +1,4 @@
-//! Role changes requested by an operator.
+//! Tests for role changes requested by an operator.
 
 use crate::cluster::{Cluster, EDITS, HIDDEN_DIR, Setup, automatic, manual, namenode_name};
 use hadal_proto::admin::Request;
@@ -17,7 +17,9 @@ fn second_namenode_cannot_become_active() {
         "no NameNode should become active on its own"
     );
     assert_eq!(cluster.make_active(0), Ok(()));
-    let message = cluster.make_active(1).expect_err("refused");
+    let message = cluster
+        .make_active(1)
+        .expect_err("the second promotion should be rejected");
     assert!(message.contains("nn1 is active"), "{message}");
     assert_eq!(cluster.state(0), Some(HaState::Active));
     assert_eq!(cluster.state(1), Some(HaState::Standby));
@@ -47,7 +49,7 @@ fn promotion_fails_while_journal_is_unreachable() {
     }
     let message = cluster
         .make_active(1)
-        .expect_err("the journal is unreachable");
+        .expect_err("promotion should fail while the journal is unreachable");
     for name in ["jn1", "jn2", "jn3"] {
         assert!(message.contains(name), "{name}: {message}");
     }
@@ -80,7 +82,9 @@ fn journal_gap_fails_promotion_without_crashing() {
         cluster.state(1) == Some(HaState::Standby)
     });
     let incarnation = cluster.world.incarnation(cluster.namenodes[1]);
-    let message = cluster.make_active(1).expect_err("edits are missing");
+    let message = cluster
+        .make_active(1)
+        .expect_err("promotion should fail while edits are missing");
     for word in [
         "gap in the edit log",
         "expected txid 1,",
@@ -102,9 +106,9 @@ fn journal_gap_fails_promotion_without_crashing() {
     }
 }
 
-/// The final edit of a handover never commits, because the JournalNodes are unreachable at first
-/// and have a newer epoch afterward. The old active NameNode steps down, and the handover request
-/// still gets a response.
+/// The final edit of a handover never commits: the JournalNodes are unreachable at first, and have
+/// promised a newer epoch by the time they are reachable again. The old active NameNode steps down,
+/// and the handover request still gets a response.
 #[test]
 fn handover_finishes_when_journal_is_lost() {
     let cluster = Cluster::start(24, &automatic());
@@ -139,7 +143,13 @@ fn handover_finishes_when_journal_is_lost() {
     cluster.until("both calls get a response", |_| {
         making.borrow().is_some() && handover.borrow().is_some()
     });
-    assert!(making.borrow_mut().take().expect("answered").is_ok());
+    assert!(
+        making
+            .borrow_mut()
+            .take()
+            .expect("the mkdirs call should have a response")
+            .is_ok()
+    );
     for path in ["/a", "/under-way"] {
         assert!(cluster.exists(path), "{path}");
     }

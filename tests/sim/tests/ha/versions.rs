@@ -1,4 +1,4 @@
-//! Mixed-version clusters: rolling upgrade, downgrade and rollback.
+//! Tests for mixed-version clusters: rolling upgrade, downgrade and rollback.
 
 use crate::cluster::{Cluster, automatic};
 use hadal_client::{ClientError, Fault, FaultClass};
@@ -14,7 +14,7 @@ const NEXT: FormatRange = FormatRange {
     newest: FormatVersion::NEXT,
 };
 
-/// Sends a request to the active NameNode, retrying until it is ready to respond.
+/// Sends a request to the active NameNode, retrying until that NameNode is ready to handle it.
 fn send_admin(cluster: &Cluster, request: &Request) -> Result<Response, Fault> {
     for _ in 0..600 {
         if let Some(active) = cluster.active() {
@@ -89,7 +89,8 @@ fn cluster_upgrades_one_node_at_a_time() {
     }
     replace_all(&cluster, NEXT, "during");
     assert_eq!(upgrade(&cluster, UpgradeAction::Query).upgrade, begun);
-    let refused = note(&cluster).expect_err("the namespace is stored in the old version");
+    let refused = note(&cluster)
+        .expect_err("the new feature should be rejected before the upgrade is finalized");
     assert_eq!(refused.class, FaultClass::Unsupported);
     assert!(refused.message.contains("finalize"), "{refused:?}");
 
@@ -138,8 +139,8 @@ fn downgrade_keeps_all_data() {
 }
 
 /// A rollback discards everything written since the upgrade began, so it runs only once, and only
-/// while no NameNode is serving. If it is interrupted, the NameNode does not start until the
-/// rollback has been completed.
+/// while no NameNode is serving. If a rollback is interrupted, the NameNode does not start until it
+/// has been run to completion.
 #[test]
 fn interrupted_rollback_completes_and_runs_only_once() {
     let setup = automatic();
@@ -164,7 +165,8 @@ fn interrupted_rollback_completes_and_runs_only_once() {
         images.iter().any(|name| !name.ends_with(".ckpt"))
     });
     cluster.mkdirs("/since");
-    let refused = roll_back().expect_err("the other NameNode is still serving");
+    let refused =
+        roll_back().expect_err("rollback should fail while the other NameNode is serving");
     assert!(refused.contains("is running"), "{refused}");
     assert!(cluster.exists("/since"));
 
@@ -186,7 +188,8 @@ fn interrupted_rollback_completes_and_runs_only_once() {
         );
     }
     roll_back().expect("the rollback should complete");
-    let refused = roll_back().expect_err("no upgrade is in progress");
+    let refused =
+        roll_back().expect_err("a second rollback should fail, because no upgrade is in progress");
     assert!(refused.contains("has no rollback image"), "{refused}");
     cluster.world.restart(first);
     assert!(cluster.exists("/before") && !cluster.exists("/since"));

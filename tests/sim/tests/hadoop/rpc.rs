@@ -1,4 +1,4 @@
-//! Hadoop RPC on the NameNode.
+//! Tests for Hadoop RPC on the NameNode.
 
 use crate::{Scene, run, run_with, thrown};
 use hadal_env::{Env, Expect, Runtime};
@@ -48,7 +48,8 @@ impl Scene {
     }
 }
 
-/// A call assembled from several requests would not be atomic.
+/// Each Hadoop call must map to a single namespace request. A call that made several requests would
+/// not be atomic.
 #[test]
 fn each_call_makes_one_request_and_propagates_errors() {
     let methods = [
@@ -68,8 +69,8 @@ fn each_call_makes_one_request_and_propagates_errors() {
         "setPermission",
         "setTimes",
     ];
-    // With an otherwise empty request, these methods either fail differently or return a separate
-    // error for each path.
+    // The test sends only a path. For these methods, that either causes a different error or
+    // returns a separate error for each path, so their exception is not checked.
     let others = [
         "getBlockLocations",
         "getBatchedListing",
@@ -227,7 +228,7 @@ fn stalled_clients_are_dropped_without_delaying_others() {
         let evaluated = scene.requests().await - before;
         assert!(
             sent > 5_000 && evaluated < 400,
-            "{sent} calls sent, {evaluated} evaluated"
+            "the server should stop evaluating calls from a client that does not read: {sent} sent, {evaluated} evaluated"
         );
         // Wait until well past the timeout, so that the reads below cannot unblock the `deaf`
         // connection before it is dropped.
@@ -285,8 +286,8 @@ fn idle_connections_are_evicted_at_connection_limit() {
     });
 }
 
-/// The server reports that Kerberos is not available. A client that requires it then gives up, and
-/// other clients continue with a plain user name.
+/// The server reports that Kerberos is not available. A client that requires Kerberos then gives
+/// up, and other clients continue with a plain user name.
 #[test]
 fn sasl_negotiation_reports_that_kerberos_is_unavailable() {
     run(0, async |scene| {

@@ -1,4 +1,4 @@
-//! DataTransferProtocol and ClientDatanodeProtocol on the DataNodes.
+//! Tests for DataTransferProtocol and ClientDatanodeProtocol on the DataNodes.
 
 use crate::{Scene, run, thrown};
 use hadal_client::CreateOptions;
@@ -195,7 +195,8 @@ fn every_chunk_size_and_checksum_type_is_accepted() {
     });
 }
 
-/// Hadoop's protocol does not distinguish an `hflush` from any other packet.
+/// Every acknowledged packet must survive a process crash, because Hadoop's protocol does not
+/// distinguish an `hflush` from any other packet.
 #[test]
 fn acknowledged_packets_survive_process_crash() {
     run(1, async |scene| {
@@ -311,7 +312,7 @@ fn failed_pipeline_node_is_identified() {
             pipeline.packet(0..512).await;
             let victim = &streaming.locs[bad];
             scene.env.world().crash(scene.node(victim), Crash::Process);
-            // During streaming, the failed node is the last entry in the list of statuses.
+            // During streaming, the list of statuses in the ack ends at the failed node.
             let ack = pipeline.try_packet(512..1024).await;
             assert_eq!(
                 ack.reply,
@@ -518,7 +519,8 @@ fn readers_get_visible_length_of_open_block() {
         );
         let mut pipeline = scene.create(&block, JAVA).await;
         pipeline.packet(0..700).await;
-        // Readers cannot present a token here, and send the block name as their user name.
+        // Readers cannot present a token for this call. They send the block name as their user
+        // name.
         let mut reader = scene.connect_as(datanode_address(0), "blk_1_1001").await;
         let mut visible_length = async |block: &LocatedBlockProto, recorded| {
             let mut block = block.b.clone();
@@ -533,7 +535,8 @@ fn readers_get_visible_length_of_open_block() {
         };
         assert_eq!(visible_length(&block, 0).await.unwrap().length, 700);
         assert!(thrown(visible_length(&unwritten, 0).await).ends_with(".ReplicaNotFoundException"));
-        // Throwing that exception here would make the Java client treat a nonempty block as empty.
+        // If the block has a recorded length, the DataNode must not throw
+        // `ReplicaNotFoundException`, which would make the Java client treat the block as empty.
         assert_eq!(thrown(visible_length(&unwritten, 1).await), exception::IO);
     });
 }
@@ -578,7 +581,7 @@ fn datanode_admin_commands_require_superuser() {
             .connection
             .read_to_end()
             .await
-            .expect("the writer is evicted");
+            .expect("the writer should be evicted");
     });
 }
 

@@ -1,4 +1,4 @@
-//! How real nodes respond to invalid certificates.
+//! Tests for how real nodes respond to invalid certificates.
 
 use crate::cluster::add;
 use hadal_env::{Expect, Net, NetErrorKind, Runtime};
@@ -23,11 +23,13 @@ fn revocations(ca: &ClusterCa, revoked: &IssuedCertificate) -> String {
     drop(std::fs::remove_dir_all(&dir));
     std::fs::create_dir_all(&dir).expect("failed to create the directory");
     let file = dir.join("revoked.pem");
-    std::fs::write(&file, &revoked.certificate_pem).expect("written");
+    std::fs::write(&file, &revoked.certificate_pem).expect("failed to write the certificate");
     let serial = ca
         .serial_of(&file)
         .expect("failed to read the serial number");
-    let list = ca.revoke(&dir, &[serial]).expect("revoked");
+    let list = ca
+        .revoke(&dir, &[serial])
+        .expect("failed to revoke the certificate");
     std::fs::read_to_string(list).expect("failed to read the revocation list")
 }
 
@@ -53,7 +55,7 @@ fn every_node_rejects_invalid_certificates() {
     let identity = |ca: &str, issued: &IssuedCertificate, at| {
         let (certificate, key) = (&issued.certificate_pem, &issued.key_pem);
         Identity::from_pem(ca, certificate, key, at)
-            .expect("the certificate was valid at that time")
+            .expect("the certificate should be valid at the given time")
     };
 
     let world = World::new(31);

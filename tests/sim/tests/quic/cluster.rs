@@ -37,8 +37,8 @@ pub(crate) fn add<F: Future<Output = ()> + 'static>(
     })
 }
 
-/// Writes a file while first a DataNode and then the NameNode are killed and restarted. The flushed
-/// and closed data must read back byte for byte.
+/// Writes a file while a DataNode and the NameNode are killed and restarted, one after the other.
+/// Once the file is closed, it must read back byte for byte.
 #[test]
 fn file_survives_daemon_restarts_over_quic() {
     let world = World::new(23);
@@ -79,11 +79,11 @@ fn file_survives_daemon_restarts_over_quic() {
         };
         let wait = |ms| env.sleep_until(env.now().after_ms(ms));
         await_datanodes(&env, &dfs, DATANODES).await;
-        let mut file = dfs.create("/f", &three).await.expect("made");
+        let mut file = dfs.create("/f", &three).await.expect("create the file");
         for (n, part) in content.chunks(30_000).enumerate() {
-            file.write_all(part).await.expect("written");
+            file.write_all(part).await.expect("write the file");
             if n == 3 {
-                file.hflush().await.expect("flushed");
+                file.hflush().await.expect("flush the file");
                 handle.crash(datanodes[0], Crash::Process);
             }
             if n == 6 {
@@ -93,7 +93,7 @@ fn file_survives_daemon_restarts_over_quic() {
                 handle.restart(nn);
             }
         }
-        file.close().await.expect("closed");
+        file.close().await.expect("close the file");
         let mut file = dfs.open("/f").await.expect("failed to open the file");
         let read = file.read_to_end().await.expect("failed to read the file");
         assert!(

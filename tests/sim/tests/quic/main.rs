@@ -25,6 +25,9 @@ fn calls_and_streams_uphold_invariants_on_unreliable_network() {
     );
     assert!(summary.failures.is_empty());
     for name in quic.floors() {
-        assert!(summary.counters.get(name) > 0, "{name} is zero");
+        assert!(
+            summary.counters.get(name) > 0,
+            "the counter `{name}` should be nonzero"
+        );
     }
 }

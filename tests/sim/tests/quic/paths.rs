@@ -1,5 +1,5 @@
-//! Network paths that change during a connection, restarted peers, and peers with the wrong
-//! identity.
+//! Tests for network paths that change during a connection, restarted peers, and peers with the
+//! wrong identity.
 
 use bytes::Bytes;
 use hadal_env::{Clock, Conn, Env, Expect, Net, NetErrorKind, Runtime};
@@ -33,7 +33,7 @@ fn client_addr() -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 2], 40_000))
 }
 
-/// Returns the default options. The tests show that failures are detected well before these
+/// Returns the default options. The tests show that failures are detected well before the default
 /// timeouts expire.
 fn options() -> TransportOptions {
     TransportOptions::default()
@@ -192,8 +192,8 @@ fn stateless_reset_is_detected_immediately() {
     }
 }
 
-/// Sends `total` bytes on an append stream, and calls `meanwhile` once a quarter of them have been
-/// read. Returns the elapsed virtual time in milliseconds.
+/// Sends `total` bytes on an append stream, and calls `meanwhile` once the server has read a
+/// quarter of them. Returns the elapsed virtual time in milliseconds.
 fn stream_through(
     scene: &Scene,
     conn: &QuicConn,
@@ -258,10 +258,11 @@ fn stream_survives_mtu_reduction() {
     let path = conn.stats().path;
     assert!(path.current_mtu <= 1_472, "{}", path.current_mtu);
     assert!(path.black_holes_detected > 0 && scene.net.counters().too_large > 0);
-    assert!(took_ms < 10_000, "{took_ms} ms");
+    assert!(took_ms < 10_000, "the stream took too long: {took_ms} ms");
 }
 
-/// At this latency, windows sized for a LAN would limit throughput to 100 MB/s.
+/// With a 20 ms round trip, flow control windows sized for a LAN would limit throughput to 100
+/// MB/s. The stream must be faster than that.
 #[test]
 fn stream_saturates_high_latency_path() {
     let scene = Scene::new(17);
@@ -272,7 +273,10 @@ fn stream_saturates_high_latency_path() {
     });
     let conn = scene.connect(&scene.alice());
     let simulated_ms = stream_through(&scene, &conn, 128 << 20, || {});
-    assert!(simulated_ms < 900, "{simulated_ms} ms");
+    assert!(
+        simulated_ms < 900,
+        "the stream took too long: {simulated_ms} ms"
+    );
 }
 
 #[test]
@@ -289,11 +293,11 @@ fn reordering_is_not_mistaken_for_loss() {
         scene.net.counters().overtook,
         conn.stats().path.lost_packets,
     );
-    // The simulated link has no rate limit, so a burst can be large enough for quinn to drop its
-    // stragglers.
+    // Allow for some loss. The simulated link has no rate limit, so a burst can be so large that
+    // quinn drops the packets that arrive last.
     assert!(
         lost < overtook / 5,
-        "{lost} packets lost, {overtook} reordered"
+        "too many packets were counted as lost: {lost} lost, {overtook} reordered"
     );
 }
 
@@ -312,13 +316,13 @@ fn stream_survives_address_change() {
     let took_ms = stream_through(&scene, &conn, 16 << 20, move || {
         net.move_to(client_addr(), SocketAddr::from(([10, 0, 0, 2], 40_001)));
     });
-    assert!(took_ms < 10_000, "{took_ms} ms");
+    assert!(took_ms < 10_000, "the stream took too long: {took_ms} ms");
     assert!(!conn.is_closed());
 }
 
-/// Despite loss, duplication and reordering, a dial fails if the peer has another cluster's
-/// certificate or if it reaches the wrong node. Every attempt that gets a response reports the
-/// reason. Legitimate peers are accepted.
+/// Identities are verified even with loss, duplication and reordering. A dial fails if the caller
+/// has another cluster's certificate or reaches the wrong node, and it reports the reason whenever
+/// the server responds. Legitimate peers are accepted.
 #[test]
 fn identities_are_verified_on_unreliable_network() {
     let scene = Scene::new(17);
@@ -361,9 +365,9 @@ fn identities_are_verified_on_unreliable_network() {
     }
 }
 
-/// Running the same seed twice in one process gives the same result. Keys, connection IDs and one
-/// length in the first flights come from the operating system, so the test compares the runs'
-/// outcomes instead of their datagrams.
+/// Running the same seed twice in one process gives the same result. The operating system supplies
+/// the randomness for keys, connection IDs and the length of one handshake field, so the test
+/// compares the runs' outcomes instead of their datagrams.
 #[test]
 fn same_seed_reproduces_outcome() {
     let run = |seed: u64| {
@@ -389,7 +393,8 @@ fn same_seed_reproduces_outcome() {
         assert_eq!(first.0, second.0);
         same += u32::from(first == second);
     }
-    // The handshake's one random length can occasionally shift a datagram boundary.
+    // The handshake has one field of random length, which can occasionally shift a datagram
+    // boundary.
     assert!(
         same >= 4,
         "only {same} of 6 seeds reproduced every datagram"

@@ -1,5 +1,5 @@
-//! Access control: which roles may use which protocols on each node, and which calls they may then
-//! make.
+//! Tests for access control: which roles may use which protocols on each node, and which calls they
+//! may then make.
 
 use super::*;
 use bytes::Bytes;
@@ -48,15 +48,21 @@ const ALLOWED: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
     (Role::Datanode, ProtocolId::Admin, CALLS, OPERATORS),
 ];
 
-/// Returns whether a node denies a stream with this prelude. If the node admits the stream, it
-/// fails later on the malformed body.
+/// Returns whether a node denies a stream with this prelude. The stream's body is malformed, so an
+/// admitted stream also fails, but with a different error.
 async fn is_denied(env: SimEnv, address: SocketAddr, node: Expect, prelude: Prelude) -> bool {
-    let conn = env.net().connect(address, &node).await.expect("connected");
-    let (mut send, mut recv) = conn.open().await.expect("opened");
+    let conn = env
+        .net()
+        .connect(address, &node)
+        .await
+        .expect("connect to the node");
+    let (mut send, mut recv) = conn.open().await.expect("open a stream");
     let mut bytes = encode(&prelude, conn.version()).to_vec();
     // Append a one-byte header or call, preceded by its length.
     bytes.extend([1, 0, 0, 0, 0xff]);
-    send.write_chunk(Bytes::from(bytes)).await.expect("sent");
+    send.write_chunk(Bytes::from(bytes))
+        .await
+        .expect("send the prelude");
     send.finish();
     let Err(error) = recv.read_chunk(1).await else {
         return false;
@@ -189,7 +195,7 @@ const NO_NAMENODES: &[Role] = &[Role::Datanode, Role::Client, Role::Admin];
 const USURPER: Epoch = Epoch(1_000);
 
 /// Calls that exceed the caller's privileges. Each entry holds a description, the target node, and
-/// the roles that are denied even though they may use the protocol.
+/// the roles that may use the protocol but must be denied this call.
 const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
     (
         "impersonate the superuser",
@@ -342,7 +348,9 @@ fn calls_beyond_role_privileges_are_denied() {
             let (env, node) = (world.env_of(stranger), Expect::node(role, name));
             let (outcome, log) = logged(|| {
                 let dialing = async move { env.net().connect(address, &node).await };
-                let conn = world.block_on(stranger, dialing).expect("connected");
+                let conn = world
+                    .block_on(stranger, dialing)
+                    .expect("connect to the node");
                 world.block_on(stranger, make(conn, &known))
             });
             let fault = outcome.expect_err(what);
@@ -360,8 +368,8 @@ fn calls_beyond_role_privileges_are_denied() {
     assert_eq!(read, b"x");
 }
 
-/// One stream's header may be blocked by data on later streams, so the DataNode must read those
-/// first.
+/// Unread data on later streams can hold up an earlier stream's header, so the DataNode must read
+/// the later streams without waiting for that header.
 #[test]
 fn stream_without_header_does_not_block_later_streams() {
     let cluster = Cluster::start(95, 1);
@@ -373,21 +381,24 @@ fn stream_without_header_does_not_block_later_streams() {
             .net()
             .connect(datanode_address(0), &node)
             .await
-            .expect("connected");
+            .expect("connect to the DataNode");
         let forbidden = Prelude {
             kind: StreamKind::Call,
             protocol: ProtocolId::Admin,
         };
         let prelude = Bytes::from(encode(&forbidden, conn.version()).to_vec());
-        let (mut first, _unanswered) = conn.open().await.expect("opened");
-        first.write_chunk(prelude.slice(..1)).await.expect("sent");
-        let (mut second, mut answers) = conn.open().await.expect("opened");
-        second.write_chunk(prelude).await.expect("sent");
+        let (mut first, _unanswered) = conn.open().await.expect("open the first stream");
+        first
+            .write_chunk(prelude.slice(..1))
+            .await
+            .expect("send part of the prelude");
+        let (mut second, mut answers) = conn.open().await.expect("open the second stream");
+        second.write_chunk(prelude).await.expect("send the prelude");
         let answer =
             hadal_env::until(&env, env.now().after_ms(60_000), answers.read_chunk(1)).await;
         let refusal = answer
             .expect("the DataNode should respond")
-            .expect_err("a regular user is not an operator");
+            .expect_err("a regular user should be denied the admin protocol");
         assert_eq!(
             refusal.kind,
             NetErrorKind::Reset(code::of(FaultClass::Forbidden))

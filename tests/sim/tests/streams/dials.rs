@@ -1,4 +1,4 @@
-//! Streams that start at the same time share a single dial.
+//! Tests that streams that start at the same time share a single dial.
 
 use super::*;
 use futures_util::future::{join, join_all};
@@ -55,7 +55,8 @@ fn rejection_is_shared_only_by_callers_expecting_same_name() {
         let ((first, second), right) = join(refused, pool.connect(address, &expect)).await;
         assert_eq!(first, second, "both callers should share one dial");
         assert!(right.is_ok());
-        // These callers cannot use the connection that is now pooled, either.
+        // The pool now holds a connection, but a caller that expects the wrong name must not be
+        // able to use it.
         refused_at().await;
     });
 }

@@ -1,4 +1,4 @@
-//! Files whose first block is allocated by the `create` call itself
+//! Tests for files whose first block is allocated by the `create` call itself
 //! ([`CreateOptions::first_block`]).
 
 use super::*;
@@ -10,7 +10,11 @@ async fn create(scene: &Scene, path: &str) -> DfsOutputStream<SimEnv> {
         first_block: true,
         ..CreateOptions::default()
     };
-    scene.dfs.create(path, &options).await.expect("made")
+    scene
+        .dfs
+        .create(path, &options)
+        .await
+        .expect("create the file")
 }
 
 /// A file that is closed while still empty has no blocks, and its preallocated block is released.
@@ -18,24 +22,43 @@ async fn create(scene: &Scene, path: &str) -> DfsOutputStream<SimEnv> {
 fn closed_empty_file_has_no_block() {
     let cluster = Cluster::start(80, 3);
     cluster.run(|scene| async move {
-        let before = scene.dfs.fs_stats().await.expect("told").blocks;
+        let before = scene
+            .dfs
+            .fs_stats()
+            .await
+            .expect("get file system statistics")
+            .blocks;
         let mut file = create(&scene, "/f").await;
-        let open = scene.dfs.fs_stats().await.expect("told").blocks;
+        let open = scene
+            .dfs
+            .fs_stats()
+            .await
+            .expect("get file system statistics")
+            .blocks;
         assert_eq!(open, before + 1, "create should allocate the first block");
         file.hflush()
             .await
             .expect("flushing an empty file should succeed");
-        file.close().await.expect("closed");
-        let after = scene.dfs.fs_stats().await.expect("told").blocks;
+        file.close().await.expect("close the file");
+        let after = scene
+            .dfs
+            .fs_stats()
+            .await
+            .expect("get file system statistics")
+            .blocks;
         assert_eq!(after, before);
-        let located = scene.dfs.locations("/f", 0, u64::MAX).await.expect("found");
+        let located = scene
+            .dfs
+            .locations("/f", 0, u64::MAX)
+            .await
+            .expect("get the block locations");
         assert!(located.blocks.is_empty() && !located.under_construction);
         assert!(scene.read("/f").await.is_empty());
     });
 }
 
 /// No DataNode has the block yet. A reader can conclude that the block is empty only if it can
-/// reach all of them.
+/// reach every DataNode in the pipeline.
 #[test]
 fn unwritten_block_reads_as_empty() {
     let cluster = Cluster::start(88, 3);
@@ -46,13 +69,13 @@ fn unwritten_block_reads_as_empty() {
         for _ in 0..2 {
             let opened = scene.dfs.open("/f").await;
             assert!(matches!(opened, Err(ClientError::LengthUnknown { .. })));
-            // The NameNode declares the DataNode dead and stops listing it as a location.
+            // Wait for the NameNode to declare the DataNode dead and stop listing it as a location.
             scene.env.world().sleep(Duration::from_secs(10)).await;
         }
     });
 }
 
-/// Flushing before the first byte is written releases the block.
+/// A flush before the first write releases the preallocated block.
 #[test]
 fn file_flushed_while_empty_is_readable() {
     let cluster = Cluster::start(86, 3);
@@ -63,14 +86,14 @@ fn file_flushed_while_empty_is_readable() {
             .await
             .expect("flushing an empty file should succeed");
         assert!(scene.read("/f").await.is_empty());
-        file.write_all(&all).await.expect("written");
-        file.close().await.expect("closed");
+        file.write_all(&all).await.expect("write the file");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
     });
 }
 
-/// Cancels a close that is releasing the block, at every possible point. Bytes flushed afterward
-/// must end up in the file.
+/// Closing an empty file releases its preallocated block. This test cancels the close at every
+/// possible point. Bytes flushed afterward must end up in the file.
 #[test]
 fn bytes_flushed_after_canceled_close_are_readable() {
     let cluster = Cluster::start(87, 3);
@@ -83,7 +106,7 @@ fn bytes_flushed_after_canceled_close_are_readable() {
             {
                 let over = pin!(scene.env.world().sleep(Duration::from_micros(40 * step)));
                 if let Either::Left((done, _)) = select(pin!(file.close()), over).await {
-                    done.expect("closed");
+                    done.expect("close the file");
                     break;
                 }
             }
@@ -94,9 +117,15 @@ fn bytes_flushed_after_canceled_close_are_readable() {
             // The close may have completed before it was dropped.
             if written.await.is_ok() {
                 flushed += 1;
-                assert!(scene.read(&path).await == all, "step {step}");
-                file.close().await.expect("closed");
-                assert!(scene.read(&path).await == all, "step {step}");
+                assert!(
+                    scene.read(&path).await == all,
+                    "wrong contents after the flush at step {step}"
+                );
+                file.close().await.expect("close the file");
+                assert!(
+                    scene.read(&path).await == all,
+                    "wrong contents after the close at step {step}"
+                );
             }
         }
         assert!(
@@ -106,8 +135,8 @@ fn bytes_flushed_after_canceled_close_are_readable() {
     });
 }
 
-/// The client writes the block without calling the NameNode again, even though the NameNode is down
-/// by then. After a restart, the NameNode recovers the block from the journal and closes the file.
+/// The client can write the first block while the NameNode is down, because it needs no further
+/// call. After a restart, the NameNode recovers the block from the journal and closes the file.
 #[test]
 fn first_block_is_written_while_namenode_is_down() {
     let cluster = Cluster::start(81, 3);
@@ -120,15 +149,23 @@ fn first_block_is_written_while_namenode_is_down() {
             .node(&namenode_name(0))
             .expect("the NameNode exists");
         scene.kill(namenode).await;
-        file.write_all(&all[..10_000]).await.expect("written");
+        file.write_all(&all[..10_000])
+            .await
+            .expect("write while the NameNode is down");
         scene.env.world().restart(namenode);
         // The first flush of a block checks with the NameNode that the writer still holds the
         // lease.
-        file.hflush().await.expect("flushed");
-        file.write_all(&all[10_000..]).await.expect("written");
-        file.close().await.expect("closed");
+        file.hflush().await.expect("flush the file");
+        file.write_all(&all[10_000..])
+            .await
+            .expect("write the file");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
-        let located = scene.dfs.locations("/f", 0, u64::MAX).await.expect("found");
+        let located = scene
+            .dfs
+            .locations("/f", 0, u64::MAX)
+            .await
+            .expect("get the block locations");
         assert_eq!(located.blocks.len(), 1);
     });
 }
@@ -144,8 +181,8 @@ fn writer_survives_datanode_death_before_first_byte() {
             let mut file = create(&scene, "/f").await;
             let dead = scene.pipeline_node("/f", position as usize).await;
             scene.kill(dead).await;
-            file.write_all(&all).await.expect("written");
-            file.close().await.expect("closed");
+            file.write_all(&all).await.expect("write the file");
+            file.close().await.expect("close the file");
             assert!(scene.read("/f").await == all);
         });
     }

@@ -1,4 +1,5 @@
-//! An open stream keeps referring to the same file, whatever other clients do to its path.
+//! Tests that an open stream keeps referring to the same file, whatever other clients do to its
+//! path.
 
 use super::*;
 
@@ -15,7 +16,11 @@ fn reader_keeps_reading_renamed_file() {
         scene.make("/f", &mine).await;
         scene.make("/other", &other).await;
         let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
-        let first = file.read_chunk().await.expect("read").expect("bytes");
+        let first = file
+            .read_chunk()
+            .await
+            .expect("read the first chunk")
+            .expect("the file should not be empty");
         let (dfs, rename) = (&scene.dfs, "renamed");
         dfs.rename("/f", "/kept", false).await.expect(rename);
         dfs.rename("/other", "/f", false).await.expect(rename);
@@ -34,12 +39,24 @@ fn reading_deleted_file_returns_file_gone() {
         for replace in [false, true] {
             scene.make("/f", &content(4 * BLOCK, 72)).await;
             let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
-            file.read_chunk().await.expect("read").expect("bytes");
-            assert!(scene.dfs.delete("/f", false).await.expect("deleted"));
+            file.read_chunk()
+                .await
+                .expect("read the first chunk")
+                .expect("the file should not be empty");
+            assert!(
+                scene
+                    .dfs
+                    .delete("/f", false)
+                    .await
+                    .expect("delete the file")
+            );
             if replace {
                 scene.make("/f", &content(4 * BLOCK, 73)).await;
             }
-            let error = file.read_to_end().await.expect_err("the file was deleted");
+            let error = file
+                .read_to_end()
+                .await
+                .expect_err("reading a deleted file should fail");
             assert!(matches!(error, ClientError::FileGone { .. }), "{error}");
             assert!(error.to_string().contains("deleted or replaced"));
         }
@@ -53,26 +70,42 @@ fn a_reader_follows_replicas_that_moved() {
     cluster.run(|scene| async move {
         let all = content(4 * BLOCK, 74);
         let mut file = scene.create("/f", Some(1)).await;
-        file.write_all(&all).await.expect("written");
-        file.close().await.expect("closed");
+        file.write_all(&all).await.expect("write the file");
+        file.close().await.expect("close the file");
         let mut reader = scene.dfs.open("/f").await.expect("failed to open the file");
-        let first = reader.read_chunk().await.expect("read").expect("bytes");
-        let before = scene.dfs.locations("/f", 0, u64::MAX).await.expect("found");
-        scene.dfs.set_replication("/f", 4).await.expect("set");
+        let first = reader
+            .read_chunk()
+            .await
+            .expect("read the first chunk")
+            .expect("the file should not be empty");
+        let before = scene
+            .dfs
+            .locations("/f", 0, u64::MAX)
+            .await
+            .expect("get the block locations");
+        scene
+            .dfs
+            .set_replication("/f", 4)
+            .await
+            .expect("set the replication factor");
         let copied = async || {
-            let now = scene.dfs.locations("/f", 0, u64::MAX).await.expect("found");
+            let now = scene
+                .dfs
+                .locations("/f", 0, u64::MAX)
+                .await
+                .expect("get the block locations");
             now.blocks.iter().all(|block| block.locations.len() == 4)
         };
         while !copied().await {
             scene.wait(500).await;
         }
-        let last = before.blocks.last().expect("blocks");
+        let last = before.blocks.last().expect("the file should have blocks");
         let known = scene.env.world().node(&last.locations[0].name);
         scene.kill(known.expect("the DataNode exists")).await;
         let rest = reader
             .read_to_end()
             .await
-            .expect("other DataNodes have the block");
+            .expect("the reader should find the block on another DataNode");
         assert!([&first[..], &rest[..]].concat() == all);
     });
 }
@@ -85,8 +118,8 @@ fn reader_of_open_file_survives_location_refresh() {
     cluster.run_with(few_locations, |scene| async move {
         let all = content(2 * BLOCK + 20_000, 75);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(&all).await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         assert!(
             scene.read("/f").await == all,
             "the open block should be readable"
@@ -98,7 +131,7 @@ fn reader_of_open_file_survives_location_refresh() {
         let rest = reader
             .read_to_end()
             .await
-            .expect("another DataNode has the block");
+            .expect("the reader should find the block on another DataNode");
         assert!(rest == all[(2 * BLOCK + 100) as usize..]);
     });
 }
@@ -114,13 +147,18 @@ fn short_forward_seeks_return_correct_bytes() {
         for step in [0, 1, 9, 4_095, 4_096, 8_000, BLOCK, 5, 2 * BLOCK] {
             let at = file.position() + step;
             file.seek(at);
-            let read = file.read(&mut buffer).await.expect("read");
+            let read = file.read(&mut buffer).await.expect("read the file");
             let at = at as usize;
             assert_eq!(buffer[..read], all[at.min(all.len())..][..read]);
             assert_eq!(read == 0, at >= all.len(), "at {at}");
         }
         file.seek(3);
-        assert!(file.read_to_end().await.expect("read") == all[3..]);
+        assert!(
+            file.read_to_end()
+                .await
+                .expect("read to the end of the file")
+                == all[3..]
+        );
     });
 }
 
@@ -134,7 +172,7 @@ fn short_forward_seek_reuses_open_stream() {
         scene.make("/f", &all).await;
         let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
         let mut buffer = [0; 10];
-        file.read(&mut buffer).await.expect("read");
+        file.read(&mut buffer).await.expect("read the file");
         scene.wait(100).await;
         for node in scene.datanodes.iter() {
             scene.env.world().isolate(*node);
@@ -144,7 +182,7 @@ fn short_forward_seek_reuses_open_stream() {
             let read = file
                 .read(&mut buffer)
                 .await
-                .expect("the data has already arrived");
+                .expect("the read should be served from data that has already arrived");
             assert_eq!(buffer[..read], all[at as usize..][..read]);
         }
     });
@@ -158,21 +196,33 @@ fn writer_cannot_discard_file_after_losing_lease() {
     let theirs = cluster.dfs(|_| {});
     cluster.run(|scene| async move {
         let mut slow = scene.create("/f", None).await;
-        slow.write_all(&content(5_000, 77)).await.expect("written");
-        slow.hflush().await.expect("flushed");
+        slow.write_all(&content(5_000, 77))
+            .await
+            .expect("write the file");
+        slow.hflush().await.expect("flush the file");
         let closed = theirs.recover_lease_and_wait("/f", 60_000).await;
-        assert!(closed.expect("recovered"));
+        assert!(closed.expect("recover the lease"));
         let mut file = theirs
             .append("/f", &AppendOptions::default())
             .await
-            .expect("the file is closed");
-        file.write_all(b"acknowledged").await.expect("written");
-        file.close().await.expect("closed");
+            .expect("append to the closed file");
+        file.write_all(b"acknowledged")
+            .await
+            .expect("write the file");
+        file.close().await.expect("close the file");
         slow.write_all(&content(5_000, 78)).await.ok();
-        slow.close().await.expect_err("the lease was lost");
+        slow.close()
+            .await
+            .expect_err("the close should fail after the lease is lost");
         let mine = slow.written_file();
         drop(slow);
-        assert!(!scene.dfs.discard(&mine).await.expect("answered"));
+        assert!(
+            !scene
+                .dfs
+                .discard(&mine)
+                .await
+                .expect("the discard call should get a response")
+        );
         assert!(scene.read("/f").await.ends_with(b"acknowledged"));
     });
 }
@@ -187,18 +237,21 @@ fn client_reclaims_file_from_its_own_dropped_writer() {
         other
             .write_all(b"open all the time")
             .await
-            .expect("written");
+            .expect("write the other file");
         let all = content(5_000, 79);
         for how in ["append", "create", "truncate"] {
             let mut file = scene.create("/f", None).await;
-            file.write_all(&all).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             drop(file);
             match how {
-                "append" => scene.append("/f", b"more").await.expect("appended"),
+                "append" => scene
+                    .append("/f", b"more")
+                    .await
+                    .expect("append to the file"),
                 "create" => {
                     let again = scene.dfs.create("/f", &CreateOptions::default()).await;
-                    let error = again.err().expect("the file already exists");
+                    let error = again.err().expect("creating an existing file should fail");
                     assert_eq!(error.class(), Some(FaultClass::AlreadyExists), "{error}");
                 }
                 _ => drop(
@@ -206,7 +259,7 @@ fn client_reclaims_file_from_its_own_dropped_writer() {
                         .dfs
                         .truncate_and_wait("/f", 5, 60_000)
                         .await
-                        .expect("cut"),
+                        .expect("truncate the file"),
                 ),
             }
             let expected = match how {
@@ -215,9 +268,13 @@ fn client_reclaims_file_from_its_own_dropped_writer() {
                 _ => all[..5].to_vec(),
             };
             assert!(scene.read("/f").await == expected, "{how}");
-            scene.dfs.delete("/f", false).await.expect("deleted");
+            scene
+                .dfs
+                .delete("/f", false)
+                .await
+                .expect("delete the file");
         }
-        other.close().await.expect("closed");
+        other.close().await.expect("close the other file");
     });
 }
 
@@ -226,15 +283,15 @@ fn second_concurrent_writer_is_rejected() {
     let cluster = Cluster::start(77, 3);
     cluster.run(|scene| async move {
         let mut file = scene.create("/f", None).await;
-        file.write_all(b"one").await.expect("written");
+        file.write_all(b"one").await.expect("write the file");
         let second = scene.dfs.append("/f", &AppendOptions::default()).await;
-        let error = second.err().expect("the file is already being written");
+        let error = second.err().expect("the second writer should be rejected");
         assert_eq!(error.class(), Some(FaultClass::AlreadyBeingCreated));
         assert!(error.to_string().contains("recoverLease"), "{error}");
         file.write_all(b"two")
             .await
-            .expect("the first writer still holds the lease");
-        file.close().await.expect("closed");
+            .expect("the first writer should still hold the lease");
+        file.close().await.expect("close the file");
         assert_eq!(scene.read("/f").await, b"onetwo");
     });
 }
@@ -247,18 +304,20 @@ fn live_writer_keeps_its_lease() {
     let theirs = cluster.dfs(|_| {});
     cluster.run(|scene| async move {
         let mut file = scene.create("/f", None).await;
-        file.write_all(b"one").await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(b"one").await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         for _ in 0..10 {
             scene.wait(7_000).await;
             let taken = theirs.append("/f", &AppendOptions::default()).await;
-            let error = taken.err().expect("the file's writer is still alive");
+            let error = taken
+                .err()
+                .expect("the append should be rejected while the writer is alive");
             assert_eq!(error.class(), Some(FaultClass::AlreadyBeingCreated));
         }
         file.write_all(b"two")
             .await
-            .expect("the writer still holds the lease");
-        file.close().await.expect("closed");
+            .expect("the writer should still hold the lease");
+        file.close().await.expect("close the file");
     });
 }
 
@@ -270,17 +329,17 @@ fn dropped_writer_lease_expires_while_client_writes_other_files() {
     cluster.run(|scene| async move {
         let mut other = scene.create("/other", None).await;
         let mut file = scene.create("/f", None).await;
-        file.write_all(b"flushed").await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(b"flushed").await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         drop(file);
         scene.wait(40_000).await;
         let mut file = theirs
             .append("/f", &AppendOptions::default())
             .await
-            .expect("the dropped writer's lease has expired");
-        file.write_all(b" and more").await.expect("written");
-        file.close().await.expect("closed");
+            .expect("the dropped writer's lease should have expired");
+        file.write_all(b" and more").await.expect("write the file");
+        file.close().await.expect("close the file");
         assert_eq!(scene.read("/f").await, b"flushed and more");
-        other.close().await.expect("closed");
+        other.close().await.expect("close the other file");
     });
 }

@@ -1,28 +1,29 @@
-//! Appends in which the writer keeps the generation stamp, as the Go client and hdfs-native do.
+//! Tests for appends in which the writer keeps the generation stamp, as the Go client and
+//! hdfs-native do.
 
 use super::{BLOCK, CHUNK, Cluster, Scene, content};
 use hadal_client::{DfsOutputStream, KeepStamp};
 use sim::daemons::namenode_name;
 use sim::{Crash, NodeId, SimEnv};
 
-/// Longer than a NameNode takes to declare a DataNode dead.
+/// A wait that is long enough for a NameNode to declare a DataNode dead.
 const DEATH_MS: u64 = 8_000;
-/// Long enough for a node to start and send its report, or for a replica to be deleted or
-/// transferred.
+/// A wait that is long enough for a node to start and send its report, or for a replica to be
+/// deleted or transferred.
 const SETTLE_MS: u64 = 15_000;
 
 impl Scene {
     /// Opens `/f` for append the way the Go client does, and writes to it.
     async fn write_keeping_stamp(&self, bytes: &[u8]) -> DfsOutputStream<SimEnv> {
         let file = self.dfs.append_keeping_stamp("/f", KeepStamp::OrClose);
-        let mut file = file.await.expect("opened");
-        file.write_all(bytes).await.expect("written");
+        let mut file = file.await.expect("open the file for append");
+        file.write_all(bytes).await.expect("write the file");
         file
     }
 
     async fn append_keeping_stamp(&self, bytes: &[u8]) {
         let mut file = self.write_keeping_stamp(bytes).await;
-        file.close().await.expect("closed");
+        file.close().await.expect("close the file");
     }
 
     async fn kill_until_dead(&self, nodes: &[NodeId]) {
@@ -42,8 +43,8 @@ impl Scene {
     /// Waits until the last block of `/f` has three replicas again.
     async fn await_replacement(&self) {
         self.wait(SETTLE_MS).await;
-        // Write another file, because a DataNode reports a deletion either along with its next new
-        // replica or minutes later.
+        // Write another file to trigger a report. A DataNode delays reporting a deletion for
+        // minutes, unless it has a new replica to report as well.
         self.make("/other", b"x").await;
         self.wait(SETTLE_MS).await;
         assert_eq!(self.last_block("/f").await.1.len(), 3);
@@ -96,7 +97,11 @@ fn appends_continue_the_last_block_on_all_its_replicas() {
             length += added;
         }
         assert!(scene.read("/f").await == all[..length]);
-        let located = scene.dfs.locations("/f", 0, u64::MAX).await.expect("found");
+        let located = scene
+            .dfs
+            .locations("/f", 0, u64::MAX)
+            .await
+            .expect("get the block locations");
         assert_eq!(located.blocks.len(), 2);
         assert_eq!(located.blocks[0].locations.len(), 3);
     });
@@ -142,7 +147,7 @@ fn replica_that_missed_open_append_does_not_determine_length() {
                 true => (file.hsync().await, Crash::Power),
                 false => (file.hflush().await, Crash::Process),
             };
-            flushed.expect("flushed");
+            flushed.expect("flush the file");
             scene.bring_back(stale).await;
             if reboots {
                 scene.reboot_namenode().await;
@@ -158,8 +163,14 @@ fn replica_that_missed_open_append_does_not_determine_length() {
             if reboots {
                 scene.reboot_namenode().await;
             }
-            assert!(!scene.is_readable().await, "only the stale replica is left");
-            assert!(!scene.recovers().await, "only the stale replica is left");
+            assert!(
+                !scene.is_readable().await,
+                "the file should be unreadable while only the stale replica is left"
+            );
+            assert!(
+                !scene.recovers().await,
+                "recovery should not finish while only the stale replica is left"
+            );
 
             scene.bring_back(others).await;
             assert!(scene.recovers().await);
@@ -175,8 +186,8 @@ fn replica_that_missed_open_append_does_not_determine_length() {
 }
 
 /// The Go client closes the file after a failed pipeline setup. By then, the nodes upstream of the
-/// dead one have reopened their replicas. They must not end up with replicas that do not match the
-/// closed block.
+/// dead one have reopened their replicas. Those replicas must still match the block once the file
+/// is closed.
 #[test]
 fn close_after_failed_setup_loses_no_replica() {
     for dead in 0..3 {
@@ -210,16 +221,18 @@ fn writer_that_kept_generation_stamp_recovers_pipeline() {
                 scene.kill(victim).await;
             }
             let file = scene.dfs.append_keeping_stamp("/f", KeepStamp::OrRecover);
-            let mut file = file.await.expect("opened");
-            file.write_all(&all[3_000..6_000]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            let mut file = file.await.expect("open the file for append");
+            file.write_all(&all[3_000..6_000])
+                .await
+                .expect("write the file");
+            file.hflush().await.expect("flush the file");
             if !during_setup {
                 scene.kill(victim).await;
             }
-            file.write_all(&all[6_000..]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[6_000..]).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             assert_eq!(file.pipeline_nodes().len(), 3);
-            file.close().await.expect("closed");
+            file.close().await.expect("close the file");
             assert!(scene.read("/f").await == all);
         });
     }
@@ -233,7 +246,7 @@ fn append_survives_namenode_restart() {
         let mut file = scene.write_keeping_stamp(&all[1_000..]).await;
         scene.kill(scene.only_namenode()).await;
         scene.env.world().restart(scene.only_namenode());
-        file.close().await.expect("closed");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
     });
 }

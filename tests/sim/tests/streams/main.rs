@@ -1,5 +1,5 @@
-//! Writes, flushes, appends to, truncates and reads files while nodes fail, using the real client
-//! and the real daemons in virtual time.
+//! Tests for write, flush, append, truncate and read operations while nodes fail. They run the real
+//! client and the real daemons in virtual time.
 
 mod access_control;
 mod dials;
@@ -112,8 +112,8 @@ impl Cluster {
         let mut options = ClientOptions::new([(namenode_name(0), namenode_address(0))]);
         options.packet_bytes = 8 << 10;
         options.write_window_bytes = 32 << 10;
-        // This must be longer than a connection takes to detect a dead peer, or a live node would
-        // be blamed.
+        // This must be longer than the time a connection needs to detect a dead peer. Otherwise,
+        // the client would time out first and mark a live node as bad.
         options.stream_timeout_ms = 20_000;
         change(&mut options);
         let (dfs, background) = Dfs::new(self.world.env_of(self.client), options);
@@ -141,12 +141,19 @@ impl Scene {
             replication,
             ..CreateOptions::default()
         };
-        self.dfs.create(path, &options).await.expect("made")
+        self.dfs
+            .create(path, &options)
+            .await
+            .expect("create the file")
     }
 
     /// Returns the generation stamp and pipeline of the file's last block.
     async fn last_block(&self, path: &str) -> (GenerationStamp, Vec<String>) {
-        let located = self.dfs.locations(path, 0, u64::MAX).await.expect("found");
+        let located = self
+            .dfs
+            .locations(path, 0, u64::MAX)
+            .await
+            .expect("get the block locations");
         let last = located.blocks.last().expect("the file has a block");
         let nodes = last.locations.iter().map(|node| node.name.clone());
         (last.block.generation_stamp, nodes.collect())
@@ -163,8 +170,8 @@ impl Scene {
 
     async fn make(&self, path: &str, content: &[u8]) {
         let mut file = self.create(path, None).await;
-        file.write_all(content).await.expect("written");
-        file.close().await.expect("closed");
+        file.write_all(content).await.expect("write the file");
+        file.close().await.expect("close the file");
     }
 
     async fn append(&self, path: &str, content: &[u8]) -> Result<(), ClientError> {
@@ -185,7 +192,11 @@ impl Scene {
     }
 
     async fn length(&self, path: &str) -> u64 {
-        self.dfs.file_status(path).await.expect("there").length
+        self.dfs
+            .file_status(path)
+            .await
+            .expect("get the file status")
+            .length
     }
 }
 
@@ -207,13 +218,13 @@ fn flushed_bytes_are_visible_to_new_readers() {
             let section = all.len().div_ceil(10);
             let mut written = 0;
             for part in all.chunks(section) {
-                file.write_all(part).await.expect("written");
+                file.write_all(part).await.expect("write the file");
                 written += part.len();
                 match sync {
                     true => file.hsync().await,
                     false => file.hflush().await,
                 }
-                .expect("flushed");
+                .expect("flush the file");
                 let seen = scene.read("/f").await;
                 assert!(
                     seen.len() >= written,
@@ -222,7 +233,7 @@ fn flushed_bytes_are_visible_to_new_readers() {
                 );
                 assert!(seen == all[..seen.len()]);
             }
-            file.close().await.expect("closed");
+            file.close().await.expect("close the file");
             assert!(scene.read("/f").await == all);
         });
     }
@@ -245,12 +256,12 @@ fn hsync_records_the_length_or_ends_the_block() {
         let all = content(BLOCK + 5_000, 2);
         let mut written = 0;
         for part in all.chunks(7_001) {
-            file.write_all(part).await.expect("written");
-            file.hsync_with(update).await.expect("synced");
+            file.write_all(part).await.expect("write the file");
+            file.hsync_with(update).await.expect("sync the file");
             written += part.len() as u64;
             assert_eq!(scene.length("/f").await, written);
         }
-        file.close().await.expect("closed");
+        file.close().await.expect("close the file");
 
         let end = SyncOptions {
             end_block: true,
@@ -258,11 +269,15 @@ fn hsync_records_the_length_or_ends_the_block() {
         };
         let mut file = scene.create("/g", None).await;
         for part in all[..5_000].chunks(1_000) {
-            file.write_all(part).await.expect("written");
-            file.hsync_with(end).await.expect("synced");
+            file.write_all(part).await.expect("write the file");
+            file.hsync_with(end).await.expect("sync the file");
         }
-        file.close().await.expect("closed");
-        let located = scene.dfs.locations("/g", 0, u64::MAX).await.expect("found");
+        file.close().await.expect("close the file");
+        let located = scene
+            .dfs
+            .locations("/g", 0, u64::MAX)
+            .await
+            .expect("get the block locations");
         assert_eq!(located.blocks.len(), 5);
         assert!(scene.read("/g").await == all[..5_000]);
     });
@@ -276,8 +291,8 @@ fn visible_length_query_falls_back_to_another_node() {
     cluster.run(|scene| async move {
         let all = content(10_000, 3);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(&all).await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         let first = scene.pipeline_node("/f", 0).await;
         scene.kill(first).await;
         assert!(scene.read("/f").await == all);
@@ -306,11 +321,11 @@ fn append_works_at_every_alignment() {
             scene.make(&path, &all).await;
             for added in [0, 1, 5_000, BLOCK] {
                 let more = content(added, 5 + added);
-                scene.append(&path, &more).await.expect("appended");
+                scene.append(&path, &more).await.expect("append to the file");
                 all.extend(more);
                 assert!(
                     scene.read(&path).await == all,
-                    "initial length {length}, appended {added}"
+                    "wrong contents after appending {added} bytes to a file with initial length {length}"
                 );
                 assert_eq!(scene.length(&path).await, all.len() as u64);
             }
@@ -327,27 +342,42 @@ fn append_is_visible_after_flush_and_can_start_new_block() {
         let mut all = content(6_000, 6);
         scene.make("/f", &all).await;
         let options = AppendOptions::default();
-        let mut file = scene.dfs.append("/f", &options).await.expect("opened");
+        let mut file = scene
+            .dfs
+            .append("/f", &options)
+            .await
+            .expect("open the file for append");
         assert_eq!(file.position(), 6_000);
         assert!(
             scene.read("/f").await == all,
             "the file should be readable while open"
         );
-        file.write_all(b"more").await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(b"more").await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         all.extend(b"more");
         assert!(scene.read("/f").await == all);
         // No other writer can append in the meantime.
         let refused = scene.dfs.append("/f", &options).await.err();
-        assert!(refused.is_some(), "the file is already open");
-        file.close().await.expect("closed");
+        assert!(
+            refused.is_some(),
+            "a second append should be rejected while the file is open"
+        );
+        file.close().await.expect("close the file");
         let fresh = AppendOptions { new_block: true };
-        let mut file = scene.dfs.append("/f", &fresh).await.expect("opened");
-        file.write_all(b"block").await.expect("written");
-        file.close().await.expect("closed");
+        let mut file = scene
+            .dfs
+            .append("/f", &fresh)
+            .await
+            .expect("open the file for append");
+        file.write_all(b"block").await.expect("write the file");
+        file.close().await.expect("close the file");
         all.extend(b"block");
         assert!(scene.read("/f").await == all);
-        let located = scene.dfs.locations("/f", 0, u64::MAX).await.expect("found");
+        let located = scene
+            .dfs
+            .locations("/f", 0, u64::MAX)
+            .await
+            .expect("get the block locations");
         assert_eq!(located.blocks.len(), 2);
     });
 }
@@ -365,10 +395,14 @@ fn replacement_node_receives_all_bytes() {
             let all = content(BLOCK - 100, seed);
             let mut file = scene.create("/f", None).await;
             let (before, after) = all.split_at(9_001);
-            file.write_all(before).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(before).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             let names = async || {
-                let found = scene.dfs.locations("/f", 0, u64::MAX).await.expect("found");
+                let found = scene
+                    .dfs
+                    .locations("/f", 0, u64::MAX)
+                    .await
+                    .expect("get the block locations");
                 let nodes = found.blocks[0].locations.iter();
                 nodes.map(|node| node.name.clone()).collect::<Vec<_>>()
             };
@@ -378,7 +412,7 @@ fn replacement_node_receives_all_bytes() {
             file.write_all(after)
                 .await
                 .expect("the write should continue");
-            file.close().await.expect("closed");
+            file.close().await.expect("close the file");
             let now = names().await;
             assert_eq!(now.len(), 3, "the block should be fully replicated");
             // Check that the replacement node's replica holds the entire file.
@@ -403,12 +437,12 @@ fn append_without_replacement_node_fails_unless_best_effort() {
         scene.make("/f", b"one").await;
         let victim = scene.datanodes[0];
         scene.kill(victim).await;
-        // Long enough for the NameNode to consider the node dead.
+        // Wait long enough for the NameNode to consider the node dead.
         scene.wait(8_000).await;
         let error = scene
             .append("/f", b"two")
             .await
-            .expect_err("two DataNodes are not enough");
+            .expect_err("the append should fail with only two DataNodes");
         assert!(
             matches!(&error, ClientError::Pipeline(_)) && error.to_string().contains("replace"),
             "{error}"
@@ -418,7 +452,10 @@ fn append_without_replacement_node_fails_unless_best_effort() {
     let best = |options: &mut ClientOptions| options.replacement.best_effort = true;
     cluster.run_with(best, |scene| async move {
         scene.make("/g", b"one").await;
-        scene.append("/g", b"two").await.expect("best effort");
+        scene
+            .append("/g", b"two")
+            .await
+            .expect("a best-effort append should succeed");
         assert_eq!(scene.read("/g").await, b"onetwo");
     });
 }
@@ -432,8 +469,8 @@ fn file_is_complete_when_nodes_die_around_close() {
     cluster.run_with(best, |scene| async move {
         let all = content(BLOCK - 1, 10);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(&all).await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         let (first, second) = (
             scene.pipeline_node("/f", 1).await,
             scene.pipeline_node("/f", 2).await,
@@ -443,7 +480,7 @@ fn file_is_complete_when_nodes_die_around_close() {
         world.at(Duration::from_millis(1), move |world| {
             world.crash(second, Crash::Process);
         });
-        file.close().await.expect("closed");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
     });
 }
@@ -459,7 +496,7 @@ fn random_appends_and_truncates_match_in_memory_copy() {
         for round in 0..40 {
             if rng.range(0, 1) == 0 {
                 let more = content(rng.range(0, 2 * BLOCK), round);
-                scene.append("/f", &more).await.expect("appended");
+                scene.append("/f", &more).await.expect("append to the file");
                 mirror.extend(more);
             } else {
                 let length = match rng.range(0, 2) {
@@ -467,11 +504,14 @@ fn random_appends_and_truncates_match_in_memory_copy() {
                     _ => rng.range(0, mirror.len() as u64),
                 };
                 let done = scene.dfs.truncate_and_wait("/f", length, 60_000).await;
-                assert!(done.expect("cut"), "recovery should finish");
+                assert!(done.expect("truncate the file"), "recovery should finish");
                 mirror.truncate(length as usize);
             }
             assert_eq!(scene.length("/f").await, mirror.len() as u64);
-            assert!(scene.read("/f").await == mirror, "round {round}");
+            assert!(
+                scene.read("/f").await == mirror,
+                "wrong contents in round {round}"
+            );
         }
     });
 }
@@ -484,23 +524,23 @@ fn lease_of_abandoned_file_is_recovered() {
     cluster.run(|scene| async move {
         let all = content(7_777, 12);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(&all).await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         drop(file);
         let closed = scene.dfs.recover_lease_and_wait("/f", 60_000).await;
-        assert!(closed.expect("recovered"), "recovery should finish");
+        assert!(closed.expect("recover the lease"), "recovery should finish");
         assert!(scene.read("/f").await == all);
         scene
             .append("/f", b"!")
             .await
-            .expect("it can be appended to");
+            .expect("the recovered file should accept an append");
         assert_eq!(scene.length("/f").await, 7_778);
     });
 }
 
-/// The client renews the single lease that covers all its files before the soft limit expires.
-/// After three idle minutes, other clients still cannot take the files over, and the client can
-/// continue writing.
+/// A single lease covers all of a client's files, and the client renews it before the soft limit
+/// expires. After three idle minutes, other clients still cannot take the files over, and the
+/// client can continue writing.
 #[test]
 fn an_idle_writer_keeps_its_lease() {
     let cluster = Cluster::start(14, 1);
@@ -515,10 +555,10 @@ fn an_idle_writer_keeps_its_lease() {
             let refused = other.append(path, &AppendOptions::default()).await;
             let class = refused.err().and_then(|error| error.class());
             assert_eq!(class, Some(FaultClass::AlreadyBeingCreated), "{path}");
-            file.write_all(b"still mine").await.expect("written");
+            file.write_all(b"still mine").await.expect("write the file");
         }
         for mut file in files {
-            file.close().await.expect("closed");
+            file.close().await.expect("close the file");
         }
     });
 }
@@ -528,10 +568,16 @@ fn invalid_truncates_return_distinct_errors() {
     let cluster = Cluster::start(13, 3);
     cluster.run(|scene| async move {
         scene.make("/f", b"12345").await;
-        scene.dfs.mkdirs("/d", 0o755, true).await.expect("made");
+        scene
+            .dfs
+            .mkdirs("/d", 0o755, true)
+            .await
+            .expect("create the directory");
         let class = async |path: &str, length| {
             let outcome = scene.dfs.truncate(path, length).await;
-            outcome.expect_err("refused").class()
+            outcome
+                .expect_err("the truncate should be rejected")
+                .class()
         };
         assert_eq!(class("/f", 6).await, Some(FaultClass::InvalidArgument));
         assert_eq!(class("/none", 0).await, Some(FaultClass::NotFound));
@@ -545,7 +591,7 @@ fn invalid_truncates_return_distinct_errors() {
         );
         let joined = scene.dfs.concat("/f", &["/none".into()]).await;
         assert_eq!(
-            joined.expect_err("refused").class(),
+            joined.expect_err("the concat should be rejected").class(),
             Some(FaultClass::NotFound)
         );
     });

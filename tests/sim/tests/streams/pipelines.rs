@@ -1,5 +1,5 @@
-//! Pipelines whose nodes stall or die at arbitrary times, and writers that pause or disappear
-//! partway through.
+//! Tests for pipelines whose nodes stall or die at arbitrary times, and for writers that pause or
+//! disappear partway through.
 
 use super::*;
 use futures_util::future::{Either, select};
@@ -13,13 +13,13 @@ fn idle_writer_keeps_its_pipeline() {
     cluster.run(|scene| async move {
         let all = content(15_000, 20);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all[..5_000]).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(&all[..5_000]).await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         let (before, nodes) = (scene.stamp("/f").await, file.pipeline_nodes());
         for part in all[5_000..].chunks(5_000) {
             scene.wait(600_000).await;
-            file.write_all(part).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(part).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
         }
         assert_eq!(
             scene.stamp("/f").await,
@@ -27,7 +27,7 @@ fn idle_writer_keeps_its_pipeline() {
             "the pipeline should not have been recovered"
         );
         assert_eq!(file.pipeline_nodes(), nodes);
-        file.close().await.expect("closed");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
     });
 }
@@ -43,21 +43,21 @@ fn stalled_node_is_removed_instead_of_its_neighbor() {
         cluster.run_with(never, move |scene| async move {
             let all = content(20_000, 21);
             let mut file = scene.create("/f", None).await;
-            file.write_all(&all[..7_000]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[..7_000]).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             let mut nodes = file.pipeline_nodes();
             assert_eq!(nodes.len(), 3);
             let stalled = nodes.remove(position);
             let world = scene.env.world();
             world.pause(world.node(&stalled).expect("the DataNode exists"));
-            file.write_all(&all[7_000..]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[7_000..]).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             assert_eq!(
                 file.pipeline_nodes(),
                 nodes,
                 "only {stalled} should be removed"
             );
-            file.close().await.expect("closed");
+            file.close().await.expect("close the file");
             assert!(scene.read("/f").await == all);
         });
     }
@@ -70,8 +70,8 @@ fn late_acknowledgments_do_not_trigger_recovery() {
     cluster.run(|scene| async move {
         let all = content(10_000, 24);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all[..5_000]).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(&all[..5_000]).await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         let before = scene.stamp("/f").await;
         for position in 0..3 {
             let late = scene.pipeline_node("/f", position).await;
@@ -82,16 +82,16 @@ fn late_acknowledgments_do_not_trigger_recovery() {
             });
             file.write_all(&all[5_000 + position * 1_000..][..1_000])
                 .await
-                .expect("written");
-            file.hflush().await.expect("flushed");
+                .expect("write the file");
+            file.hflush().await.expect("flush the file");
         }
         assert_eq!(
             scene.stamp("/f").await,
             before,
             "the pipeline should not have been recovered"
         );
-        file.write_all(&all[8_000..]).await.expect("written");
-        file.close().await.expect("closed");
+        file.write_all(&all[8_000..]).await.expect("write the file");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
     });
 }
@@ -106,8 +106,8 @@ fn write_survives_node_death_at_end_of_every_block() {
         let mut file = scene.create("/f", None).await;
         for (round, block) in all.chunks(BLOCK as usize).enumerate() {
             let (most, last) = block.split_at(block.len() - 1);
-            file.write_all(most).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(most).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             let victim = scene.pipeline_node("/f", round % 3).await;
             let world = scene.env.world();
             world.at(Duration::from_micros(150 * round as u64), move |world| {
@@ -120,7 +120,7 @@ fn write_survives_node_death_at_end_of_every_block() {
             scene.env.world().restart(victim);
             scene.wait(3_000).await;
         }
-        file.close().await.expect("closed");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
     });
 }
@@ -135,16 +135,19 @@ fn close_survives_node_death_at_any_point() {
             let path = format!("/f{step}");
             let all = content(9_000 + step, step);
             let mut file = scene.create(&path, None).await;
-            file.write_all(&all).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             let victim = scene.pipeline_node(&path, step as usize % 3).await;
             let world = scene.env.world();
             world.at(Duration::from_micros(50 * step), move |world| {
                 world.crash(victim, Crash::Process);
             });
             let closed = file.close().await;
-            closed.unwrap_or_else(|error| panic!("step {step}: {error}"));
-            assert!(scene.read(&path).await == all, "step {step}");
+            closed.unwrap_or_else(|error| panic!("the close failed at step {step}: {error}"));
+            assert!(
+                scene.read(&path).await == all,
+                "wrong contents at step {step}"
+            );
             assert_eq!(scene.length(&path).await, all.len() as u64);
             scene.env.world().restart(victim);
             scene.wait(3_000).await;
@@ -177,23 +180,29 @@ fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
                     }
                 };
                 match select(pin!(work), over.as_mut()).await {
-                    Either::Left((done, _)) => done.expect("written"),
+                    Either::Left((done, _)) => done.expect("write and flush the file"),
                     Either::Right(_) => left += 1,
                 }
             }
             let written = file.position() as usize;
-            file.hflush().await.expect("flushed");
-            assert!(scene.read(&path).await == all[..written], "step {step}");
+            file.hflush().await.expect("flush the file");
+            assert!(
+                scene.read(&path).await == all[..written],
+                "wrong contents after the flush at step {step}"
+            );
             {
                 let pause = Duration::from_micros(60 * step);
                 let mut over = pin!(scene.env.world().sleep(pause));
                 if let Either::Left((done, _)) = select(pin!(file.close()), over.as_mut()).await {
-                    done.expect("closed");
+                    done.expect("close the file");
                     continue;
                 }
             }
-            file.close().await.expect("closed");
-            assert!(scene.read(&path).await == all[..written], "step {step}");
+            file.close().await.expect("close the file");
+            assert!(
+                scene.read(&path).await == all[..written],
+                "wrong contents after the close at step {step}"
+            );
         }
         assert!(left > 100, "only {left} calls were canceled");
     });
@@ -209,15 +218,15 @@ fn another_client_appends_after_the_soft_limit() {
         let all = content(BLOCK, 28);
         let (one, two) = all.split_at(all.len() / 2);
         let mut file = scene.create("/f", None).await;
-        file.write_all(one).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(one).await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         assert!(scene.read("/f").await == one);
         let options = AppendOptions::default();
         let refused = other
             .append("/f", &options)
             .await
             .err()
-            .expect("the file is still open");
+            .expect("the append should be rejected while the file is open");
         assert_eq!(
             refused.class(),
             Some(FaultClass::AlreadyBeingCreated),
@@ -235,8 +244,8 @@ fn another_client_appends_after_the_soft_limit() {
             scene.wait(500).await;
         };
         assert_eq!(file.position(), one.len() as u64);
-        file.write_all(two).await.expect("written");
-        file.close().await.expect("closed");
+        file.write_all(two).await.expect("write the file");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
     });
 }

@@ -1,12 +1,13 @@
-//! Lease recovery with the default heartbeat and dead node intervals, which the other tests
-//! shorten.
+//! Tests for lease recovery with the default heartbeat and dead node intervals. The other tests
+//! shorten those intervals.
 
 use super::*;
 use hadal_blockpool::ActorConfig;
 use hadal_blocks::BlockConfig;
 use sim::daemons::{datanode_config, namenode_config, only_namenode_with};
 
-/// Long enough for DataNodes to notice a restart, but far shorter than the dead node interval.
+/// A wait that is long enough for DataNodes to notice a restart, but far shorter than the dead node
+/// interval.
 const SETTLE_MS: u64 = 30_000;
 
 async fn namenode(env: SimEnv) {
@@ -49,10 +50,20 @@ fn one_call_closes_a_file_whose_block_was_never_written() {
             first_block: true,
             ..CreateOptions::default()
         };
-        let _file = scene.dfs.create("/f", &options).await.expect("created");
+        let _file = scene
+            .dfs
+            .create("/f", &options)
+            .await
+            .expect("create the file");
         restart(&scene, &[]).await;
         assert!(scene.read("/f").await.is_empty());
-        assert!(scene.dfs.recover_lease("/f").await.expect("answered"));
+        assert!(
+            scene
+                .dfs
+                .recover_lease("/f")
+                .await
+                .expect("recover the lease")
+        );
     });
 }
 
@@ -63,12 +74,12 @@ fn short_pipeline_is_recovered_promptly_after_cluster_restart() {
     start(91, 1).run(|scene| async move {
         let bytes = content(10_000, 91);
         let mut file = scene.create("/f", Some(3)).await;
-        file.write_all(&bytes).await.expect("written");
-        file.hsync().await.expect("synced");
+        file.write_all(&bytes).await.expect("write the file");
+        file.hsync().await.expect("sync the file");
         drop(file);
         restart(&scene, &scene.datanodes).await;
         let closed = scene.dfs.recover_lease_and_wait("/f", SETTLE_MS).await;
-        assert!(closed.expect("answered"));
+        assert!(closed.expect("recover the lease"));
         assert!(scene.read("/f").await == bytes);
     });
 }

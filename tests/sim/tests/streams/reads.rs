@@ -1,4 +1,4 @@
-//! Reads that encounter corrupt replicas.
+//! Tests for reads that encounter corrupt replicas.
 
 use super::*;
 use hadal_client::LocatedBlock;
@@ -12,7 +12,11 @@ const LOCATED_BLOCKS_MAX: usize = 250;
 
 impl Scene {
     async fn only_block(&self, path: &str) -> LocatedBlock {
-        let located = self.dfs.locations(path, 0, u64::MAX).await.expect("found");
+        let located = self
+            .dfs
+            .locations(path, 0, u64::MAX)
+            .await
+            .expect("get the block locations");
         let [block] = &located.blocks[..] else {
             panic!("expected one block, found {}", located.blocks.len());
         };
@@ -21,7 +25,9 @@ impl Scene {
 
     /// Flips a bit in a DataNode's replica of `block`.
     async fn corrupt_replica(&self, name: &str, block: &LocatedBlock) {
-        let index: usize = name[2..].parse().expect("dnN");
+        let index: usize = name[2..]
+            .parse()
+            .expect("the DataNode name should have the form dnN");
         let expect = Expect::node(Role::Datanode, name.to_owned());
         let request = Request::Replicas {
             pool: None,
@@ -39,10 +45,12 @@ impl Scene {
             .iter()
             .find(is_it)
             .expect("the replica should exist");
-        let disk = self
-            .env
-            .world()
-            .disk_of(self.env.world().node(name).expect("it"));
+        let disk = self.env.world().disk_of(
+            self.env
+                .world()
+                .node(name)
+                .expect("the DataNode should exist"),
+        );
         let bit = (replica.file_offset + 5_000) * 8;
         assert!(disk.flip_bit(Path::new(&replica.file), bit));
     }
@@ -57,9 +65,9 @@ fn names(block: &LocatedBlock) -> BTreeSet<String> {
         .collect()
 }
 
-/// To a reader with faulty memory, every replica looks corrupt, so a reader that finds no good
-/// replica reports none. Here all replicas really are corrupt, but the reader cannot tell the
-/// difference.
+/// A reader that finds no good replica reports none as corrupt, because faulty memory in the reader
+/// would also make every replica look corrupt. In this test, all replicas really are corrupt, but
+/// the reader cannot know that.
 #[test]
 fn reader_reports_nothing_if_every_replica_looks_corrupt() {
     let cluster = Cluster::start(60, 3);
@@ -73,7 +81,7 @@ fn reader_reports_nothing_if_every_replica_looks_corrupt() {
         let error = file
             .read_to_end()
             .await
-            .expect_err("every replica is corrupt");
+            .expect_err("the read should fail when every replica is corrupt");
         assert!(matches!(error, ClientError::BlockMissing { .. }), "{error}");
         scene.wait(3_000).await;
         let block = scene.only_block("/f").await;
@@ -92,7 +100,9 @@ fn corrupt_replicas_are_reported_once_good_one_is_found() {
         scene.make("/f", &all).await;
         let block = scene.only_block("/f").await;
         let mut corrupted = names(&block);
-        let good = corrupted.pop_last().expect("three");
+        let good = corrupted
+            .pop_last()
+            .expect("the block should have three replicas");
         for name in &corrupted {
             scene.corrupt_replica(name, &block).await;
         }
@@ -111,8 +121,8 @@ fn corrupt_replicas_are_reported_once_good_one_is_found() {
     });
 }
 
-/// With a single replica there is nothing to compare against, so the reader reports it immediately.
-/// The DataNode verifies the replica after its next heartbeat.
+/// If a block's only replica is corrupt, there is no other replica to compare it with, so the
+/// reader reports it immediately. The DataNode verifies the replica after its next heartbeat.
 #[test]
 fn sole_corrupt_replica_is_reported_immediately() {
     let cluster = Cluster::start(62, 1);
@@ -121,21 +131,28 @@ fn sole_corrupt_replica_is_reported_immediately() {
             replication: Some(1),
             ..CreateOptions::default()
         };
-        let mut file = scene.dfs.create("/f", &options).await.expect("made");
-        file.write_all(&content(20_000, 62)).await.expect("written");
-        file.close().await.expect("closed");
+        let mut file = scene
+            .dfs
+            .create("/f", &options)
+            .await
+            .expect("create the file");
+        file.write_all(&content(20_000, 62))
+            .await
+            .expect("write the file");
+        file.close().await.expect("close the file");
         let block = scene.only_block("/f").await;
         scene.corrupt_replica("dn1", &block).await;
         let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
         file.read_to_end()
             .await
-            .expect_err("the only replica is corrupt");
+            .expect_err("the read should fail when the only replica is corrupt");
         scene.wait(10_000).await;
         assert!(scene.only_block("/f").await.corrupt);
     });
 }
 
-/// The NameNode returns a limited number of blocks per call.
+/// The NameNode returns a limited number of blocks per call, so the client must fetch the locations
+/// in several pages.
 #[test]
 fn file_with_many_blocks_is_located_across_pages() {
     let cluster = Cluster::start(78, 1);
@@ -147,11 +164,15 @@ fn file_with_many_blocks_is_located_across_pages() {
         };
         let mut file = scene.create("/f", Some(1)).await;
         for byte in all.chunks(1) {
-            file.write_all(byte).await.expect("written");
-            file.hsync_with(end_block).await.expect("synced");
+            file.write_all(byte).await.expect("write the file");
+            file.hsync_with(end_block).await.expect("sync the file");
         }
-        file.close().await.expect("closed");
-        let located = scene.dfs.locations("/f", 0, u64::MAX).await.expect("found");
+        file.close().await.expect("close the file");
+        let located = scene
+            .dfs
+            .locations("/f", 0, u64::MAX)
+            .await
+            .expect("get the block locations");
         assert_eq!(located.blocks.len(), all.len());
         assert!(scene.read("/f").await == all);
     });

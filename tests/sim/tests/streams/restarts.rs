@@ -1,5 +1,5 @@
-//! DataNodes that deliberately leave active pipelines: announced restarts, writer evictions and
-//! slow nodes. Some of them come back with a different number of shards.
+//! Tests for DataNodes that deliberately leave active pipelines because of an announced restart, a
+//! writer eviction or a slow disk. Some of them come back with a different number of shards.
 
 use super::*;
 use futures_util::FutureExt;
@@ -12,7 +12,9 @@ use std::pin::pin;
 
 impl Scene {
     async fn send_command(&self, name: &str, request: &Request) {
-        let index: usize = name[2..].parse().expect("dnN");
+        let index: usize = name[2..]
+            .parse()
+            .expect("the DataNode name should have the form dnN");
         let expect = Expect::node(Role::Datanode, name.to_owned());
         let address = datanode_address(index - 1);
         let answer = self.dfs.admin(address, &expect, request).await;
@@ -46,16 +48,16 @@ fn write_resumes_after_only_datanode_restarts() {
     cluster.run(|scene| async move {
         let all = content(4 * BLOCK / 5, 40);
         let mut file = scene.create("/f", Some(1)).await;
-        file.write_all(&all[..9_001]).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(&all[..9_001]).await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         let (before, nodes) = scene.last_block("/f").await;
         // Restart twice, because a replica that stayed open across one restart must also survive
         // the next.
         for (round, end) in [15_000, 20_011].into_iter().enumerate() {
             scene.upgrade("dn1", Some(3_000 * round as u64)).await;
             let at = file.position() as usize;
-            file.write_all(&all[at..end]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[at..end]).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             assert!(scene.read("/f").await == all[..end]);
         }
         let (after, same) = scene.last_block("/f").await;
@@ -64,14 +66,17 @@ fn write_resumes_after_only_datanode_restarts() {
             "generation stamp {after} should be newer than {before}"
         );
         assert_eq!(same, nodes);
-        file.write_all(&all[20_011..]).await.expect("written");
-        file.close().await.expect("closed");
+        file.write_all(&all[20_011..])
+            .await
+            .expect("write the file");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
     });
 }
 
-/// One of two DataNodes never comes back. The writer waits for it first if it is on the writer's
-/// host. Either way, the write continues on the other node.
+/// One of two DataNodes shuts down for an upgrade and never comes back. If that DataNode is on the
+/// writer's host, the writer first waits for it to restart. Either way, the write continues on the
+/// other node.
 #[test]
 fn write_continues_when_one_of_two_datanodes_stays_down() {
     for local in [false, true] {
@@ -84,17 +89,17 @@ fn write_continues_when_one_of_two_datanodes_stays_down() {
         cluster.run_with(host, move |scene| async move {
             let all = content(20_000, 41);
             let mut file = scene.create("/f", Some(2)).await;
-            file.write_all(&all[..9_001]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[..9_001]).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             let before = scene.env.now();
             scene.upgrade("dn1", None).await;
-            file.write_all(&all[9_001..]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[9_001..]).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             let waited_ms = scene.env.now().ms_since(before);
             assert_eq!(local, waited_ms >= 30_000, "{waited_ms} ms");
             let (_, nodes) = scene.last_block("/f").await;
             assert_eq!(nodes, ["dn2"]);
-            file.close().await.expect("closed");
+            file.close().await.expect("close the file");
             assert!(scene.read("/f").await == all);
         });
     }
@@ -107,15 +112,25 @@ fn write_fails_when_only_datanode_stays_down() {
     let cluster = Cluster::start(43, 1);
     cluster.run(|scene| async move {
         let mut file = scene.create("/f", Some(1)).await;
-        file.write_all(&content(9_001, 43)).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(&content(9_001, 43))
+            .await
+            .expect("write the file");
+        file.hflush().await.expect("flush the file");
         let before = scene.env.now();
         scene.upgrade("dn1", None).await;
-        file.write_all(b"more").await.expect("taken");
-        let error = file.hflush().await.expect_err("no DataNode is left");
+        file.write_all(b"more")
+            .await
+            .expect("the write should be buffered");
+        let error = file
+            .hflush()
+            .await
+            .expect_err("the flush should fail with no DataNode left");
         assert!(error.to_string().contains("are bad. Aborting"), "{error}");
         let waited_ms = scene.env.now().ms_since(before);
-        assert!(waited_ms >= 30_000, "{waited_ms} ms");
+        assert!(
+            waited_ms >= 30_000,
+            "the writer gave up too early, after {waited_ms} ms"
+        );
     });
 }
 
@@ -127,15 +142,19 @@ fn open_replica_is_not_resumed_after_slow_restart() {
     let patient = |options: &mut ClientOptions| options.datanode_restart_timeout_ms = 600_000;
     cluster.run_with(patient, |scene| async move {
         let mut file = scene.create("/f", Some(1)).await;
-        file.write_all(&content(9_001, 44)).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(&content(9_001, 44))
+            .await
+            .expect("write the file");
+        file.hflush().await.expect("flush the file");
         scene.upgrade("dn1", Some(60_000)).await;
-        file.write_all(b"more").await.expect("taken");
+        file.write_all(b"more")
+            .await
+            .expect("the write should be buffered");
         file.hflush()
             .await
-            .expect_err("the replica is in the RWR state");
+            .expect_err("the flush should fail because the replica is in the RWR state");
         let recovered = scene.dfs.recover_lease_and_wait("/f", 60_000);
-        recovered.await.expect("recovered");
+        recovered.await.expect("recover the lease");
         assert!(scene.read("/f").await == content(9_001, 44));
     });
 }
@@ -156,16 +175,20 @@ fn writer_survives_rolling_restart() {
         let (mut at, mut waited) = (0, 0);
         let step = 1_733;
         for round in 0..12_usize {
-            file.write_all(&all[at..at + step]).await.expect("written");
+            file.write_all(&all[at..at + step])
+                .await
+                .expect("write the file");
             at += step;
-            file.hflush().await.expect("flushed");
+            file.hflush().await.expect("flush the file");
             let (before, nodes) = scene.last_block("/f").await;
             assert_eq!(nodes.len(), 3, "{nodes:?}");
             let victim = nodes[round % 3].clone();
             scene.upgrade(&victim, Some(0)).await;
-            file.write_all(&all[at..at + step]).await.expect("written");
+            file.write_all(&all[at..at + step])
+                .await
+                .expect("write the file");
             at += step;
-            file.hflush().await.expect("flushed");
+            file.hflush().await.expect("flush the file");
             let (after, nodes) = scene.last_block("/f").await;
             assert!(
                 after > before,
@@ -176,15 +199,18 @@ fn writer_survives_rolling_restart() {
                 assert!(nodes.contains(&victim), "{nodes:?}");
                 waited += 1;
             }
-            assert!(scene.read("/f").await == all[..at], "round {round}");
+            assert!(
+                scene.read("/f").await == all[..at],
+                "wrong contents in round {round}"
+            );
             scene.wait(6_000).await;
         }
         assert!(
             waited > 0,
             "the writer's local DataNode should have been restarted"
         );
-        file.write_all(&all[at..]).await.expect("written");
-        file.close().await.expect("closed");
+        file.write_all(&all[at..]).await.expect("write the file");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
     });
 }
@@ -199,13 +225,13 @@ fn evicted_writers_continue_without_the_datanode() {
         for position in 0..3 {
             let path = format!("/f{position}");
             let mut file = scene.create(&path, Some(3)).await;
-            file.write_all(&all[..9_001]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[..9_001]).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             let (before, nodes) = scene.last_block(&path).await;
             let evicting = nodes[position].clone();
             scene.send_command(&evicting, &Request::EvictWriters).await;
-            file.write_all(&all[9_001..]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[9_001..]).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             let (after, nodes) = scene.last_block(&path).await;
             assert!(
                 after > before,
@@ -216,36 +242,36 @@ fn evicted_writers_continue_without_the_datanode() {
                 "{evicting} is still in {nodes:?}"
             );
             assert_eq!(nodes.len(), 3, "the node should have been replaced");
-            file.close().await.expect("closed");
+            file.close().await.expect("close the file");
             assert!(scene.read(&path).await == all);
             let world = scene.env.world();
-            assert!(world.is_up(world.node(&evicting).expect("it")));
+            assert!(world.is_up(world.node(&evicting).expect("the DataNode should exist")));
         }
     });
 }
 
-/// A DataNode with a slow disk flags itself in its acknowledgments, even when it is last in the
-/// pipeline. After enough such flags, it is replaced.
+/// A DataNode with a slow disk marks itself as slow in its acknowledgments, even when it is last in
+/// the pipeline. After enough such acknowledgments, the writer replaces it.
 #[test]
 fn slow_last_datanode_is_replaced() {
     let cluster = Cluster::start(47, 4);
     cluster.run(|scene| async move {
         let all = content(BLOCK, 47);
         let mut file = scene.create("/f", Some(3)).await;
-        file.write_all(&all[..500]).await.expect("written");
-        file.hsync().await.expect("flushed");
+        file.write_all(&all[..500]).await.expect("write the file");
+        file.hsync().await.expect("sync the file");
         let (before, _) = scene.last_block("/f").await;
         // Get the nodes from the stream, because the NameNode does not return locations in pipeline
         // order.
         let nodes = file.pipeline_nodes();
         let slow = nodes[2].clone();
         let world = scene.env.world();
-        let disk = world.disk_of(world.node(&slow).expect("it"));
+        let disk = world.disk_of(world.node(&slow).expect("the DataNode should exist"));
         disk.set_slow(1_000);
         let mut flushes = 0;
         for piece in all[500..].chunks(500) {
-            file.write_all(piece).await.expect("written");
-            file.hsync().await.expect("flushed");
+            file.write_all(piece).await.expect("write the file");
+            file.hsync().await.expect("sync the file");
             flushes += 1;
             if !file.pipeline_nodes().contains(&slow) {
                 break;
@@ -260,15 +286,15 @@ fn slow_last_datanode_is_replaced() {
         assert_eq!(now.len(), 3, "the node should have been replaced");
         disk.set_slow(1);
         let at = file.position() as usize;
-        file.write_all(&all[at..]).await.expect("written");
-        file.close().await.expect("closed");
+        file.write_all(&all[at..]).await.expect("write the file");
+        file.close().await.expect("close the file");
         assert!(scene.read("/f").await == all);
     });
 }
 
 /// A DataNode is killed and restarted, leaving the writer and the other DataNodes with stale
-/// connections to the dead process. No node is blamed for this. The pipeline is set up with all
-/// nodes, regardless of the restarted node's position.
+/// connections to the dead process. Those connections must not cause any node to be marked as bad.
+/// The pipeline is set up with all nodes, regardless of the restarted node's position.
 #[test]
 fn a_restarted_datanode_is_not_blamed_for_stale_connections() {
     let cluster = Cluster::start(48, 3);
@@ -286,18 +312,18 @@ fn a_restarted_datanode_is_not_blamed_for_stale_connections() {
             scene.wait(100).await;
             let path = format!("/f{round}");
             let mut file = scene.create(&path, Some(3)).await;
-            file.write_all(b"some bytes").await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(b"some bytes").await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             let nodes = file.pipeline_nodes();
             assert_eq!(nodes.len(), 3, "round {round}: {nodes:?}");
-            file.close().await.expect("closed");
+            file.close().await.expect("close the file");
             assert!(scene.read(&path).await == b"some bytes");
         }
     });
 }
 
-/// After a restart with no image, safe mode waits for the blocks in the entire journal. Waiting
-/// only for the blocks in the edits read so far is not enough, because initially there are none.
+/// After a restart with no image, safe mode must wait for the blocks of every edit in the journal.
+/// If it counted only the edits replayed so far, it would initially have no blocks to wait for.
 #[test]
 fn after_a_restart_safe_mode_waits_for_the_blocks_of_every_committed_edit() {
     const FILES: u64 = 20;
@@ -305,8 +331,8 @@ fn after_a_restart_safe_mode_waits_for_the_blocks_of_every_committed_edit() {
     cluster.run(|scene| async move {
         for at in 0..FILES {
             let mut file = scene.create(&format!("/{at}"), Some(1)).await;
-            file.write_all(b"x").await.expect("written");
-            file.close().await.expect("closed");
+            file.write_all(b"x").await.expect("write the file");
+            file.close().await.expect("close the file");
         }
     });
     let world = &cluster.world;
@@ -349,8 +375,8 @@ fn after_a_restart_safe_mode_waits_for_the_blocks_of_every_committed_edit() {
     assert_eq!(stats(&cluster).missing, 0);
 }
 
-/// Shard counts before and after a restart. After the first change, the old port responds with
-/// `WrongShard`. After the second, it does not respond at all.
+/// Shard counts before and after a restart. When the count grows, the block's old port responds
+/// with `WrongShard`. When it shrinks, the old port does not respond at all.
 const SHARD_CHANGES: [(u16, u16); 2] = [(1, 3), (3, 1)];
 
 /// Starts a cluster whose DataNodes begin with `before` shards, and alternate between `before` and
@@ -402,13 +428,21 @@ impl Scene {
             ..CreateOptions::default()
         };
         loop {
-            let mut file = self.dfs.create("/f", &options).await.expect("made");
-            let located = self.dfs.locations("/f", 0, 1).await.expect("found");
+            let mut file = self
+                .dfs
+                .create("/f", &options)
+                .await
+                .expect("create the file");
+            let located = self
+                .dfs
+                .locations("/f", 0, 1)
+                .await
+                .expect("get the block locations");
             if shard_of(located.blocks[0].block.id, 3) != 0 {
                 return file;
             }
-            file.close().await.expect("closed");
-            self.dfs.delete("/f", false).await.expect("deleted");
+            file.close().await.expect("close the file");
+            self.dfs.delete("/f", false).await.expect("delete the file");
         }
     }
 
@@ -423,11 +457,11 @@ impl Scene {
     /// file back.
     async fn finish_on(&self, nodes: usize, mut file: DfsOutputStream<SimEnv>, all: &[u8]) {
         let at = file.position() as usize;
-        file.write_all(&all[at..]).await.expect("written");
-        file.hflush().await.expect("flushed");
+        file.write_all(&all[at..]).await.expect("write the file");
+        file.hflush().await.expect("flush the file");
         let pipeline = file.pipeline_nodes();
         assert_eq!(pipeline.len(), nodes, "{pipeline:?}");
-        file.close().await.expect("closed");
+        file.close().await.expect("close the file");
         assert!(self.read("/f").await == all);
     }
 }
@@ -438,8 +472,8 @@ fn write_resumes_after_only_datanode_is_resharded() {
         resharding(50, 1, change).run(|scene| async move {
             let all = content(20_000, 50);
             let mut file = scene.create_moving(1).await;
-            file.write_all(&all[..9_001]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[..9_001]).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             scene.upgrade("dn1", Some(0)).await;
             scene.finish_on(1, file, &all).await;
         });
@@ -458,17 +492,21 @@ fn resharded_last_datanode_stays_in_pipeline() {
         cluster.run_with(on_dn1_host, move |scene| async move {
             let all = content(20_000, 51);
             let mut file = scene.create_moving(3).await;
-            file.write_all(&all[..5_000]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[..5_000]).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
             scene.env.world().restart(dn1);
             scene.wait(3_000).await;
             scene.send_command("dn2", &Request::EvictWriters).await;
-            file.write_all(&all[5_000..9_001]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[5_000..9_001])
+                .await
+                .expect("write the file");
+            file.hflush().await.expect("flush the file");
             assert_eq!(file.pipeline_nodes()[2], "dn1");
             scene.upgrade("dn1", Some(0)).await;
-            file.write_all(&all[9_001..15_000]).await.expect("written");
-            file.hflush().await.expect("flushed");
+            file.write_all(&all[9_001..15_000])
+                .await
+                .expect("write the file");
+            file.hflush().await.expect("flush the file");
             assert_eq!(file.pipeline_nodes()[2], "dn1");
             scene.finish_on(3, file, &all).await;
         });
@@ -498,13 +536,19 @@ fn append_keeps_resharded_datanode() {
                 scene.finish_on(2, file, &all[..9_001]).await;
                 let options = AppendOptions::default();
                 let mut append = pin!(scene.dfs.append("/f", &options));
-                // Stop polling the append as soon as the NameNode has returned the DataNodes.
-                while scene.dfs.is_file_closed("/f").await.expect("told") {
+                // Stop polling the append as soon as the NameNode has returned the block's
+                // locations.
+                while scene
+                    .dfs
+                    .is_file_closed("/f")
+                    .await
+                    .expect("check whether the file is closed")
+                {
                     assert!(append.as_mut().now_or_never().is_none());
                     scene.wait(100).await;
                 }
                 scene.kill_and_restart(position).await;
-                let file = append.await.expect("opened");
+                let file = append.await.expect("open the file for append");
                 scene.finish_on(2, file, &all).await;
             });
         }
@@ -517,14 +561,18 @@ fn reads_and_checksums_find_resharded_datanode() {
         let all = content(20_000, 54);
         let file = scene.create_moving(1).await;
         scene.finish_on(1, file, &all).await;
-        let before = scene.dfs.file_checksum("/f").await.expect("computed");
+        let before = scene
+            .dfs
+            .file_checksum("/f")
+            .await
+            .expect("compute the checksum");
         let mut reader = scene.dfs.open("/f").await.expect("failed to open the file");
         let mut checksum = pin!(scene.dfs.file_checksum("/f"));
         // Poll once, so that the checksum call fetches the block locations and then stalls.
         assert!(checksum.as_mut().now_or_never().is_none());
         scene.wait(100).await;
         scene.kill_and_restart(0).await;
-        assert_eq!(checksum.await.expect("computed"), before);
+        assert_eq!(checksum.await.expect("compute the checksum"), before);
         assert!(reader.read_to_end().await.expect("failed to read the file") == all);
     });
 }

@@ -1,8 +1,9 @@
-//! Tests which bytes survive when all DataNodes lose power.
+//! Tests for which bytes survive when all DataNodes lose power.
 
 use super::*;
 
-/// Matches HDFS, where finishing a block does not by itself make it durable.
+/// Disables `sync_on_close` to match HDFS, where finishing a block does not by itself make it
+/// durable.
 fn disable_sync_on_close(options: &mut ClientOptions) {
     options.sync_on_close = false;
 }
@@ -24,7 +25,7 @@ async fn blackout(scene: &Scene) {
 async fn read_after_blackout(scene: &Scene, path: &str) -> Vec<u8> {
     blackout(scene).await;
     let closed = scene.dfs.recover_lease_and_wait(path, 60_000).await;
-    assert!(closed.expect("recovered"), "recovery should finish");
+    assert!(closed.expect("recover the lease"), "recovery should finish");
     scene.read(path).await
 }
 
@@ -39,7 +40,7 @@ fn a_closed_file_survives_a_power_failure_of_all_datanodes() {
     });
 }
 
-/// An hsync at the end of a block covers that block.
+/// An hsync exactly at the end of a block makes that block durable.
 #[test]
 fn hsync_at_block_boundary_is_durable() {
     for blocks in [1, 2] {
@@ -47,10 +48,10 @@ fn hsync_at_block_boundary_is_durable() {
         cluster.run_with(disable_sync_on_close, move |scene| async move {
             let all = content(blocks * BLOCK, 70);
             let made = scene.dfs.create("/f", &CreateOptions::default()).await;
-            let mut file = made.expect("made");
+            let mut file = made.expect("create the file");
             for block in all.chunks(BLOCK as usize) {
-                file.write_all(block).await.expect("written");
-                file.hsync().await.expect("synced");
+                file.write_all(block).await.expect("write the file");
+                file.hsync().await.expect("sync the file");
             }
             drop(file);
             assert!(read_after_blackout(&scene, "/f").await == all);
@@ -66,11 +67,11 @@ fn block_that_ends_between_two_hsyncs_is_durable() {
     cluster.run_with(disable_sync_on_close, |scene| async move {
         let all = content(2 * BLOCK + 5_000, 73);
         let made = scene.dfs.create("/f", &CreateOptions::default()).await;
-        let mut file = made.expect("made");
-        file.write_all(&all[..9_000]).await.expect("written");
-        file.hsync().await.expect("synced");
-        file.write_all(&all[9_000..]).await.expect("written");
-        file.hsync().await.expect("synced");
+        let mut file = made.expect("create the file");
+        file.write_all(&all[..9_000]).await.expect("write the file");
+        file.hsync().await.expect("sync the file");
+        file.write_all(&all[9_000..]).await.expect("write the file");
+        file.hsync().await.expect("sync the file");
         drop(file);
         assert!(read_after_blackout(&scene, "/f").await == all);
     });

@@ -1,7 +1,6 @@
 //! Repeatedly checks the contents of the JournalNodes' disks while faults are being injected.
 //!
-//! * **One writer per epoch** (P3): an epoch and a txid uniquely identify a record. No two
-//!   different records share both.
+//! * **One writer per epoch** (P3): an epoch and a txid uniquely identify a record.
 //! * **Promises are binding** (P3): after promising an epoch, a JournalNode accepts no new records
 //!   from a lower epoch. A segment exists only if a majority has promised its epoch.
 //! * **Acknowledged edits survive** (P2): an edit is durable on a majority when it is acknowledged,
@@ -9,8 +8,9 @@
 //! * **Finalized segments agree** (P2): two JournalNodes never finalize different records for the
 //!   same txid, and finalized segments that start at the same txid also end at the same txid.
 //!
-//! A JournalNode whose disk was wiped, rolled back or corrupted is not bound by its earlier
-//! promises. Edits that are sufficiently older than a NameNode's image may be purged.
+//! There are two exceptions. A JournalNode whose disk was wiped, rolled back or corrupted is not
+//! bound by its earlier promises. Edits may be purged once a NameNode's image covers them and they
+//! are outside the retention window.
 
 use super::images;
 use super::nodes::NAMENODE_DIR;
@@ -97,7 +97,7 @@ type Mark = (u64, u64);
 #[derive(Default)]
 struct Journal {
     segments: BTreeMap<PathBuf, (Mark, Segment)>,
-    /// The node's promises, along with the mark of the file when they were read.
+    /// The node's promises, along with the [`Mark`] that the promises file had when it was read.
     record: (Mark, AcceptorRecord),
     /// The highest epoch ever durably promised on this disk.
     promised: u64,
@@ -135,8 +135,8 @@ pub(in crate::scenarios) struct Audit {
     known: BTreeMap<(u64, u64), u64>,
     acknowledged: BTreeMap<u64, Edit>,
     finalized: BTreeMap<u64, (usize, Edit)>,
-    /// Maps the first txid of each finalized segment to the JournalNode where it was first seen,
-    /// and to its last txid.
+    /// Maps the first txid of each finalized segment to a pair: the JournalNode where the segment
+    /// was first seen, and the segment's last txid.
     ends: BTreeMap<u64, (usize, u64)>,
     writers: BTreeSet<u64>,
     /// The NameNodes whose images allow edits to be purged, and the number of edits to retain
@@ -233,14 +233,14 @@ impl Audit {
         }
     }
 
-    /// Allows edits to be purged once one of `namenodes` has them in an image, except for the last
-    /// `extra` edits.
+    /// Allows edits to be purged once they are covered by an image on one of `namenodes`. The last
+    /// `extra` edits before the image must be retained.
     pub(super) fn allow_purges(&mut self, namenodes: &[NodeId], extra: u64) {
         self.purgers = (namenodes.to_vec(), extra);
     }
 
-    /// Returns whether, at the last check, the edit after `txid` was missing from every JournalNode
-    /// while later edits were present.
+    /// Returns whether the last check found a gap after `txid`: no JournalNode had the next edit,
+    /// but later edits existed.
     pub(super) fn has_gap_after(&self, txid: u64) -> bool {
         let mut segments = self.journals.iter().flat_map(|j| j.segments.values());
         let later = segments.any(|(_, segment)| segment.last().is_some_and(|last| last > txid));
@@ -319,8 +319,8 @@ impl Audit {
         }
     }
 
-    /// Checks that a majority promised the epoch in which a segment was started. This is cheap
-    /// enough to call often.
+    /// Checks that a segment is only started in an epoch that a majority has promised. This is
+    /// cheap enough to call often.
     pub(in crate::scenarios) fn check_promises(&mut self) {
         let mut promised = Vec::new();
         for index in 0..self.nodes.len() {
@@ -360,8 +360,8 @@ impl Audit {
         }
         for ((epoch, txid), holders) in &fresh {
             // A JournalNode that promised a higher epoch may legitimately have copied the record
-            // from a peer. It is a violation only if every node with the record had made such a
-            // promise.
+            // from a peer. The record is therefore only a violation if every node that holds it had
+            // promised a higher epoch.
             let journals = holders.iter().map(|index| &self.journals[*index]);
             let mut bound = journals.map(|journal| !journal.lost_data && journal.promised > *epoch);
             if bound.all(|bound| bound) {
@@ -563,11 +563,12 @@ impl Audit {
         }
     }
 
-    /// Checks the JournalNodes whose disks have changed since the last step, and returns whether
-    /// there were any.
+    /// Checks the JournalNodes whose disks have changed since the last step. Returns whether any
+    /// disk had changed.
     ///
-    /// Checking this often is sound because a JournalNode writes in the order in which it accepts
-    /// requests. A record accepted before a promise becomes durable before that promise does.
+    /// Checking after every step causes no false alarms, because a JournalNode writes in the order
+    /// in which it accepts requests. A record accepted before a promise becomes durable before that
+    /// promise does.
     pub(in crate::scenarios) fn step(&mut self) -> bool {
         let mut changed = Vec::new();
         for index in 0..self.nodes.len() {

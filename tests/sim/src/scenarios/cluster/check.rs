@@ -23,22 +23,22 @@ use std::time::Duration;
 
 /// The cluster must become healthy within this time.
 pub(super) const HEAL_LIMIT: Duration = Duration::from_secs(120);
-/// The timeout for reading everything back. It depends on the amount of data and is not a
-/// guarantee.
+/// The timeout for reading everything back. The time needed depends on the amount of data, so this
+/// limit is not one of the cluster's guarantees.
 const READ_LIMIT: Duration = Duration::from_secs(600);
 /// The size of the probe file that tests whether the cluster accepts writes.
 const PROBE_BYTES: u64 = 100_000;
 /// To simulate bit rot, one bit is flipped in every range of this many bytes.
 const ROT_EVERY: u64 = 4096;
-/// How far a standby may lag behind the active NameNode.
+/// How long to wait for a standby to catch up with the active NameNode.
 const TAIL_WAIT_MS: u64 = 2_000;
-/// How many times to check, one second apart, that one NameNode is active and the others have
-/// caught up.
+/// The maximum number of checks, one second apart, while waiting for one NameNode to become active
+/// and the others to catch up.
 const SETTLE_ATTEMPTS: u32 = 60;
-/// How many times to try to recover a lease, one second apart.
+/// The maximum number of lease recovery attempts, made one second apart.
 const LEASE_ATTEMPTS: u32 = 120;
 
-/// Creates the clients' directories and the entries that they race for.
+/// Creates each client's directory, and the shared entries that the clients race for.
 pub(super) async fn set_up(
     dfs: Dfs,
     users: Vec<String>,
@@ -110,8 +110,9 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
     }
 }
 
-/// Clears all faults and waits until the cluster is healthy with the NameNodes in `up`. Clients
-/// must have finished or be paused. Returns the active NameNode, or `None` after a violation.
+/// Clears all faults and waits until the cluster is healthy, running only the NameNodes in `up`.
+/// Clients must have finished or be paused. Returns the active NameNode, or `None` if an invariant
+/// was violated.
 pub(super) fn wait_until_healthy(
     world: &Handle,
     ctx: &Ctx,
@@ -212,8 +213,8 @@ async fn poll_until_healthy(
     let mut attempt = 0;
     loop {
         attempt += 1;
-        // Check this before fetching the statistics, because a client may close its last file
-        // before the file is fully replicated.
+        // Check whether the clients have finished before fetching the statistics, because a client
+        // may close its last file before the file is fully replicated.
         let clients_ended = ctx.ended.get() == ctx.trees.borrow().len();
         let made = dfs.mkdirs(&format!("/healed{attempt}"), 0o755, true).await;
         if up.len() > 1 {
@@ -262,8 +263,8 @@ async fn probe(dfs: &Dfs, path: &str) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// May permanently take down one DataNode or corrupt its disk. Every block is fully replicated by
-/// now, so this must not lose any data (P4, P5).
+/// Injects the run's final fault, if any: one DataNode goes down permanently or has its disk
+/// corrupted. Every block is fully replicated by now, so no data may be lost (P4, P5).
 fn final_fault(world: &Handle, cluster: &Cluster) -> FinalFault {
     let mut rng = world.rng(Stream::Faults, 2);
     let mut fault = FinalFault::default();
@@ -544,8 +545,9 @@ async fn recover_leases(
     }
     for (path, file) in open {
         // If the bytes in the last block are no longer guaranteed, they may exist only on the node
-        // hit by the final fault. Recovery never drops a block that some node may still hold, so it
-        // waits for that node (`RecoveryError::Unknown`).
+        // hit by the final fault. Recovery never drops a block that some node may still hold. It
+        // waits for that node instead (`RecoveryError::Unknown`), so the lease may legitimately
+        // remain open.
         world.count("leases not recovered", 1);
         let guaranteed = file.guaranteed_after_recovery(world, fault);
         let last_block = file.written.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;

@@ -17,10 +17,10 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a NameNode stays silent. This is close to the lease duration, after which a silent
+/// How long a NameNode is silenced. This is close to the lease duration, after which a silent
 /// NameNode is no longer active.
 const SILENCE_MS: (u64, u64) = (500, 2_500);
-/// Most claims finish within this time.
+/// The time within which most claims on the journal finish.
 const CLAIM_MS: u64 = 400;
 /// How often to check the promises while a claim is expected.
 const POLL_INTERVAL_MS: u64 = 3;
@@ -129,9 +129,9 @@ impl Duel {
         self.handle.sleep(Duration::from_millis(wait)).await;
     }
 
-    /// Runs one round. The two NameNodes can reach different sets of JournalNodes. One NameNode is
-    /// silenced so that the other claims the journal, and JournalNodes are crashed during the
-    /// claim.
+    /// Runs one round. Links are cut so that the two NameNodes reach different sets of
+    /// JournalNodes. One NameNode is then silenced so that the other claims the journal, and
+    /// JournalNodes are crashed during the claim.
     async fn round(&mut self) {
         let handle = self.handle.clone();
         self.rng.shuffle(&mut self.namenodes);
@@ -139,8 +139,8 @@ impl Duel {
         let (one, other) = (self.namenodes[0], self.namenodes[1]);
         let (near, far) = (self.journalnodes[0], self.journalnodes[2]);
         let mut cuts = Vec::new();
-        // The old writer's last records reach only one JournalNode, while the claim reaches the
-        // others.
+        // Cut links so that the old writer's last records reach only one JournalNode, while the
+        // claim reaches the other JournalNodes.
         let alone = self.rng.chance(1, 2);
         for journalnode in self.journalnodes[1..].iter().filter(|_| alone) {
             cuts.push((one, *journalnode));
@@ -239,8 +239,7 @@ impl Duel {
 }
 
 /// Damages one JournalNode's disk, once per run, by wiping it, rolling it back, or flipping bits in
-/// finalized segments. Acknowledged edits must survive one such loss, but need not survive a second
-/// (P2).
+/// finalized segments. Acknowledged edits are only guaranteed to survive one such loss (P2).
 async fn forget(
     handle: Handle,
     journalnodes: Vec<NodeId>,

@@ -4,8 +4,8 @@
 //! * **hsync**: the bytes are guaranteed as long as the disk of at least one pipeline node
 //!   survives.
 //! * **hflush**: the bytes are guaranteed as long as at least one pipeline node has kept running.
-//!   If all of them have restarted, the bytes are guaranteed only if none lost its page cache,
-//!   because block recovery then uses the shortest replica.
+//!   If all nodes have restarted, block recovery uses the shortest replica, so the bytes are
+//!   guaranteed only if no node lost its page cache.
 //! * Any further bytes that a reader has **seen** are guaranteed as long as every pipeline node has
 //!   kept running.
 
@@ -18,7 +18,7 @@ struct Member {
     node: NodeId,
     incarnation: u32,
     losses: u64,
-    /// The number of times the node's disk had been replaced.
+    /// How many times the node's disk had been replaced at that point.
     replacements: u64,
 }
 
@@ -58,8 +58,8 @@ pub(super) struct Witness {
     members: Vec<Member>,
     /// All DataNodes.
     all: Vec<Member>,
-    /// Whether this flush was the last write. If so, pipeline recovery cannot have changed the
-    /// pipeline since.
+    /// Whether nothing was written after this flush. If so, pipeline recovery cannot have changed
+    /// the pipeline since then.
     pub(super) is_last: bool,
 }
 
@@ -103,7 +103,7 @@ impl Witness {
         self
     }
 
-    /// Returns whether the nodes that held the last acknowledged bytes are known.
+    /// Returns whether it is known which nodes held the last acknowledged bytes.
     fn is_known(&self) -> bool {
         self.is_last && !self.members.is_empty()
     }
@@ -114,7 +114,8 @@ impl Witness {
             let has_them = |member: &Member| fault.spared(member) && member.has_same_disk(world);
             self.members.iter().any(has_them)
         } else {
-            // The pipeline may have shrunk to a single node that a fault then hit.
+            // The pipeline is unknown. It may have shrunk to a single node, so a fault on any node
+            // could have destroyed the bytes.
             !fault.struck() && self.all.iter().all(|member| member.has_same_disk(world))
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! In half of the seeds with frequent images, the journal is purged almost up to the oldest
 //! retained image. A NameNode that has been down may then need edits that no longer exist. In that
-//! case, the operator has it copy its peer's image (`namenode -bootstrapStandby -force`).
+//! case, the operator bootstraps it from its peer's image (`namenode -bootstrapStandby -force`).
 
 use super::audit::Audit;
 use super::nodes::{Cluster, Dfs, NAMENODE_DIR, namenode_address, namenode_name};
@@ -35,8 +35,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between attempts to leave safe mode.
 const LEAVE_EVERY: Duration = Duration::from_millis(500);
-/// A request that got no response may still be executed this much later. No connection stays silent
-/// for longer.
+/// The longest time after which an unanswered request can still be executed. No connection stays
+/// silent for longer than this.
 const MAX_REQUEST_DELAY: Duration = Duration::from_secs(15);
 
 /// How often to check for NameNodes that need purged edits.
@@ -44,7 +44,7 @@ const GAP_EVERY: Duration = Duration::from_secs(2);
 /// How many consecutive checks, [`GAP_EVERY`] apart, must find a gap before the operator
 /// intervenes.
 const GAP_CHECKS: u32 = 3;
-/// More edits than any run produces.
+/// An edit count that no run reaches. Retaining this many edits disables purging.
 const ALL_EDITS: u64 = 1_000_000;
 
 /// The checkpoint settings for a run.
@@ -53,7 +53,7 @@ pub(in crate::scenarios) struct Images {
     pub(super) checkpoint: CheckpointConfig,
     pub(super) retained: usize,
     pub(super) bytes_per_second: u64,
-    /// How many edits before the oldest image the journal retains.
+    /// The number of extra edits to retain in the journal before the oldest image.
     pub(super) extra_edits: u64,
     /// The NameNodes that must copy a peer's image at startup.
     behind: Rc<RefCell<BTreeSet<usize>>>,
@@ -151,8 +151,8 @@ pub(super) fn newest(disk: &SimDisk, dir: &Path) -> Option<u64> {
     files.filter_map(|path| txid(&path)).max()
 }
 
-/// Counts images until `end`. Depending on the settings, also requests images and restarts
-/// NameNodes afterward.
+/// Counts saved images until `end`. Depending on the settings, also requests images and restarts
+/// NameNodes after they save one.
 pub(super) fn start(
     world: &Handle,
     cluster: &Cluster,
@@ -192,7 +192,7 @@ pub(super) fn start(
     }
 }
 
-/// Counts images until `end`.
+/// Counts the images that the NameNodes save until `end`.
 pub(super) async fn count(handle: Handle, namenodes: Vec<NodeId>, end: Duration) {
     let mut known = vec![None; namenodes.len()];
     while handle.now() < end {
@@ -244,8 +244,8 @@ impl Operator {
             action: SafeModeAction::Enter,
         };
         let entered = self.send_command(index, &enter).await;
-        // Read the incarnation only now, because the request may have waited through a restart and
-        // reached the new process.
+        // Read the incarnation after sending the request, because the request may have been delayed
+        // across a restart and reached the new process.
         let incarnation = handle.incarnation(node);
         let mut certain = matches!(entered, Some(Ok(_)));
         let saved = match entered {

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 
-/// How many times to try to read from a JournalNode, one second apart.
+/// The maximum number of attempts to read from a JournalNode, made one second apart.
 const AUDIT_ATTEMPTS: u32 = 60;
 
 /// Checks that all JournalNodes have the same committed edits.
@@ -66,8 +66,9 @@ pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>
 
 /// Returns the running digests of a JournalNode's committed log.
 ///
-/// Each response holds a page of records and one digest, and pages end at different txids on
-/// different nodes. Reading one record per page makes every digest comparable.
+/// Each response holds a page of records and the digest at the end of that page. Pages normally end
+/// at different txids on different nodes, so this reads one record per page to make the digests
+/// comparable.
 async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, String> {
     let expect = Expect::node(Role::Journalnode, journalnode_name(index));
     let conn = env
@@ -106,8 +107,8 @@ async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, 
                     max_bytes: 1,
                     durable: true,
                 };
-                // A node that missed the end of a segment does not yet know how much of it is
-                // committed.
+                // Stop at a failed read. A node that missed the end of a segment does not yet know
+                // how much of the segment is committed.
                 let Ok(qjournal::Response::Edits { edits }) = send(namespace_id, call).await else {
                     break;
                 };

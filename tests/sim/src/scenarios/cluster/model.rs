@@ -1,9 +1,9 @@
 //! A client's model of its own directory, which no other client modifies.
 //!
-//! Names are never reused, and the client never touches an entry again after an operation on it has
-//! an unknown outcome. The possible states of each entry are therefore known independently, and
-//! there is no need to search through combinations. An entry exists under exactly one of its
-//! possible names, or under at most one if it may be absent.
+//! Names are never reused, and once an operation on an entry has an unknown outcome, the client
+//! never touches that entry again. Each entry can therefore be checked on its own, without
+//! searching through combinations of outcomes. An entry must exist under exactly one of its
+//! possible names, unless it is marked as possibly absent, in which case it may not exist at all.
 
 use super::durability::{FinalFault, Witness};
 use crate::rng::scramble;
@@ -52,7 +52,7 @@ pub(super) struct File {
     /// The contents left by earlier truncates and concats.
     runs: Vec<Run>,
     resize: Option<Resize>,
-    /// The seed for the contents that follow `runs`.
+    /// The seed that generates the file's contents after `runs`.
     pub(super) number: u64,
     /// Bytes written to the stream.
     pub(super) written: u64,
@@ -60,16 +60,17 @@ pub(super) struct File {
     pub(super) flushed: u64,
     /// Bytes acknowledged by hsync.
     pub(super) synced: u64,
-    /// The length that an hsync recorded on the NameNode.
+    /// The file length that an hsync last reported to the NameNode.
     pub(super) recorded: u64,
-    /// Bytes that a reader saw after the writer stopped, if that is more than were flushed.
+    /// The number of bytes that a reader saw after the writer stopped, if it exceeds the flushed
+    /// length.
     pub(super) seen: u64,
     /// The nodes that held the bytes of the last hflush or hsync.
     pub(super) witness: Witness,
     /// Whether the close was acknowledged.
     pub(super) closed: bool,
-    /// Whether blocks other than the last may be partial, as happens after a concat or an append to
-    /// a new block.
+    /// Whether blocks other than the last may be partial. This happens after a concat, or after an
+    /// append that starts a new block.
     pub(super) has_short_blocks: bool,
 }
 
@@ -148,8 +149,8 @@ impl File {
         resize.is_acknowledged = true;
     }
 
-    /// Records that the file is closed with `length` bytes. Later bytes are derived from the new
-    /// `number`, so that they differ from any that a truncate removed.
+    /// Records that the file is closed with `length` bytes. Bytes appended later are generated from
+    /// the new `number`, so that they differ from any bytes that a truncate removed.
     pub(super) fn finish_resize(&mut self, length: u64, number: u64) {
         *self = Self {
             runs: self.runs_up_to(length),
@@ -204,7 +205,8 @@ pub(super) enum Expected<T> {
     #[default]
     Any,
     Is(T),
-    /// A change has an unknown outcome and may still take effect. `None` stands for any value.
+    /// The old and new values of a change whose outcome is unknown and that may still take effect.
+    /// An old value of `None` matches anything.
     Either(Option<T>, T),
 }
 
@@ -390,9 +392,9 @@ impl Tree {
         entry.parent = entry.moving_to.take();
     }
 
-    /// Returns whether a move into this directory may still take effect. Until it does, the
-    /// directory must keep its name. Otherwise the move would rename its source to the directory's
-    /// old name.
+    /// Returns whether a move into this directory may still take effect. If so, the directory must
+    /// not be renamed or deleted. A late move would find no directory at that path and rename its
+    /// source to that path instead.
     pub(super) fn awaits_move(&self, dir: usize) -> bool {
         self.entries.iter().any(|it| it.moving_to == Some(dir))
     }

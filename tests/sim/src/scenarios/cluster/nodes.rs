@@ -82,8 +82,8 @@ pub(in crate::scenarios) fn journalnode_config(
 ) -> JournalnodeConfig {
     let mut config = daemons::journalnode_config(index, JOURNALNODES);
     config.lease_ttl_ms = tempo.lease_ttl_ms();
-    // The space reserved for each new segment. Small segments are faster to scan and must grow more
-    // often.
+    // `segment_bytes` is the space reserved for each new segment. Small segments are faster to
+    // scan, and they exercise segment growth more often.
     config.segment_bytes = 32 << 10;
     config
 }
@@ -143,7 +143,7 @@ pub(in crate::scenarios) async fn journalnode(env: SimEnv, config: JournalnodeCo
 
 /// Runs a NameNode. The first NameNode formats the namespace, and the others copy it.
 ///
-/// If `alone` is set, each NameNode then serves as if it had no peers. There is no lease, so only
+/// If `alone` is set, each NameNode then serves as if it had no peers. It takes no lease, so only
 /// the JournalNodes prevent concurrent writers.
 pub(in crate::scenarios) async fn namenode(
     env: SimEnv,
@@ -296,8 +296,8 @@ impl Cluster {
         options.packet_bytes = 16 << 10;
         options.write_window_bytes = 64 << 10;
         options.stream_timeout_ms = 20_000;
-        // With only three or four DataNodes there is often no replacement, so writes must continue
-        // without one.
+        // With only three or four DataNodes, a failed pipeline node often cannot be replaced, so
+        // writes must continue without a replacement.
         options.replacement.best_effort = true;
         let (dfs, background) = Dfs::new(world.env_of(node), options);
         world.spawn_on(node, "client background", background.run());

@@ -41,6 +41,6 @@ pub(super) const NAMES: [&str; 29] = [
     "skip-permissions",
 ];
 
-/// Faults that this scenario cannot detect, because other rules prevent the damage. See the README
-/// for details.
+/// Faults that this scenario cannot detect, because other safeguards prevent the damage. See the
+/// README for details.
 pub(super) const UNPROVEN: [&str; 1] = ["trust-remembered-locations"];

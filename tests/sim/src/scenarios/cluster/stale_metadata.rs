@@ -4,11 +4,11 @@
 //! * If a single NameNode or JournalNode has stale metadata, the others still have the newer edits.
 //!   The cluster keeps running and loses nothing. A replica may be deleted only after it has been
 //!   copied.
-//! * If all JournalNodes have stale metadata, only the DataNodes reflect the newer edits. No
-//!   replica of an acknowledged file may then be deleted without an explicit operator command, even
-//!   across failovers. Once the newer metadata is restored, every file must read back as it was
-//!   written (P4). An operator who abandons the newer metadata can write again (P7), and can still
-//!   restore it later.
+//! * If all JournalNodes have stale metadata, only the DataNodes reflect the newer edits. In that
+//!   case, the cluster must not delete any replica of an acknowledged file without an explicit
+//!   operator command, even across failovers. Once the newer metadata is restored, every file must
+//!   read back as it was written (P4). If the operator abandons the newer metadata instead, the
+//!   cluster accepts writes again (P7), and that metadata can still be restored later.
 
 use super::images::Images;
 use super::model::content;
@@ -152,7 +152,7 @@ struct Script {
     env: SimEnv,
     cluster: Rc<Cluster>,
     rng: Rng,
-    /// The number and length of each acknowledged file.
+    /// The content seed and length of each acknowledged file.
     files: Vec<(u64, u64)>,
 }
 
@@ -413,8 +413,8 @@ impl Script {
                 let expect = Expect::node(Role::Namenode, namenode_name(index));
                 let action = SafeModeAction::ForceExit;
                 let command = Request::SafeMode { action };
-                // Ignore errors: a standby rejects this command, because only the active NameNode
-                // can make the decision.
+                // Ignore errors. A standby rejects this command, because only the active NameNode
+                // can abandon the newer metadata.
                 let _ = self
                     .dfs
                     .admin(namenode_address(index), &expect, &command)

@@ -8,8 +8,8 @@ use hadal_namenode::HaSettings;
 
 /// The number of renewals per lease duration. Matches the default.
 const RENEWALS: u32 = 5;
-/// The number of missed heartbeats after which a DataNode is considered stale or dead,
-/// respectively.
+/// The number of missed heartbeats after which a DataNode is considered stale (`STALE_BEATS`) or
+/// dead (`DEAD_BEATS`).
 const STALE_BEATS: u64 = 4;
 const DEAD_BEATS: u64 = 10;
 
@@ -30,8 +30,8 @@ pub(in crate::scenarios) struct Intervals {
     lease_hard_limit_ms: u64,
 }
 
-/// The shortest intervals: the default lease duration, and frequent heartbeats so that a lot
-/// happens in a short run.
+/// The shortest intervals. They combine the default lease duration with frequent heartbeats, so
+/// that even a short run has plenty of activity.
 pub(in crate::scenarios) const QUICK: Intervals = Intervals {
     lease_ttl_ms: hadal_failover::LEASE_TTL_MS,
     heartbeat_ms: 500,
@@ -43,7 +43,8 @@ pub(in crate::scenarios) const QUICK: Intervals = Intervals {
 
 impl Intervals {
     /// Chooses the intervals for a run. Long runs get random intervals. Short runs and runs with a
-    /// planted fault get the shortest ones, because they cannot afford to wait.
+    /// planted fault get the shortest ones, because longer intervals would leave too little time to
+    /// exercise anything.
     pub(super) fn of(run: &Run<'_>, rng: &mut Rng) -> Self {
         if run.duration <= super::workload::BUSY_TIME || run.planted.is_some() {
             return QUICK;
@@ -63,8 +64,8 @@ impl Intervals {
     /// minutes.
     pub(super) fn for_year_scenario(self) -> Self {
         Self {
-            // This must be long enough that any DataNode silent for this long has been declared
-            // dead.
+            // Any DataNode that is silent for a key's whole lifetime must already have been
+            // declared dead.
             token_life_ms: 3 * DEAD_BEATS * self.heartbeat_ms,
             lease_hard_limit_ms: 120_000,
             ..self

@@ -34,9 +34,9 @@ pub(super) const RACE_EVERY: Duration = Duration::from_secs(5);
 pub(super) const VAULT: &str = "/vault";
 /// In runs of up to this length, clients are busy the whole time.
 pub(super) const BUSY_TIME: Duration = Duration::from_secs(120);
-/// The approximate total time that clients are busy in longer runs. The idle periods let leases and
-/// timers expire, and let faults hit an idle cluster. This still leaves about 900 operations per
-/// run.
+/// The approximate total time that clients are busy in longer runs, which is enough for about 900
+/// operations. Clients are idle for the rest of the run, so that leases and timers expire and
+/// faults also hit an idle cluster.
 const LONG_BUSY_TIME: Duration = Duration::from_secs(60);
 
 /// Alternates a client between busy and idle periods.
@@ -159,7 +159,7 @@ impl Client {
         format!("{prefix}{}", self.next)
     }
 
-    /// Returns a [`content`] number that no other file uses.
+    /// Returns a seed for [`content`] that no other file uses.
     fn fresh_number(&mut self) -> u64 {
         self.next += 1;
         (self.index as u64) << 32 | self.next
@@ -301,8 +301,8 @@ impl Client {
             Some(FaultClass::Internal) => {
                 self.violate(Invariant::P10, &format!("internal error: {error}"));
             }
-            // The client must never lose a lease: no other client opens its files, and it never
-            // pauses for as long as the lease hard limit.
+            // The client must never lose a lease. No other client opens its files, and its pauses
+            // are always shorter than the lease hard limit.
             Some(FaultClass::LeaseExpired) => {
                 self.violate(
                     Invariant::P2,
@@ -497,7 +497,12 @@ impl Client {
 
     fn file<T>(&self, id: usize, change: impl FnOnce(&mut File) -> T) -> T {
         let mut tree = self.tree_mut();
-        change(tree.entry_mut(id).file.as_mut().expect("it is a file"))
+        change(
+            tree.entry_mut(id)
+                .file
+                .as_mut()
+                .expect("the entry should be a file"),
+        )
     }
 
     fn gave_up(&self, path: &str, what: &str, result: Result<(), ClientError>) -> bool {
@@ -566,7 +571,7 @@ impl Client {
         let size = (0..below)
             .filter(|other| self.tree().is_within(*other, id))
             .count();
-        // Delete only small subtrees, or there would soon be nothing left.
+        // Delete only small subtrees, or the client's tree would soon be empty.
         if size > 3 {
             return;
         }

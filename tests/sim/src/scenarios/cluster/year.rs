@@ -5,11 +5,11 @@
 //! while the clients are running. Between episodes the clients pause, and the cluster must become
 //! healthy (P7) so that it can survive the next failure.
 //!
-//! **Time is compressed.** Nothing would happen in the half month between episodes, so the wall
-//! clocks simply jump ahead. Certificates expire by the wall clocks and are renewed in time. Leases
-//! and heartbeats use other clocks, which do not jump. Periods that normally last hours on those
-//! clocks last seconds here ([`Intervals::for_year_scenario`]), so block token keys rotate and the leases on
-//! abandoned files expire.
+//! **Time is compressed.** Nothing would happen in the two weeks between episodes, so the wall
+//! clocks simply jump ahead. Certificates expire according to the wall clocks and are renewed
+//! before they do. Leases and heartbeats use the monotonic clocks, which do not jump. Instead,
+//! periods that normally last hours are shortened to seconds ([`Intervals::for_year_scenario`]), so
+//! that block token keys rotate and the leases on abandoned files expire.
 
 use super::audit::Audit;
 use super::check::{HEAL_LIMIT, after_healing, wait_until_healthy};
@@ -59,15 +59,15 @@ enum Episode {
     Faults,
     /// An operator prepares a rolling upgrade.
     Prepare,
-    /// The operator installs the new or the old version on half or all of the nodes that are not
-    /// yet running it.
+    /// The operator installs the new or the old version. Of the nodes that do not run that version
+    /// yet, either half or all are switched.
     Software { is_new: bool, everywhere: bool },
     /// The operator finalizes the upgrade.
     Finalize,
 }
 
-/// Two rolling upgrades. The operator downgrades again during the first, and keeps the new version
-/// after the second. Release builds have no next version, so they only restart the nodes.
+/// The episodes for two rolling upgrades. The first upgrade ends in a downgrade, and the second
+/// keeps the new version. Release builds have no newer version, so they only restart the nodes.
 const UPGRADES: [Episode; 10] = [
     Episode::Prepare,
     Episode::Software {
@@ -122,7 +122,8 @@ const EPISODES: u32 = (UPGRADES.len() + OTHERS.len()) as u32;
 const QUIET_DAYS: u32 = 365 / EPISODES;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-/// The lifetime of a certificate, and how long before expiration it is renewed, both in days.
+/// The lifetime of a certificate in days, and the number of days before expiration at which it is
+/// renewed.
 const VALID_DAYS: u32 = 180;
 const RENEWAL_DAYS: u32 = 10;
 
@@ -142,11 +143,11 @@ const FAULTS: [Fault; 11] = [
 ];
 /// How long faults are injected.
 const FAULTS_FOR: Duration = Duration::from_secs(15);
-/// The maximum delay before a node that a fault killed is restarted.
+/// The maximum delay before restarting a node that was killed by a fault.
 const FAULTS_END: Duration = Duration::from_secs(20);
 
 const NAMENODES: usize = 2;
-/// The longest that block recovery takes in a fault-free cluster.
+/// The maximum duration of a block recovery in a fault-free cluster.
 const RECOVERY_TIME: Duration = Duration::from_secs(3);
 /// Roughly how long it takes for the clients to pause and the cluster to become healthy.
 const SETTLING: Duration = Duration::from_secs(10);
@@ -155,8 +156,8 @@ const STEP_MS: u64 = 3_000;
 /// The maximum time that a node has a dead disk, an invalid certificate or a wrong clock, in
 /// milliseconds.
 const TROUBLE_MS: u64 = 10_000;
-/// The timeout for anything the operator waits for. A DataNode that holds the only replica of a
-/// file's last block cannot be decommissioned until that file is closed.
+/// The timeout for the operator's waits. It is long because a DataNode that holds the only replica
+/// of a file's last block cannot be decommissioned until that file is closed.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often the operator checks for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -278,11 +279,11 @@ struct YearRun {
 }
 
 impl YearRun {
-    /// Runs the cluster through the next episode. Returns `false` after a violation.
+    /// Runs the cluster through the next episode. Returns `false` if an invariant was violated.
     fn run_episode(&mut self, episode: Episode) -> bool {
         self.pass_days(QUIET_DAYS);
-        // A connection is closed when the certificate it was opened with expires. Files written
-        // during that time may be under-replicated.
+        // A connection is closed when the certificate it was opened with expires. Wait for those
+        // connections to close, because files written in the meantime may be under-replicated.
         self.world.run_for(REFUSED_WITHIN);
         if !self.pause_until_healthy() {
             return false;
@@ -316,7 +317,8 @@ impl YearRun {
         self.world.run_for(time);
     }
 
-    /// Pauses the clients until the cluster is healthy. Returns `false` after a violation.
+    /// Pauses the clients until the cluster is healthy. Returns `false` if an invariant was
+    /// violated.
     fn pause_until_healthy(&self) -> bool {
         let up: Vec<usize> = (0..NAMENODES).collect();
         self.ctx.clients_paused.set(true);
@@ -335,9 +337,9 @@ impl YearRun {
 
     /// Closes all open files by recovering their leases.
     ///
-    /// An open block is never re-replicated, so each dead disk could cost it another replica. In
-    /// reality its lease would expire in the weeks between disk failures, but here those weeks pass
-    /// only on the wall clocks.
+    /// An open block is never re-replicated, so it could lose another replica with each dead disk.
+    /// In a real cluster, the file's lease would expire in the weeks between disk failures. Here,
+    /// those weeks pass only on the wall clocks, which do not affect leases.
     fn close_open_files(&self) {
         self.ctx.clients_paused.set(true);
         let (dfs, world) = (self.dfs.clone(), self.world.clone());
@@ -367,7 +369,8 @@ impl YearRun {
         !stats.learner && last.unwrap_or(0) >= self.ctx.frontier.get()
     }
 
-    /// Runs the world until the operator gets a response.
+    /// Runs `call` on the operator's machine, and advances the simulation until it returns a
+    /// response.
     fn run_as_operator(
         &self,
         call: impl Future<Output = Option<Response>> + 'static,
@@ -446,7 +449,7 @@ impl YearRun {
         }
     }
 
-    /// Skips ahead by `days`, renewing any certificates that come due.
+    /// Skips ahead by `days`, first renewing any certificates that are about to expire.
     fn pass_days(&mut self, days: u32) {
         let then = self.day + days;
         let mut ending = self.certificates.clone();
@@ -548,8 +551,8 @@ impl YearRun {
         self.certify(node, VALID_DAYS);
     }
 
-    /// Sets clocks off by an hour, as with a wrong time zone, or by enough that every certificate
-    /// appears to have expired.
+    /// Skews the wall clocks, either by an hour (as with a wrong time zone) or by so much that
+    /// every certificate appears to have expired.
     fn set_clocks_wrong(&mut self) {
         const HOUR_MS: i64 = 3_600_000;
         let off_ms = [-HOUR_MS, HOUR_MS, 400 * 24 * HOUR_MS][self.rng.below(3) as usize];
@@ -595,7 +598,8 @@ impl YearRun {
         self.world.count("upgrades begun", 1);
     }
 
-    /// Installs the new or the old version, which the daemon runs from its next startup.
+    /// Installs the new or the old version on a daemon. The change takes effect when the daemon
+    /// next starts.
     fn install_version(&mut self, node: NodeId, is_new: bool) {
         let formats = if is_new {
             self.has_new.insert(node);

@@ -38,8 +38,8 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// Creates caller `number` for a NameNode. The lowest-numbered callers write, and the rest
-    /// read.
+    /// Creates a caller for one NameNode. The caller writes if `number` is less than `WRITERS`, and
+    /// reads otherwise.
     pub(super) fn new(
         scene: &Scene,
         env: SimEnv,
@@ -155,7 +155,8 @@ impl Caller {
     }
 
     /// Reads repeatedly, and checks that each response reflects everything acknowledged before the
-    /// read began. A NameNode configured without peers has no lease and cannot guarantee this.
+    /// read began. Skips the reads if the NameNode is configured without peers, because it then has
+    /// no lease and cannot guarantee this.
     async fn read(&mut self, client: &CallClient<ClientProtocol>) {
         loop {
             self.pause(READ_PAUSE_MS).await;
@@ -184,8 +185,8 @@ impl Caller {
         }
     }
 
-    /// Returns the page of the root directory that follows `after`, provided that the NameNode is
-    /// active.
+    /// Lists one page of the root directory, starting after the name `after`. Returns `None` unless
+    /// the NameNode is active.
     async fn page(&mut self, after: &str) -> Option<Vec<String>> {
         let env = self.env.clone();
         let expect = Expect::node(Role::Namenode, namenode_name(self.namenode));

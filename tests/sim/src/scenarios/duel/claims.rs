@@ -1,9 +1,9 @@
 //! Duels for the journal. Several writers take over in turn. Each can reach a different set of
 //! JournalNodes than its predecessor, and each leaves unfinished work behind.
 //!
-//! Most schedules are scripted, and each of those once broke a draft of the journal protocol. A
-//! scripted schedule advances when the JournalNodes' disks reach the state it is waiting for. The
-//! remaining schedules are random.
+//! Most schedules are scripted, and each script reproduces a bug in an early draft of the journal
+//! protocol. A script advances to its next step when the JournalNodes' disks reach the expected
+//! state. The remaining schedules are random.
 
 use super::{CLAIMANTS, Scene, WRITERS};
 use crate::node::{Crash, NodeId};
@@ -12,7 +12,7 @@ use futures_util::future::select;
 use std::pin::pin;
 use std::time::Duration;
 
-/// A claimant must obtain its promises within this time, or the step is skipped.
+/// How long to wait for a claimant to obtain its promises before skipping the step.
 const CLAIM_MS: u64 = 1_500;
 /// How long to wait for records to be written.
 const WRITE_MS: u64 = 600;
@@ -83,7 +83,7 @@ impl Claims {
     }
 
     /// Pauses all other writers, lets `writer` reach only the JournalNodes in `reached`, and waits
-    /// for it to claim the journal. Returns the epoch that it was promised.
+    /// for it to claim the journal. Returns the writer's new epoch.
     async fn take_over(&mut self, writer: usize, reached: &[usize]) -> Option<u64> {
         let handle = self.scene.handle.clone();
         for other in 0..CLAIMANTS {
@@ -133,8 +133,8 @@ impl Claims {
         }
     }
 
-    /// Has the writer start a segment on the JournalNodes in `reached`, then write at least
-    /// `records` records that arrive only at JournalNode `at`.
+    /// Leaves an uncommitted tail on JournalNode `at`. The writer starts a segment on the
+    /// JournalNodes in `reached`, then writes at least `records` records that only `at` receives.
     async fn tail(&mut self, writer: usize, reached: [usize; 2], at: usize, records: usize) {
         let Some(epoch) = self.take_over(writer, &reached).await else {
             return;
@@ -162,7 +162,8 @@ impl Claims {
         self.silence(writer);
     }
 
-    /// Has the writer take over and commit at least `edits` edits.
+    /// Lets the writer take over the journal, and waits until it has committed at least `edits`
+    /// edits.
     async fn commit(&mut self, writer: usize, reached: &[usize], edits: u64) {
         if self.take_over(writer, reached).await.is_none() {
             return;
@@ -173,10 +174,10 @@ impl Claims {
             .await;
     }
 
-    /// W1 leaves uncommitted records on Y. W2 recovers the journal on X and Z without those
-    /// records, and is stopped once one of the two nodes has finalized. The other node restarts,
-    /// and W3 recovers from that node and Y. The recovery accepted from W2 must win over Y's longer
-    /// log.
+    /// Writer W1 leaves uncommitted records on JournalNode Y. W2 recovers the journal on X and Z
+    /// without those records, and is stopped once one of the two has finalized the segment. The
+    /// other of the two restarts, and W3 recovers from that node and Y. The recovery that the node
+    /// accepted from W2 must win over Y's longer log.
     async fn accepted_beats_longer_tail(&mut self) {
         let [a, b, c] = self.writers;
         let [x, y, z] = self.journalnodes;
@@ -221,9 +222,9 @@ impl Claims {
         self.scene.wait(&mut self.rng, 0, 300).await;
     }
 
-    /// X has a record from W1, and Y has a different record from W2 at the same txid. W3 recovers
-    /// from Y and Z, and X hears about the recovery late. X's log has the same length as the
-    /// recovered log but different contents, so comparing lengths is not enough.
+    /// JournalNode X has a record from writer W1, and Y has a different record from W2 at the same
+    /// txid. W3 recovers from Y and Z, and X learns of the recovery late. X's log has the same
+    /// length as the recovered log but different contents, so comparing lengths is not enough.
     async fn same_length_different_records(&mut self) {
         let [a, b, c] = self.writers;
         let [x, y, z] = self.journalnodes;
@@ -255,8 +256,8 @@ impl Claims {
         self.scene.wait(&mut self.rng, 0, 300).await;
     }
 
-    /// X has many uncommitted records from W1. W2 commits fewer records at the same txids on Y and
-    /// Z. W3 recovers from X and Y, and must keep W2's records.
+    /// JournalNode X has many uncommitted records from writer W1. W2 commits fewer records at the
+    /// same txids on Y and Z. W3 recovers from X and Y, and must keep W2's records.
     async fn committed_beats_longer_tail(&mut self) {
         let [a, b, c] = self.writers;
         let [x, y, z] = self.journalnodes;
@@ -270,8 +271,8 @@ impl Claims {
         self.scene.wait(&mut self.rng, 0, 300).await;
     }
 
-    /// W1's last records reach X after X has promised W2's epoch, but before W2 has run recovery on
-    /// X. X must reject them.
+    /// Writer W1's last records reach JournalNode X after X has promised W2's epoch, but before W2
+    /// has run recovery on X. X must reject the records.
     async fn records_after_a_promise(&mut self) {
         let [a, b, _] = self.writers;
         let [x, y, z] = self.journalnodes;

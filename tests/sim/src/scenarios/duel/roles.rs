@@ -1,5 +1,5 @@
-//! Duels for the active NameNode's lease: candidates that receive no messages, and active NameNodes
-//! that are paused and later resume.
+//! Duels for the active NameNode's lease. The schedules cut off a candidate's incoming messages, or
+//! pause the active NameNode and resume it later.
 
 use super::Scene;
 use crate::node::Crash;
@@ -7,12 +7,12 @@ use crate::rng::Rng;
 use std::time::Duration;
 
 const LEASE_MS: u64 = hadal_failover::LEASE_TTL_MS as u64;
-/// How long a candidate receives no messages. This is about one lease duration, so that the lease
-/// appears to have expired.
+/// How long a candidate's incoming messages are blocked. This is about one lease duration, so that
+/// the lease appears to have expired.
 const DEAF_MS: (u64, u64) = (LEASE_MS * 63 / 100, LEASE_MS * 107 / 100);
-/// A NameNode that is silent for this long has lost its lease.
+/// A range of pause durations that are long enough for a NameNode to lose its lease.
 const LAPSE_MS: (u64, u64) = (620, 1_500);
-/// The other NameNode must take over within this time, or the step is skipped.
+/// How long to wait for the other NameNode to take over before skipping the step.
 const TAKE_OVER_MS: u64 = 3_000;
 
 /// Runs schedules until `end`.
@@ -47,14 +47,15 @@ impl Roles {
         }
     }
 
-    /// Blocks all messages from the JournalNodes to the candidate for about one lease duration. To
-    /// the candidate the lease then appears free, even though the active NameNode has renewed it.
+    /// Blocks all messages from the JournalNodes to the candidate for about one lease duration. The
+    /// candidate then believes that the lease is free, even though the active NameNode has renewed
+    /// it.
     async fn deaf_candidate(&mut self) {
         let (active, other) = self.pair();
         let scene = self.scene.clone();
         scene.handle.count("schedule deaf candidate", 1);
-        // Send only reads to the active NameNode, so that a rejected write cannot reveal that it
-        // was deposed.
+        // Send only reads to the active NameNode, so that it cannot learn from a rejected write
+        // that it was deposed.
         self.write_to(other);
         let candidate = scene.namenodes[other];
         for journalnode in scene.journalnodes.iter() {

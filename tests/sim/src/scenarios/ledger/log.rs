@@ -173,8 +173,9 @@ impl<D: Disk> Log<D> {
             file.sync_data().await?;
             return Ok((file, good as u64));
         }
-        // The bytes just read may exist only in the page cache, marked clean by a sync that failed
-        // before the restart. A later sync is not guaranteed to write them, so rewrite the file.
+        // The bytes just read may exist only in the page cache, because a sync that failed before
+        // the restart may have marked them clean. A later sync is not guaranteed to write them, so
+        // rewrite the file.
         let new = dir.join("tail.new");
         let file = disk.open(&new, OpenOptions::create()).await?;
         file.truncate(0).await?;

@@ -18,8 +18,9 @@ pub(super) struct Record {
     pub(super) payload: Vec<u8>,
 }
 
-/// The record format, both on disk and on the wire: body length, body hash, and then the body,
-/// which consists of the client, the sequence number and the payload.
+/// The size of a record's header, which holds the body's length and hash. The body follows, and
+/// consists of the client ID, the sequence number and the payload. The format is the same on disk
+/// and on the wire.
 const HEADER: usize = 4 + 8;
 const IDS: usize = 4 + 8;
 const BODY_MAX: usize = 4096;
@@ -145,7 +146,7 @@ impl<T> Clone for Queue<T> {
     }
 }
 
-/// Clients wait for their acknowledgments, so a queue never grows beyond this length.
+/// The maximum queue length. Clients wait for their acknowledgments, so a queue never exceeds it.
 const QUEUE_MAX: usize = 1024;
 
 impl<T> Queue<T> {

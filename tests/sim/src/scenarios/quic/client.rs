@@ -25,7 +25,7 @@ use std::time::Duration;
 /// The timeout for any operation. It is several times the sum of the idle timeout, the longest
 /// server pause, and the time needed to recover from packet loss.
 pub(super) const LIMIT: Duration = Duration::from_secs(20);
-/// The tolerance allowed on a dial's timeout.
+/// How far a dial may overrun its timeout, in milliseconds.
 const DIAL_SLACK_MS: u64 = 1;
 
 /// Awaits `future`. If it takes longer than `limit` (usually [`LIMIT`]), reports a violation and
@@ -58,7 +58,7 @@ async fn dial(ctx: &Ctx, env: &QuicEnv, expect: &Expect) -> Result<QuicConn, Net
     }
 }
 
-/// Runs sessions until `until`, followed by a final session that must succeed.
+/// Runs sessions up to time `until`, and then runs a final session that must succeed.
 pub(super) async fn work(ctx: Ctx, env: SimEnv, index: usize, until: Duration) {
     let client = &certificates().client;
     let env = endpoint(&ctx, &env, client_addr(index), client, false);
@@ -190,8 +190,8 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
                 Some(Ok(_)) => {}
                 _ => return false,
             }
-            // Anything beyond the window is still on the sender's side, and the reader buffers at
-            // most one frame.
+            // The sender may be ahead by at most the flow control window, plus one frame that the
+            // reader has buffered.
             let ahead = sent.get() - received().0;
             let window = LONG_PATH_FACTOR * u64::from(options().stream_window) + FRAME as u64;
             if ahead > window {
@@ -244,8 +244,8 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
     complete
 }
 
-/// Until `until`, repeatedly dials the server with a certificate from another cluster, or while
-/// expecting the wrong peer. Every attempt must fail.
+/// Repeatedly dials the server, either with a certificate from another cluster or while expecting
+/// the wrong peer. Every attempt must fail. Stops at time `until`.
 pub(super) async fn dial_untrusted(ctx: Ctx, env: SimEnv, addr: SocketAddr, until: Duration) {
     debug_assert_eq!(addr, client_addr(CLIENTS));
     let elsewhere = SocketAddr::new(addr.ip(), addr.port() + 1);

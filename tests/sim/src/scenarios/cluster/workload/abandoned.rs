@@ -1,5 +1,5 @@
-//! Files whose writer disappears after a flush, sometimes leaving further bytes in flight that a
-//! reader has already seen.
+//! Abandons open files after a flush, as if the writer had disappeared. Sometimes the writer also
+//! leaves unacknowledged bytes in flight, which a reader may already have seen.
 
 use super::super::durability::FinalFault;
 use super::super::model::content;
@@ -36,7 +36,8 @@ impl Client {
         };
         let more = self.rng.range(1, room);
         let is_cut = cut.is_some();
-        // The former lease holder has a dedicated call for this.
+        // The lease holder can release its own lease with a dedicated call. Test both that call and
+        // regular lease recovery.
         let request = if self.rng.chance(1, 2) {
             let inode = stream.written_file().inode;
             Request::ReleaseLease { inode }

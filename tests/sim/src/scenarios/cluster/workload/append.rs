@@ -1,5 +1,5 @@
-//! Appends to closed files, either the way Hadoop's Java client does or while keeping the
-//! generation stamp.
+//! Appends to closed files. An append either bumps the generation stamp, as Hadoop's Java client
+//! does, or keeps it.
 
 use super::super::durability::Witness;
 use super::super::model::content;
@@ -44,7 +44,8 @@ impl Client {
         if keep.is_some() && !stream.pipeline_nodes().is_empty() {
             self.ctx.handle.count("appends that keep the stamp", 1);
         }
-        // The checks for open files expect every block except the last to be full.
+        // The checks for open files expect every block except the last to be full, so always close
+        // a file that has short blocks.
         if self.file(id, |file| file.has_short_blocks) {
             return self.write_and_close(id, &path, stream).await;
         }
@@ -78,8 +79,8 @@ impl Client {
         }
     }
 
-    /// Flushes a few bytes and abandons the file. The NameNode knows only the old length, which is
-    /// also the length of any replica that missed the append.
+    /// Flushes a few bytes and abandons the file. The NameNode knows only the old length, so a
+    /// replica that missed the append still has the length that the NameNode expects.
     async fn flush_and_leave(&mut self, id: usize, path: &str, mut stream: Stream) {
         let bytes = self.more_bytes(id, 2_000);
         let result = stream.write_all(&bytes).await;

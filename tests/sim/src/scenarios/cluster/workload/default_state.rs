@@ -1,6 +1,6 @@
-//! Mutations that request the default state, which is the only state Hadal supports: no ACLs,
-//! quotas or snapshots, and the default storage and erasure coding policies. They must not change
-//! the model.
+//! Mutations that set an entry to the default state: no ACLs, quotas or snapshots, and the default
+//! storage and erasure coding policies. Hadal supports no other state, so these calls must have no
+//! visible effect.
 
 use super::Client;
 use hadal_proto::client::{QuotaChange, REPLICATION_POLICY, Request, STORAGE_POLICY};

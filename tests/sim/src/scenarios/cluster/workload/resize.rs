@@ -1,4 +1,5 @@
-//! Truncate and concat, which change the length of a closed file without writing to it.
+//! The truncate and concat operations, which change the length of a closed file without writing to
+//! it.
 
 use super::super::nodes::{BLOCK_BYTES, wait_ms};
 use super::{Client, FILE_BYTES_MAX};
@@ -36,8 +37,8 @@ impl Client {
         }
     }
 
-    /// Waits for the file to be closed, and returns whether that happened in time. If it did not,
-    /// the final check waits for it.
+    /// Waits for the file to be closed. Returns `false` on timeout, in which case the checks at the
+    /// end of the run wait for the file instead.
     async fn await_close(&self, path: &str) -> bool {
         for _ in 0..CLOSE_ATTEMPTS {
             wait_ms(&self.env, CLOSE_PAUSE_MS).await;
