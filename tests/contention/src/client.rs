@@ -20,7 +20,7 @@ use std::rc::Rc;
 /// before running any clients.
 pub const DIR: &str = "/contention";
 
-/// Maximum number of parts in which a file is written.
+/// Maximum number of separate writes per session.
 const PARTS_MAX: u64 = 6;
 /// How long a client waits for a mid-block truncation to finish, in ms.
 const TRUNCATE_TIMEOUT_MS: u64 = 10_000;

@@ -93,7 +93,8 @@ pub(crate) struct Session {
     pub(crate) left: Option<(Moment, u64)>,
 }
 
-/// The interval in which a call may have changed whichever file was at its path.
+/// The interval during which a path-based call may have taken effect, on whichever file was at that
+/// path.
 #[derive(Clone, Copy, Debug)]
 struct Effect {
     began: Moment,
@@ -145,8 +146,8 @@ pub struct Ledger {
     pub(crate) disturbed: BTreeMap<ClientNumber, Moment>,
     /// When a NameNode last started.
     namenode_started: Moment,
-    /// The same event as wall-clock time, in ms. A NameNode treats all leases as renewed at
-    /// startup.
+    /// When a NameNode last started, as wall-clock time in ms. A NameNode treats all leases as
+    /// renewed at startup.
     pub(crate) leases_renewed_ms: u64,
     pub(crate) failed_readings: Vec<FailedReading>,
     history: VecDeque<String>,
@@ -272,7 +273,8 @@ impl Ledger {
         numbers.filter_map(|number| self.session(*number))
     }
 
-    /// Records that a call started at `began` opened this file for writing at offset `start`.
+    /// Records that a file was opened for writing at offset `start`. `began` is when the open call
+    /// started.
     pub fn opened(
         &mut self,
         client: ClientNumber,
@@ -304,7 +306,7 @@ impl Ledger {
             left: None,
         });
         self.count("files opened for writing", 1);
-        SessionNumber(u32::try_from(self.sessions.len()).expect("few"))
+        SessionNumber(u32::try_from(self.sessions.len()).expect("the session count fits in a u32"))
     }
 
     /// Records that the session wrote to this inode.
@@ -321,8 +323,8 @@ impl Ledger {
         content::bytes(number.0, from, length)
     }
 
-    /// Records that a flush or close started at `began` was acknowledged. The acknowledgment covers
-    /// all bytes written up to that point.
+    /// Records that a flush or close was acknowledged. `began` is when the call started. The
+    /// acknowledgment covers all bytes written up to that point.
     pub fn acknowledged(&mut self, number: SessionNumber, began: Moment) {
         let ended = self.now();
         let session = self.session_mut(number);
@@ -341,7 +343,7 @@ impl Ledger {
         self.session_mut(number).left = Some((now, wall_ms));
     }
 
-    /// Records that a call started at `began` observed that the file exists.
+    /// Records that a call found the file to exist. `began` is when the call started.
     pub fn saw(&mut self, inode: InodeId, began: Moment) {
         let seen = self.seen.entry(inode).or_default();
         *seen = began.max(*seen);
@@ -431,10 +433,10 @@ impl Ledger {
         self.cuts[cut].effect.end(outcome, now);
     }
 
-    /// Returns whether a truncation can explain why a reader that started at `read` saw a session's
-    /// data, written from offset `start`, only up to offset `kept`. Truncations that finished
-    /// before `since` are ignored. A reader can see more than the new length while DataNodes are
-    /// still truncating a block.
+    /// Returns whether a truncation can explain why a reader saw only part of a session's data. The
+    /// session began writing at offset `start`, and the reader, which started at `read`, saw the
+    /// data up to offset `kept`. Truncations that finished before `since` are ignored. A reader can
+    /// see more than the new length while DataNodes are still truncating a block.
     fn was_truncated(&self, start: u64, kept: u64, since: Moment, read: Moment) -> bool {
         let fits = |cut: &Truncation| {
             let is_over = cut.effect.until < read;
@@ -500,8 +502,8 @@ impl Ledger {
         !creators.is_empty() && others.all(|session| session.acks.is_empty())
     }
 
-    /// Checks that every file missing from `there` is explained by a removal. Call this after all
-    /// clients have stopped.
+    /// Checks that every file that has vanished is explained by a removal. `there` holds the files
+    /// that still exist. Call this after all clients have stopped.
     pub fn check_names(&mut self, there: &BTreeSet<InodeId>) {
         self.check_failed_readings(there);
         let excused = |inode: &InodeId| self.removed.contains(inode) || self.is_given_up(*inode);
@@ -513,8 +515,8 @@ impl Ledger {
         vanished.sort_unstable_by(|one, other| other.cmp(one));
         let mut removals: Vec<Moment> = self.removals.iter().map(|it| it.until).collect();
         removals.sort_unstable_by(|one, other| other.cmp(one));
-        // Each removal accounts for at most one file. So the n most recently seen files require n
-        // removals that ended after the nth file was last seen.
+        // Each removal accounts for at most one file. So if n files have vanished since some
+        // moment, at least n removals must have ended after that moment.
         for (place, (seen, inode)) in vanished.iter().enumerate() {
             if removals.get(place).is_none_or(|until| until < seen) {
                 let writers: Vec<_> = self.sessions_of(*inode).collect();

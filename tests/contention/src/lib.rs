@@ -8,12 +8,13 @@
 //! * a reader only sees bytes from the file it opened;
 //! * acknowledged bytes persist until the file is truncated or removed;
 //! * every existing file is readable;
-//! * a writer that cleans up removes only its own bytes;
+//! * a writer that discards its unfinished file removes only its own bytes;
 //! * a live writer keeps its lease, and a dead writer does not block other clients.
 //!
 //! The ledger does not model which file a path referred to during a call, because that is
-//! impossible to know with several calls in flight. Knowing what each call may have done is enough.
-//! A file may only vanish if enough removal calls have completed since it was last seen.
+//! impossible to know with several calls in flight. It only tracks what each call may have done.
+//! For example, each file that vanishes must be matched by a separate removal call that ended after
+//! the file was last seen.
 //!
 //! The [`Client`] is generic over the network and the clock. `tests/sim` runs it in the simulator,
 //! and `tests/harness` runs it against real processes.

@@ -1,6 +1,6 @@
 //! Fuzzes the packets that a client writes to a block, which are re-split to match the replica's
-//! chunk size. For any input, the store must receive contiguous pieces whose checksums are correct
-//! if the client's were.
+//! chunk size. For any input, the store must receive contiguous pieces. Their checksums must be
+//! correct if the client's checksums were.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};

@@ -8,8 +8,8 @@ use parameters::{PREFIX, Parameters, escape_path, file_path};
 #[path = "../../../nodes/frontends/webhdfs/src/parameters.rs"]
 mod parameters;
 
-/// A stub for the server's error type, which converts into HTTP responses and would pull in a web
-/// server.
+/// A stub for the server's error type. The real type converts into an HTTP response, so using it
+/// would pull in a web server.
 mod exception {
     pub(crate) use hadal_hadoop::exception::ILLEGAL_ARGUMENT;
 

@@ -51,7 +51,7 @@ fn from_build_dir() -> PathBuf {
 /// necessary.
 fn program(file: &str, package: &[&str]) -> PathBuf {
     let test = std::env::current_exe().expect("cannot find the test executable");
-    // TARGET/debug/deps/TEST
+    // The test executable is at TARGET/debug/deps/TEST.
     let profile_dir = test
         .ancestors()
         .nth(2)
@@ -72,7 +72,7 @@ fn program(file: &str, package: &[&str]) -> PathBuf {
             .arg(target_dir)
             .current_dir(env!("CARGO_MANIFEST_DIR"))
             .status()
-            .expect("cargo");
+            .expect("cannot run cargo");
         assert!(
             built.success(),
             "`cargo build {}' failed",

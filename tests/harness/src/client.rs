@@ -115,7 +115,8 @@ impl TestClient {
             |_| true,
             |options| {
                 let timeout_ms = self.config.cluster.connection_timeout.0;
-                options.connection_timeout_ms = u32::try_from(timeout_ms).expect("seconds");
+                options.connection_timeout_ms =
+                    u32::try_from(timeout_ms).expect("the timeout fits in a u32");
                 options.stream_timeout_ms = self.config.client.stream_timeout.0;
                 set(options);
             },
@@ -148,7 +149,8 @@ impl TestClient {
         let known = members.filter(|member| known(&member.id));
         let mut options =
             ClientOptions::new(known.map(|member| (member.id.clone(), member.address)));
-        options.failover.window_ms = u64::try_from(RETRY_WINDOW.as_millis()).expect("seconds");
+        options.failover.window_ms =
+            u64::try_from(RETRY_WINDOW.as_millis()).expect("the retry window fits in a u64");
         // Match the shell's behavior. In a cluster this small, there may be no spare DataNode to
         // replace a dead one.
         options.replacement.best_effort = self.config.client.replace_datanode_best_effort;

@@ -21,7 +21,7 @@ impl SmallDisk {
         let disk = Self::at(dir, mebibytes);
         let mut copy = Command::new("cp");
         copy.arg("-a").arg(before.join(".")).arg(dir);
-        assert!(copy.status().expect("cp").success(), "{copy:?}");
+        assert!(copy.status().expect("cannot run cp").success(), "{copy:?}");
         std::fs::remove_dir_all(before).expect("cannot remove the old directory");
         disk
     }
@@ -36,7 +36,7 @@ impl SmallDisk {
         std::fs::create_dir_all(dir).expect("cannot create the mount point");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "tmpfs"]);
-        let status = mount.arg(dir).status().expect("mount");
+        let status = mount.arg(dir).status().expect("cannot run mount");
         assert!(
             status.success(),
             "{mount:?} failed: full-disk tests mount small file systems, which requires root"
@@ -84,7 +84,7 @@ impl ReadOnly {
         for options in ["bind", "remount,bind,ro"] {
             let mut mount = Command::new("mount");
             mount.args(["-o", options]).arg(dir).arg(dir);
-            let status = mount.status().expect("mount");
+            let status = mount.status().expect("cannot run mount");
             assert!(status.success(), "{mount:?} failed: mounting requires root");
         }
         Self(dir.to_owned())

@@ -30,10 +30,10 @@ impl FrozenThread {
         let thread = Pid::from_raw(thread.expect("thread IDs are numeric"));
         match ptrace::seize(thread, Options::empty()) {
             Err(Errno::EPERM) => return None,
-            seized => seized.expect("attached"),
+            seized => seized.expect("cannot attach to the thread"),
         }
-        ptrace::interrupt(thread).expect("interrupted");
-        waitpid(thread, Some(WaitPidFlag::__WALL)).expect("stopped");
+        ptrace::interrupt(thread).expect("cannot interrupt the thread");
+        waitpid(thread, Some(WaitPidFlag::__WALL)).expect("cannot wait for the thread to stop");
         Some(Self(thread))
     }
 }

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 /// The number of clients. Each has its own endpoint, connections and lease.
 pub const CALLERS: usize = 16;
-/// Each caller writes one file per this many directories.
+/// Each caller writes one file for every `FILE_EVERY` directories that it creates.
 const FILE_EVERY: u64 = 6;
 /// Enough changes (twenty per caller) for every caller to have performed every kind of operation.
 pub const BUSY: usize = 20 * CALLERS;

@@ -59,7 +59,7 @@ pub fn run(command: &mut Command) -> Output {
             break status;
         }
         if Instant::now() > deadline {
-            child.kill().expect("kill");
+            child.kill().expect("cannot kill the child");
             child.wait().expect("cannot get the child's status");
             let stderr_text = String::from_utf8_lossy(&read(&mut err)).into_owned();
             panic!("{command:?} timed out; stderr: {stderr_text}");
@@ -83,7 +83,8 @@ fn temporary() -> std::fs::File {
 
 fn read(file: &mut std::fs::File) -> Vec<u8> {
     let mut bytes = Vec::new();
-    file.rewind().expect("rewind");
-    file.read_to_end(&mut bytes).expect("read");
+    file.rewind().expect("cannot rewind the output file");
+    file.read_to_end(&mut bytes)
+        .expect("cannot read the output file");
     bytes
 }

@@ -12,7 +12,7 @@ impl Pattern {
     /// Returns `length` bytes starting at `position`.
     #[must_use]
     pub fn bytes(self, position: u64, length: usize) -> Vec<u8> {
-        let skip = usize::try_from(position % 8).expect("below 8");
+        let skip = usize::try_from(position % 8).expect("the remainder is less than 8");
         let mut bytes = Vec::with_capacity(skip + length + 8);
         let mut word = position / 8;
         while bytes.len() < skip + length {

@@ -67,8 +67,9 @@ fn parse(text: &str) -> Option<(u16, u16)> {
     Some((low.parse().ok()?, high.trim().parse().ok()?))
 }
 
-/// Returns the base of each range that lies outside the ephemeral ports, where a client could take
-/// the port of a node that is down. Falls back to the usual ranges if there are none.
+/// Returns the base of each range that lies outside the ephemeral ports. Inside them, a client
+/// could be assigned the port of a node that is down. Falls back to the usual ranges if every range
+/// overlaps the ephemeral ports.
 fn bases((low, high): (u16, u16)) -> Vec<u16> {
     let clear = |ranges: Range<u16>| -> Vec<u16> {
         let all = ranges.step_by(usize::from(RANGE));

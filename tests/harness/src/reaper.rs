@@ -65,7 +65,9 @@ impl Drop for Reaper {
 #[must_use]
 pub fn processes(dir: &Path) -> Vec<String> {
     let dir = dir.to_string_lossy();
-    let all = std::fs::read_dir("/proc").expect("/proc").flatten();
+    let all = std::fs::read_dir("/proc")
+        .expect("cannot read /proc")
+        .flatten();
     all.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok())
         .map(|words| String::from_utf8_lossy(&words).replace('\0', " "))
         .filter(|line| line.contains(&*dir))
@@ -87,7 +89,10 @@ mod tests {
         std::fs::write(&file, "").expect("cannot create the file");
         let mut command = Command::new("tail");
         command.arg("-f").arg(file).stdin(Stdio::null());
-        command.stdout(Stdio::null()).spawn().expect("tail")
+        command
+            .stdout(Stdio::null())
+            .spawn()
+            .expect("cannot run tail")
     }
 
     #[test]

@@ -43,12 +43,19 @@ impl TestCluster {
                 let all = response["replicas"].as_array().cloned().unwrap_or_default();
                 found.extend(all.iter().map(|replica| {
                     Replica {
-                        block: replica["block"].as_u64().expect("a block ID"),
+                        block: replica["block"]
+                            .as_u64()
+                            .expect("the replica has a block ID"),
                         stamp: replica["generation_stamp"]
                             .as_u64()
-                            .expect("a generation stamp"),
-                        length: replica["length"].as_u64().expect("a length"),
-                        state: replica["state"].as_str().expect("a state").to_owned(),
+                            .expect("the replica has a generation stamp"),
+                        length: replica["length"]
+                            .as_u64()
+                            .expect("the replica has a length"),
+                        state: replica["state"]
+                            .as_str()
+                            .expect("the replica has a state")
+                            .to_owned(),
                         datanode: id.clone(),
                     }
                 }));

@@ -2,8 +2,8 @@
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// Tests spend most of their time waiting for a lease to expire or a node to restart, so the
-/// machine has capacity for a second cluster.
+/// The number of clusters that may run at once. Tests spend most of their time waiting for a lease
+/// to expire or a node to restart, so the machine has capacity for a second cluster.
 const CLUSTERS: usize = 2;
 
 static FREE: Mutex<usize> = Mutex::new(CLUSTERS);

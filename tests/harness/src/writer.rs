@@ -17,8 +17,8 @@ pub struct Writer {
 
 impl Writer {
     /// Starts `program` to write a new file with the pattern for `seed`. Pass
-    /// `env!("CARGO_BIN_EXE_harness-writer")` as `program`, because that variable is only available
-    /// in tests.
+    /// `env!("CARGO_BIN_EXE_harness-writer")` as `program`. This library cannot read that variable
+    /// itself, because Cargo only sets it for tests.
     ///
     /// # Panics
     ///
@@ -58,14 +58,14 @@ impl Writer {
             .stdout(Stdio::piped())
             .spawn()
             .expect("cannot start harness-writer");
-        let output = BufReader::new(process.stdout.take().expect("piped"));
+        let output = BufReader::new(process.stdout.take().expect("stdout is piped"));
         let (tx, responses) = channel();
         std::thread::spawn(move || {
             let lines = output.lines().map_while(Result::ok);
             lines.map(|line| tx.send(line)).all(|sent| sent.is_ok())
         });
         let mut writer = Self {
-            commands: process.stdin.take().expect("piped"),
+            commands: process.stdin.take().expect("stdin is piped"),
             responses,
             process,
         };
@@ -82,7 +82,9 @@ impl Writer {
             Err(RecvTimeoutError::Disconnected) => panic!("the writer has exited"),
         };
         match line.trim().split_once(' ') {
-            Some(("ok", position)) => Ok(position.parse().expect("a position")),
+            Some(("ok", position)) => {
+                Ok(position.parse().expect("the writer's position is a number"))
+            }
             Some(("error", words)) => Err(words.to_owned()),
             _ => panic!("unexpected response from the writer: `{line}'"),
         }
@@ -111,8 +113,9 @@ impl Writer {
     /// Panics if the write or the flush fails.
     #[track_caller]
     pub fn write(&mut self, length: usize, flush: &str) -> u64 {
-        self.command(&format!("write {length}")).expect("written");
-        self.command(flush).expect("flushed")
+        self.command(&format!("write {length}"))
+            .expect("the write failed");
+        self.command(flush).expect("the flush failed")
     }
 
     /// Kills the writer with SIGKILL.
@@ -121,8 +124,8 @@ impl Writer {
     ///
     /// Panics if the process cannot be killed.
     pub fn kill(mut self) {
-        self.process.kill().expect("kill");
-        self.process.wait().expect("wait");
+        self.process.kill().expect("cannot kill the writer");
+        self.process.wait().expect("cannot wait for the writer");
     }
 }
 

@@ -228,8 +228,8 @@ fn imported_modules(code: &str) -> Vec<&str> {
         .collect()
 }
 
-/// The large crates list their modules from the top layer to the bottom. Imports that only run
-/// downward cannot form a cycle.
+/// The large crates list their modules from the top layer to the bottom. If each module imports
+/// only from the layers below it, there can be no cycles.
 #[test]
 fn modules_import_only_the_layers_below_them() {
     let sources = files(&["rs"]);
@@ -251,7 +251,10 @@ fn modules_import_only_the_layers_below_them() {
             let Some(top) = path.strip_prefix(&src).ok().and_then(|it| it.iter().next()) else {
                 continue;
             };
-            let module = top.to_str().expect("a UTF-8 name").trim_end_matches(".rs");
+            let module = top
+                .to_str()
+                .expect("the module name is valid UTF-8")
+                .trim_end_matches(".rs");
             let is_test_only = lib.contains(&format!("#[cfg(test)]\nmod {module};"));
             if is_test_only || ["lib", "main"].contains(&module) || path.ends_with("tests.rs") {
                 continue;

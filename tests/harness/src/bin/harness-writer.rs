@@ -37,7 +37,7 @@ fn main() {
             let line = line.expect("cannot read from stdin");
             let outcome = match line.split_once(' ') {
                 Some(("write", length)) => {
-                    let mut left: usize = length.parse().expect("a number of bytes");
+                    let mut left: usize = length.parse().expect("`write` takes a number of bytes");
                     loop {
                         let piece = left.min(PIECE);
                         let bytes = pattern.bytes(out.position(), piece);

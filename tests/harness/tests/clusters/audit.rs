@@ -17,7 +17,8 @@ fn audit_log_records_user_operation_address_and_outcome() {
     assert!(made.is_err(), "only the superuser may write to /private");
     for (user, status) in [("bob", 403), (superuser, 200)] {
         let head = format!("GET /webhdfs/v1/private?op=LISTSTATUS&user.name={user}");
-        let answer = http_request(&cluster, "nn1", &head, "").expect("an HTTP response");
+        let answer =
+            http_request(&cluster, "nn1", &head, "").expect("the NameNode responds over HTTP");
         assert_eq!(answer.0, status, "{}", answer.1);
     }
 

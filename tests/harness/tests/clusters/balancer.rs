@@ -14,7 +14,9 @@ const BYTES: usize = 1 << 20;
 fn reported(cluster: &TestCluster, id: &str) -> Value {
     let report = cluster.run(&["dfsadmin", "-report", "--json"]).ok().stdout;
     let report: Value = serde_json::from_str(&report).expect("JSON");
-    let nodes = report["datanodes"].as_array().expect("DataNodes");
+    let nodes = report["datanodes"]
+        .as_array()
+        .expect("the report lists the DataNodes");
     let node = nodes.iter().find(|node| node["name"] == id);
     node.expect("the DataNode is in the report").clone()
 }
@@ -32,9 +34,13 @@ fn await_rack(cluster: &TestCluster, id: &str, rack: &str) {
 fn used(cluster: &TestCluster, id: &str) -> u64 {
     let reported = reported(cluster, id);
     let storages = reported["storages"].as_array();
-    let used = storages.expect("storages").iter();
-    used.map(|storage| storage["used"].as_u64().expect("bytes"))
-        .sum()
+    let used = storages.expect("the DataNode lists its storages").iter();
+    used.map(|storage| {
+        storage["used"]
+            .as_u64()
+            .expect("the used space is a number")
+    })
+    .sum()
 }
 
 /// Two DataNodes on different racks each hold a replica of every block. A third DataNode joins the
@@ -66,10 +72,12 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     for seed in 0..FILES {
         let path = format!("/balance/f{seed}");
         client.block_on(async {
-            let mut file = dfs.create(&path, &options).await.expect("create");
+            let mut file = dfs.create(&path, &options).await.expect("create the file");
             let bytes = Pattern(seed).bytes(0, BYTES);
-            file.write_bytes(bytes.into()).await.expect("write");
-            file.close().await.expect("close");
+            file.write_bytes(bytes.into())
+                .await
+                .expect("write the file");
+            file.close().await.expect("close the file");
         });
     }
     cluster.configure("dn3", &settings("\"/b\""));
@@ -99,7 +107,9 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     let refused = balancer(&["-threshold", "15"]);
     assert_eq!(refused.code, 255, "{refused:?}");
     assert!(refused.stderr.contains("Another Balancer is running"));
-    client.block_on(dfs.delete(lock, false)).expect("deleted");
+    client
+        .block_on(dfs.delete(lock, false))
+        .expect("delete the lock file");
     drop(held);
 
     let done = balancer(&["-threshold", "15", "--json"]);
@@ -127,8 +137,8 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
         );
         moved += u64::from(nodes.contains("dn3"));
         client.block_on(async {
-            let mut file = dfs.open(&path).await.expect("open");
-            while let Some(bytes) = file.read_chunk().await.expect("read") {
+            let mut file = dfs.open(&path).await.expect("open the file");
+            while let Some(bytes) = file.read_chunk().await.expect("read the file") {
                 let at = file.position() - bytes.len() as u64;
                 Pattern(seed)
                     .check(at, &bytes)
@@ -167,8 +177,9 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
 }
 
 /// When blocks are large relative to the imbalance, the balancer only makes moves that improve the
-/// balance and then exits, so a second run moves nothing. It reports when blocks are too small to
-/// move, and it releases its lock when it is terminated.
+/// balance and then exits, so a second run moves nothing. The test also checks that the balancer
+/// reports when all blocks are below the minimum size, and that it releases its lock when it is
+/// terminated.
 #[test]
 fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     const MIB: usize = 1 << 20;
@@ -199,10 +210,15 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
         let done = cluster.run(&words);
         assert_eq!(done.code, 254, "{done:?}");
         let output: Value = serde_json::from_str(&done.stdout).expect("JSON");
-        let moves = output["moves"].as_u64().expect("a number");
+        let moves = output["moves"]
+            .as_u64()
+            .expect("the output has a move count");
         (
             moves,
-            output["reason"].as_str().expect("a reason").to_owned(),
+            output["reason"]
+                .as_str()
+                .expect("the output has a reason")
+                .to_owned(),
         )
     };
     let (moves, reason) = balance("17m");
@@ -229,7 +245,7 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
         let there = cluster.dfs(&["-test", "-e", "/system/balancer.id"]);
         (there.code == 0).then_some(()).ok_or(there.stderr)
     });
-    let pid = i32::try_from(slow.id()).expect("a valid process ID");
+    let pid = i32::try_from(slow.id()).expect("the process ID fits in an i32");
     kill(Pid::from_raw(pid), Signal::SIGTERM).expect("the balancer is running");
     let ended = slow.wait().expect("the balancer exits");
     assert_eq!(ended.code(), Some(250));

@@ -34,12 +34,16 @@ fn replicas(cluster: &TestCluster, id: &str) -> Vec<(PathBuf, u64)> {
         .debug(&["dn-replicas", "--id", id])
         .expect("the DataNode lists its replicas");
     let list = answer["replicas"].as_array().or_else(|| answer.as_array());
-    let list = list.expect("a list");
+    let list = list.expect("the response is a list of replicas");
     let one = |replica: &serde_json::Value| {
-        let file = replica["file"].as_str().expect("a file");
+        let file = replica["file"]
+            .as_str()
+            .expect("the replica has a file path");
         (
             PathBuf::from(file),
-            replica["file_offset"].as_u64().expect("an offset"),
+            replica["file_offset"]
+                .as_u64()
+                .expect("the replica has a file offset"),
         )
     };
     list.iter().map(one).collect()
@@ -85,9 +89,10 @@ fn scanners_replace_corrupt_and_missing_replicas() {
     let file = std::fs::File::options()
         .write(true)
         .open(rotten)
-        .expect("opens");
-    file.write_all_at(&[0; 512], offset + 1024).expect("writes");
-    std::fs::remove_file(gone).expect("removed");
+        .expect("open the replica's file");
+    file.write_all_at(&[0; 512], offset + 1024)
+        .expect("corrupt the replica");
+    std::fs::remove_file(gone).expect("remove the replica's file");
     eventually("the scanners report both replicas", SOON, || {
         let logged = |needle: &str| {
             let ids = cluster.datanode_ids();

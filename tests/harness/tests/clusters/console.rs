@@ -14,7 +14,10 @@ pub(crate) fn http_request(
 ) -> Result<(u16, String), String> {
     let status = cluster.dev(&["status", "--json"]).ok().stdout;
     let status: Value = serde_json::from_str(&status).expect("JSON");
-    let mut nodes = status["processes"].as_array().expect("processes").iter();
+    let mut nodes = status["processes"]
+        .as_array()
+        .expect("the status lists the processes")
+        .iter();
     let node = nodes
         .find(|node| node["id"] == id)
         .expect("the node is listed");
@@ -70,8 +73,8 @@ fn web_ui_metrics_and_health_checks_follow_a_failover() {
     // The web UI also works on a standby, because its server finds the active NameNode.
     let head = "PUT /webhdfs/v1/note?op=CREATE&data=true&user.name=ann";
     cluster.dfs(&["-chmod", "777", "/"]).ok();
-    let (status, body) =
-        http_request(&cluster, standby, head, "from a browser").expect("an HTTP response");
+    let (status, body) = http_request(&cluster, standby, head, "from a browser")
+        .expect("the standby responds over HTTP");
     assert_eq!(status, 201, "{body}");
     assert_eq!(
         cluster.dfs(&["-cat", "/note"]).ok().stdout,

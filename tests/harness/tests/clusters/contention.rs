@@ -24,8 +24,8 @@ const BLOCK_BYTES: u64 = 64 << 10;
 const SOFT_LIMIT: Duration = Duration::from_secs(2);
 const CLIENTS: usize = 3;
 const PROCESSES: usize = 2;
-/// Maximum number of marks in one part of a file. Both parts fit in a pipe buffer, so the test
-/// never blocks on a paused process.
+/// Maximum number of marks per write to a subprocess. Each file is sent in two writes that together
+/// fit in a pipe buffer, so the test never blocks on a paused process.
 const MARKS_MAX: u64 = 3_000;
 
 /// The real clock and a random number generator.
@@ -93,7 +93,7 @@ impl Putter<'_> {
             .stderr(Stdio::null())
             .spawn()
             .expect("hadal starts");
-        let mut input = process.stdin.take().expect("piped");
+        let mut input = process.stdin.take().expect("stdin is piped");
         for part in 0..2 {
             let marks = 1 + self.below(MARKS_MAX);
             let bytes = self.ledger.borrow_mut().hand(session, marks * MARK);
@@ -117,7 +117,8 @@ impl Putter<'_> {
     }
 
     async fn disturb(&self, process: &Child, client: ClientNumber) {
-        let pid = Pid::from_raw(i32::try_from(process.id()).expect("a valid process ID"));
+        let pid =
+            Pid::from_raw(i32::try_from(process.id()).expect("the process ID fits in an i32"));
         match self.below(4) {
             0 => kill(pid, Signal::SIGKILL).expect("the child process exists"),
             1 | 2 => {
@@ -152,7 +153,8 @@ fn contending_clients_never_lose_or_mix_up_data() {
         start: Instant::now(),
         random: Rc::default(),
     };
-    let soft_limit_ms = u64::try_from(SOFT_LIMIT.as_millis()).expect("seconds");
+    let soft_limit_ms =
+        u64::try_from(SOFT_LIMIT.as_millis()).expect("the soft limit fits in a u64");
     let operation_mix = OperationMix::of(machine.random_u64(), BLOCK_BYTES, soft_limit_ms);
     println!("{operation_mix:?}");
     let ledger = Ledger::shared(operation_mix, |broken, words| {

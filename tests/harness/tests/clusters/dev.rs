@@ -76,7 +76,8 @@ fn another_shell_in_the_same_directory_needs_no_configuration() {
     assert!(output.stderr.contains("nn1"), "{}", output.stderr);
 }
 
-/// The cluster directory records the set of nodes and preserves manual edits in `conf`.
+/// The cluster directory records the set of nodes, and manual edits to the files in `conf` survive
+/// a restart.
 #[test]
 fn restarted_cluster_keeps_its_nodes_and_configuration() {
     let _turn = take_turn();

@@ -174,8 +174,8 @@ impl Drop for Swapped<'_> {
 }
 
 /// If a NameNode's directory and the JournalNodes belong to different clusters, the NameNode exits
-/// with an error that names both. One JournalNode from another cluster is reported but does not
-/// prevent startup, while two do.
+/// with an error that names both clusters. If only one JournalNode belongs to another cluster, the
+/// NameNode logs the mismatch and still starts. If two do, it exits.
 #[test]
 fn directory_from_another_cluster_is_rejected() {
     let _turn = take_turn();

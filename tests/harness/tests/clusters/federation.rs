@@ -21,9 +21,16 @@ fn blocks(cluster: &TestCluster, fs: &str, datanode: &str) -> Vec<u64> {
     let words = ["--fs", fs, "debug", "dn-replicas", "--id", datanode];
     let text = cluster.run(&words).ok().stdout;
     let text: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-    let replicas = text["replicas"].as_array().expect("a list").iter();
+    let replicas = text["replicas"]
+        .as_array()
+        .expect("the response has a list of replicas")
+        .iter();
     let mut ids: Vec<u64> = replicas
-        .map(|replica| replica["block"].as_u64().expect("a block ID"))
+        .map(|replica| {
+            replica["block"]
+                .as_u64()
+                .expect("the replica has a block ID")
+        })
         .collect();
     ids.sort_unstable();
     ids
@@ -37,9 +44,9 @@ fn await_content(what: &str, content: &str, read: impl Fn() -> Output) {
     });
 }
 
-/// Both nameservices have files with the same names and block IDs. When all NameNodes of one
-/// nameservice are killed and a DataNode restarts in the meantime, the other nameservice keeps
-/// working. Decommissioning a DataNode from one nameservice does not affect the other.
+/// Two nameservices can have files with the same names and block IDs. If all NameNodes of one
+/// nameservice are killed, the other nameservice keeps working, even after a DataNode restarts.
+/// Decommissioning a DataNode from one nameservice does not affect the other.
 #[test]
 fn nameservices_share_datanodes_and_nothing_else() {
     let _turn = take_turn();
@@ -70,8 +77,8 @@ fn nameservices_share_datanodes_and_nothing_else() {
         let path = "GET /webhdfs/v1/water?op=OPEN&user.name=ann&namenoderpcaddress=";
         let answer = http_request(&cluster, "dn1", &format!("{path}{nameservice}"), "");
         assert_eq!(answer, Ok((200, format!("water of the {content}\n"))));
-        let (_, page) =
-            http_request(&cluster, "dn1", "GET /api/datanode", "").expect("an HTTP response");
+        let (_, page) = http_request(&cluster, "dn1", "GET /api/datanode", "")
+            .expect("the DataNode responds over HTTP");
         let shown = format!("\"nameservice\":\"{nameservice}\"");
         assert!(page.contains(&shown), "{page}");
     }

@@ -1,5 +1,5 @@
-//! Tests nodes with full disks by putting their directories on small in-memory file systems.
-//! Mounting these requires root, so for other users the tests fail with an explanation.
+//! Tests how nodes handle a full disk, by putting their directories on small in-memory file
+//! systems. Mounting these requires root, so for other users the tests fail with an explanation.
 
 use harness::{Random, SOON, SmallDisk, TestClient, TestCluster, eventually, take_turn};
 use std::collections::HashSet;

@@ -17,8 +17,8 @@ fn kills() -> usize {
     })
 }
 
-/// Prints the longest wait and the time until the first change. The values are informational, and
-/// the tests do not assert on them.
+/// Prints the longest call latency and the time from the fault to the first acknowledged change.
+/// The values are informational, and the tests do not assert on them.
 fn print_timings(what: &str, changes: usize, longest: Duration, first: Duration) {
     println!(
         "{what}: first change after {} ms, longest wait {} ms, {changes} changes",
@@ -99,7 +99,9 @@ fn promised_epoch(cluster: &TestCluster) -> u64 {
     let mut epochs = ["jn1", "jn2", "jn3"].map(|id| {
         let asked = || cluster.debug(&["jn-stats", "--id", id]);
         let stats = eventually("the JournalNode reports its state", SOON, asked);
-        stats["promised_epoch"].as_u64().expect("an epoch")
+        stats["promised_epoch"]
+            .as_u64()
+            .expect("the statistics include the promised epoch")
     });
     epochs.sort_unstable();
     epochs[1]
@@ -146,8 +148,8 @@ fn namenode_deposed_while_paused_serves_nothing() {
         })
     };
     let mut calls: Vec<_> = (0..20).map(asked).collect();
-    // The calls above were sent on the same threads before this change was requested, so they are
-    // in flight once it completes.
+    // Wait for a later change to complete. It runs on the same threads as the calls above, so by
+    // then those calls have been sent.
     load.await_change_after(Instant::now());
     cluster.signal(&old, Signal::SIGCONT);
     // Send more calls while the old NameNode resumes.

@@ -5,7 +5,7 @@ use harness::{Random, Roles, TestClient, TestCluster, take_turn};
 use nix::sys::signal::Signal;
 
 const MIB: usize = 1 << 20;
-/// The file size, and how much of the file has been written when the nodes are killed.
+/// The file size, and the number of bytes to write before killing the nodes.
 const LENGTH: usize = 200 * MIB;
 const KILL_AT: usize = 70 * MIB;
 /// A block size small enough that the writer completes and allocates blocks after the failure.
@@ -23,20 +23,20 @@ async fn write(dfs: &Dfs, path: &str, random: &[u8], kill_nodes: impl FnOnce()) 
         block_size: Some(BLOCK),
         ..CreateOptions::default()
     };
-    let mut out = dfs.create(path, &options).await.expect("create");
+    let mut out = dfs.create(path, &options).await.expect("create the file");
     let mut kill_nodes = Some(kill_nodes);
     for number in 0..LENGTH / MIB {
         if number == KILL_AT / MIB {
-            kill_nodes.take().expect("once")();
+            kill_nodes.take().expect("the nodes are only killed once")();
         }
         let written = out.write_all(&piece(random, number)).await;
         written.unwrap_or_else(|error| panic!("MiB {number}: {error}"));
     }
-    out.close().await.expect("close");
+    out.close().await.expect("close the file");
 }
 
 async fn read(dfs: &Dfs, path: &str, random: &[u8]) {
-    let mut file = dfs.open(path).await.expect("open");
+    let mut file = dfs.open(path).await.expect("open the file");
     assert_eq!(file.length(), u64::try_from(LENGTH).unwrap());
     let mut content = Vec::with_capacity(MIB);
     for number in 0..LENGTH / MIB {
@@ -73,7 +73,9 @@ fn write_through_failure(with_datanode: bool) {
     for text in ["Corrupt blocks:\t\t0", "Missing blocks:\t\t0", "is HEALTHY"] {
         assert!(report.contains(text), "`{text}' not found in {report}");
     }
-    let stats = cluster.debug(&["nn-stats"]).expect("numbers");
+    let stats = cluster
+        .debug(&["nn-stats"])
+        .expect("the NameNode reports its statistics");
     assert_eq!(stats["open_files"], 0);
     assert_eq!(stats["pending_datanode_messages"], 0);
     cluster.start_node(&active);

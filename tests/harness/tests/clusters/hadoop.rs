@@ -61,7 +61,7 @@ fn client(cluster: &TestCluster, args: &[&str]) -> Child {
 /// Runs `hdfs dfs` commands and returns each command's output without the trailing newline.
 fn shell(cluster: &TestCluster, commands: &[(&str, i32)]) -> Vec<String> {
     let mut java = client(cluster, &["shell"]);
-    let mut input = java.stdin.take().expect("a pipe");
+    let mut input = java.stdin.take().expect("stdin is piped");
     for (command, _) in commands {
         writeln!(input, "{command}").expect("java reads its input");
     }
@@ -137,7 +137,7 @@ fn a_java_writer_does_not_notice_a_failover() {
     let (active, _) = Roles::new(&cluster, &admin).settled();
     let mut java = client(&cluster, &["write", &FILES.to_string()]);
     let mut written = 0;
-    for line in BufReader::new(java.stdout.take().expect("a pipe")).lines() {
+    for line in BufReader::new(java.stdout.take().expect("stdout is piped")).lines() {
         assert_eq!(line.expect("UTF-8"), written.to_string());
         written += 1;
         if written == FILES / 3 {
@@ -159,18 +159,18 @@ fn a_java_writer_does_not_notice_a_failover() {
     }
 }
 
-/// If the client gave up on a paused DataNode, the write would fail, because there is no spare node
-/// to replace it.
+/// A Java writer waits for paused DataNodes to resume. If it excluded one instead, the write would
+/// fail, because there is no spare node to replace it.
 #[test]
 #[ignore = "requires Java and Maven"]
 fn a_java_writer_outlasts_paused_datanodes() {
-    /// Longer than the test cluster's `cluster.connection_timeout`.
+    /// The length of the pause, which exceeds the test cluster's `cluster.connection_timeout`.
     const PAUSE: Duration = Duration::from_millis(4_500);
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     let mut java = client(&cluster, &["lines", "3"]);
-    let mut input = java.stdin.take().expect("a pipe");
-    let mut flushed = BufReader::new(java.stdout.take().expect("a pipe")).lines();
+    let mut input = java.stdin.take().expect("stdin is piped");
+    let mut flushed = BufReader::new(java.stdout.take().expect("stdout is piped")).lines();
     let mut flush = |line: &str| {
         writeln!(input, "{line}").expect("java reads its input");
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Tests that daemons and clients with the wrong certificates or another cluster's data are
-//! rejected with a specific error and change nothing.
+//! Tests that daemons and clients are rejected if they have the wrong certificates or another
+//! cluster's data. They must report a specific error and change nothing.
 
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;

@@ -50,8 +50,8 @@ fn writes_require_a_majority_of_journalnodes() {
 }
 
 /// Edits that exist only in the journal survive NameNode restarts. The NameNode reports how many
-/// edits a stopped JournalNode is missing. After the NameNode restarts, it reports that it has
-/// never written to that JournalNode.
+/// edits a stopped JournalNode is missing. After a NameNode restart, that lag is reported as
+/// unknown, because the NameNode has not written to the JournalNode since.
 #[test]
 fn edits_in_the_quorum_outlive_restarts_and_lag_is_reported() {
     let _turn = take_turn();

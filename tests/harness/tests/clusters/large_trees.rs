@@ -7,13 +7,15 @@ use harness::{Roles, SOON, TestClient, TestCluster, eventually, take_turn};
 /// The number of nested directories that each call creates, and the number of calls.
 const CHAIN: usize = 500;
 const CHAINS: usize = 2_000;
-/// The number of concurrent content summaries. If the NameNode ran them without yielding, they
-/// would take much longer than its lease lasts.
+/// The number of concurrent content summaries. If the NameNode ran them without yielding, its lease
+/// would expire long before they finished.
 const SUMMARIES: usize = 32;
 
 fn epoch(cluster: &TestCluster) -> u64 {
     let stats = eventually("statistics", SOON, || cluster.debug(&["nn-stats"]));
-    stats["epoch"].as_u64().expect("an epoch")
+    stats["epoch"]
+        .as_u64()
+        .expect("the statistics include the epoch")
 }
 
 /// An unprivileged user creates a million directories, another user counts them many times

@@ -4,8 +4,8 @@ use harness::{Random, TestClient, TestCluster, take_turn};
 
 /// Sequential and positional short-circuit reads return the correct bytes, including the final
 /// partial chunk. Small files are read over the network, as are all files if the client disables
-/// short-circuit reads. `rotten_replicas_are_found_by_readers_and_replaced` also starts with a
-/// short-circuit read.
+/// short-circuit reads. Short-circuit reads of corrupt replicas are covered by
+/// `corrupt_replicas_are_found_by_readers_and_replaced`.
 #[test]
 fn local_readers_read_replica_files_directly() {
     let _turn = take_turn();

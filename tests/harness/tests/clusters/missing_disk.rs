@@ -16,7 +16,7 @@ impl Unmounted {
     fn at(dir: &Path) -> Self {
         let names = (1..).map(|number| dir.with_extension(format!("away{number}")));
         let mut free = names.filter(|name| !name.exists());
-        let content = free.next().expect("a free name");
+        let content = free.next().expect("an unused directory name exists");
         std::fs::rename(dir, &content).unwrap();
         std::fs::create_dir(dir).unwrap();
         Self {
@@ -64,7 +64,8 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     };
     let away = Unmounted::at(&second);
     missed(&[&second]);
-    // Now no volume is left that has a record of the missing ones.
+    // With both disks unmounted, no volume is left to record which volumes the DataNode should
+    // have.
     let all_away = Unmounted::at(&first);
     missed(&[&first, &second]);
     assert!(

@@ -68,8 +68,8 @@ fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
 }
 
 /// Decommissioning cannot finish because no other DataNode is available for the third replicas.
-/// `fsck` names the files that are blocking it, and it finishes once their replication factor is
-/// reduced. `-listOpenFiles -blockingDecommission` lists only the open files that block it.
+/// `fsck` names the blocking files, and decommissioning finishes once their replication factor is
+/// reduced. `-listOpenFiles -blockingDecommission` lists only those blocking files that are open.
 #[test]
 fn stuck_decommission_lists_the_blocking_files() {
     let _turn = take_turn();
@@ -141,7 +141,7 @@ fn stuck_decommission_lists_the_blocking_files() {
     assert!(blocking(&["-path", "/writing"]).is_empty());
     let all = cluster.run(&["dfsadmin", "-listOpenFiles"]).ok().stdout;
     assert!(all.contains("/held") && all.contains("/writing"), "{all}");
-    client.block_on(held.close()).expect("closed");
+    client.block_on(held.close()).expect("close the file");
     assert_eq!(writer.command("close"), Ok(1_000));
     for path in ["/held", "/writing"] {
         cluster.dfs(&["-rm", path]).ok();

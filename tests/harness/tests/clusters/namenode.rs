@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// How many times the NameNode is killed. Override this with `HADAL_KILLS`.
 const KILLS: u32 = 50;
-/// Maximum number of acknowledged operations between kills. Each file takes three or four.
+/// Maximum number of acknowledged operations between kills. Each file takes three or four
+/// operations.
 const MOST_BETWEEN: u64 = 12;
 
 /// A record of the acknowledged operations.

@@ -14,9 +14,9 @@ async fn written(dfs: &Dfs, path: &str, content: &[u8]) {
     let mut out = dfs
         .create(path, &CreateOptions::default())
         .await
-        .expect("create");
-    out.write_all(content).await.expect("write");
-    out.close().await.expect("close");
+        .expect("create the file");
+    out.write_all(content).await.expect("write the file");
+    out.close().await.expect("close the file");
 }
 
 async fn content(dfs: &Dfs, path: &str) -> Result<Vec<u8>, ClientError> {
@@ -154,9 +154,11 @@ fn fetches_images(cluster: &TestCluster, roles: &Roles<'_>) {
         .run(&["--json", "dfsadmin", "-fetchImage", "fetched"])
         .ok();
     let fetch_result: serde_json::Value = serde_json::from_str(&fetch_result.stdout).expect("JSON");
-    let name = fetch_result["image"].as_str().expect("a path");
+    let name = fetch_result["image"]
+        .as_str()
+        .expect("the output has the image's path");
     let fetched = std::fs::read(cluster.local(name)).expect("the fetched image is readable");
-    let name = name.rsplit('/').next().expect("a name");
+    let name = name.rsplit('/').next().expect("the path has a file name");
     let here = walk(&cluster.data(&active), name).expect("the NameNode has the same image");
     assert_eq!(
         fetched,
@@ -165,7 +167,9 @@ fn fetches_images(cluster: &TestCluster, roles: &Roles<'_>) {
 }
 
 fn walk(dir: &Path, name: &str) -> Option<PathBuf> {
-    let entries = std::fs::read_dir(dir).expect("a directory").flatten();
+    let entries = std::fs::read_dir(dir)
+        .expect("the directory is readable")
+        .flatten();
     entries.map(|entry| entry.path()).find_map(|path| {
         if path.is_dir() {
             walk(&path, name)

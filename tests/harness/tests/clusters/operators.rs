@@ -1,5 +1,5 @@
-//! Tests operator commands against a single cluster. Along the way, a file loses the second of its
-//! three blocks.
+//! Tests operator commands against a single cluster, including salvaging a file whose middle block
+//! is corrupt.
 
 use harness::{Random, SOON, TestCluster, eventually, take_turn};
 use std::fs::File;
@@ -36,7 +36,9 @@ fn corrupt_file_is_detected_and_salvaged() {
     );
     let report = cluster.run(&["--json", "dfsadmin", "-report"]).ok().stdout;
     let report: serde_json::Value = serde_json::from_str(&report).expect("JSON");
-    let address = report["datanodes"][0]["address"].as_str().expect("text");
+    let address = report["datanodes"][0]["address"]
+        .as_str()
+        .expect("the DataNode's address is a string");
     let info = cluster.run(&["dfsadmin", "-getDatanodeInfo", address]).ok();
     assert!(info.stdout.starts_with("Uptime: "), "{}", info.stdout);
     let volumes = cluster.run(&["dfsadmin", "-getVolumeReport", "dn1"]).ok();
@@ -50,7 +52,10 @@ fn corrupt_file_is_detected_and_salvaged() {
     let namenodes = cluster.run(&["getconf", "-namenodes"]).ok().stdout;
     let one = format!(
         "hdfs://{}",
-        namenodes.split_whitespace().next().expect("two")
+        namenodes
+            .split_whitespace()
+            .next()
+            .expect("at least one NameNode is listed")
     );
     let safe_mode = |action| cluster.run(&["dfsadmin", "-fs", &one, "-safemode", action]);
     assert_eq!(safe_mode("ENTER").ok().stdout, "Safe mode is ON\n");
@@ -64,18 +69,26 @@ fn corrupt_file_is_detected_and_salvaged() {
     let replicas = cluster
         .debug(&["dn-replicas", "--id", "dn1"])
         .expect("JSON");
-    let mut replicas = replicas["replicas"].as_array().expect("a list").clone();
+    let mut replicas = replicas["replicas"]
+        .as_array()
+        .expect("the response has a list of replicas")
+        .clone();
     replicas.sort_by_key(|replica| replica["block"].as_u64());
     assert_eq!(replicas.len(), 3);
     let middle = &replicas[1];
-    let path = middle["file"].as_str().expect("a path");
+    let path = middle["file"]
+        .as_str()
+        .expect("the replica has a file path");
     cluster.run(&["debug", "verifyMeta", "-block", path]).ok();
-    let at = middle["file_offset"].as_u64().expect("a number") + 500_000;
+    let at = middle["file_offset"]
+        .as_u64()
+        .expect("the replica has a file offset")
+        + 500_000;
     let file = File::options().read(true).write(true).open(path);
-    let (file, mut byte) = (file.expect("opens"), [0]);
-    file.read_exact_at(&mut byte, at).expect("read");
-    file.write_all_at(&[byte[0] ^ 1], at).expect("written");
-    file.sync_all().expect("synced");
+    let (file, mut byte) = (file.expect("open the replica's file"), [0]);
+    file.read_exact_at(&mut byte, at).expect("read a byte");
+    file.write_all_at(&[byte[0] ^ 1], at).expect("flip a bit");
+    file.sync_all().expect("sync the replica's file");
     let (code, text) = try_run(&cluster, &["debug", "verifyMeta", "-block", path]);
     assert_eq!(code, 1, "{text}");
 
@@ -106,7 +119,7 @@ fn corrupt_file_is_detected_and_salvaged() {
         "Metasave: Blocks currently missing: 1\n/f: blk_",
         "Metasave: Number of datanodes: 1\n",
     ] {
-        assert!(text.contains(part), "{part}\nin\n{text}");
+        assert!(text.contains(part), "{part}\nnot found in\n{text}");
     }
 
     let (code, text) = try_run(&cluster, &["fsck", "/", "-move", "-delete"]);
@@ -123,7 +136,7 @@ fn corrupt_file_is_detected_and_salvaged() {
     cluster.run(&["fsck", "/"]).ok();
 
     // Move a whole tree, including its directories, into the cluster and back.
-    std::fs::create_dir_all(cluster.local("tree/deep")).expect("made");
+    std::fs::create_dir_all(cluster.local("tree/deep")).expect("create the local tree");
     cluster.write_local("tree/deep/x", "x");
     cluster.dfs(&["-moveFromLocal", "tree", "/"]).ok();
     assert!(!cluster.local("tree").exists());

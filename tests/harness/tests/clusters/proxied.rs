@@ -31,7 +31,7 @@ fn node_may_act_for_users_but_for_the_superuser_only_if_allowed() {
     };
     let denied = Err(Some(FaultClass::AccessDenied));
     assert_eq!(outcome(&node, "ann", true), denied, "the root is not hers");
-    // The superuser owns the file, so reading it requires no special privilege.
+    // The superuser's name alone is not enough. The node must also set `may_be_superuser`.
     assert_eq!(outcome(&node, &superuser, false), denied);
     assert_eq!(outcome(&node, &superuser, true), Ok(true));
     let forbidden = Err(Some(FaultClass::Forbidden));

@@ -10,7 +10,10 @@ const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
 
 /// Recursively finds the files under `dir` whose names begin with `start`.
 fn find(dir: &PathBuf, start: &str, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
+    for entry in std::fs::read_dir(dir)
+        .expect("the directory is readable")
+        .flatten()
+    {
         let path = entry.path();
         if path.is_dir() {
             find(&path, start, found);
@@ -27,9 +30,9 @@ fn recover(cluster: &TestCluster, more: &[&str]) -> Output {
     run(command.arg(cluster.config_file("nn1")))
 }
 
-/// If there is no gap, the command changes nothing. If there is one, the command reports the lost
-/// range and drops edits only when forced. Afterward, the namespace is back in its state from
-/// before the gap and is writable.
+/// If the journal has no gap, the command changes nothing. If it has one, the command reports the
+/// lost range and drops edits only when forced. Afterward, the namespace is writable and back in
+/// the state it had before the gap.
 #[test]
 fn journal_gap_is_reported_and_dropped_only_when_forced() {
     let _turn = take_turn();
@@ -127,7 +130,8 @@ fn the_viewer_shows_an_image(cluster: &TestCluster) {
     let mut images = Vec::new();
     find(&cluster.data("nn1"), "fsimage_", &mut images);
     images.sort();
-    let image = std::fs::read(images.last().expect("an image")).expect("readable");
+    let image =
+        std::fs::read(images.last().expect("an image was saved")).expect("the image is readable");
     cluster.write_local("image", &image);
     let xml = cluster.run(&["oiv", "-i", "image"]).ok().stdout;
     for text in [
@@ -176,7 +180,7 @@ fn the_viewer_shows_a_segment(cluster: &TestCluster) {
     let json = cluster.run(&["oev", "-i", &file, "-p", "JSON"]).ok().stdout;
     let opcodes: Vec<serde_json::Value> = json
         .lines()
-        .map(|line| serde_json::from_str(line).expect("a line of JSON"))
+        .map(|line| serde_json::from_str(line).expect("each line is valid JSON"))
         .collect();
     let made = opcodes.iter().filter(|edit| edit["OPCODE"] == "OP_MKDIR");
     assert_eq!(made.count(), 5, "{json}");
@@ -184,7 +188,8 @@ fn the_viewer_shows_a_segment(cluster: &TestCluster) {
         .run(&["oev", "-i", &file, "-p", "stats", "-o", "counts"])
         .ok();
     assert_eq!(counts.stdout, "");
-    let counts = std::fs::read_to_string(cluster.local("counts")).expect("counts");
+    let counts =
+        std::fs::read_to_string(cluster.local("counts")).expect("the counts file was written");
     assert!(counts.contains("OP_MKDIR"), "{counts}");
     // Corrupt the payload of the first record.
     let mut bytes = std::fs::read(&segments[0]).expect("the segment is readable");

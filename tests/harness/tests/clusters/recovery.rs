@@ -25,8 +25,8 @@ fn long_mib() -> usize {
 /// Returns the ID, generation stamp and pipeline of a file's last block.
 fn last_block(client: &TestClient, dfs: &Dfs, path: &str) -> (u64, u64, Vec<String>) {
     let located = client.block_on(dfs.locations(path, 0, u64::MAX));
-    let located = located.expect("locations");
-    let last = located.blocks.last().expect("a block");
+    let located = located.expect("get the block locations");
+    let last = located.blocks.last().expect("the file has a block");
     let nodes = last.locations.iter().map(|node| node.name.clone());
     (
         last.block.id.0,
@@ -37,7 +37,7 @@ fn last_block(client: &TestClient, dfs: &Dfs, path: &str) -> (u64, u64, Vec<Stri
 
 /// Reads a file starting at offset `from`, verifies it against `pattern` and returns its length.
 async fn check(dfs: &Dfs, path: &str, pattern: Pattern, from: u64) -> u64 {
-    let mut file = dfs.open(path).await.expect("open");
+    let mut file = dfs.open(path).await.expect("open the file");
     file.seek(from.min(file.length()));
     loop {
         let at = file.position();
@@ -74,7 +74,7 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
     let (path, part) = ("/long", long_mib() / (FAULTS + 1));
     let mut out = client
         .block_on(dfs.create(path, &CreateOptions::default()))
-        .expect("create");
+        .expect("create the file");
     let mut raised = 0;
     for strike in 0..FAULTS {
         client.block_on(write(&mut out, pattern, part - 1));
@@ -116,7 +116,7 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
         "only {raised} recoveries kept the same block"
     );
     client.block_on(write(&mut out, pattern, part));
-    client.block_on(out.close()).expect("close");
+    client.block_on(out.close()).expect("close the file");
     let length = client.block_on(check(&dfs, path, pattern, 0));
     assert_eq!(length, ((FAULTS + 1) * part * MIB) as u64);
     cluster.await_healthy(path, SOON);
@@ -125,7 +125,7 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
     for id in cluster.datanode_ids() {
         cluster
             .debug(&["block-report", "--id", &id])
-            .expect("asked");
+            .expect("request a block report");
     }
     cluster.await_equal_replicas(&client, &dfs, path, 3, SOON);
 }
@@ -196,7 +196,7 @@ fn flushed_bytes_outlive_a_killed_writer() {
     let started = |path: &str, seed, flush: &str| {
         let mut writer = Writer::create(WRITER, &cluster, path, seed);
         let flushed = writer.write(3_000_001, flush);
-        let written = writer.command("write 2500000").expect("written");
+        let written = writer.command("write 2500000").expect("the write succeeds");
         (writer, flushed, written)
     };
     let checked = |path: &str, seed, flushed: u64, written: u64| {
@@ -215,7 +215,9 @@ fn flushed_bytes_outlive_a_killed_writer() {
         checked(path, seed, flushed, written);
     }
     // Append to the recovered file and kill the new writer too.
-    let before = client.block_on(dfs.file_status("/synced")).expect("status");
+    let before = client
+        .block_on(dfs.file_status("/synced"))
+        .expect("get the file status");
     let mut writer = Writer::append(WRITER, &cluster, "/synced", 12).expect("the file is closed");
     let appended = writer.write(100_001, "hsync");
     assert_eq!(appended, before.length + 100_001);
@@ -301,7 +303,7 @@ fn tailing_reader_sees_flushed_bytes_and_they_never_disappear() {
             );
             seen = length;
         }
-        writer.command("write 1000000").expect("written");
+        writer.command("write 1000000").expect("the write succeeds");
         writer.kill();
         drop(at_end);
         seen.max(poller.join().expect("the polling reader does not panic"))

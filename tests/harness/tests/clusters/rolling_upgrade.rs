@@ -49,8 +49,8 @@ fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, next: bool) {
         start.env("HADAL_NEXT_VERSION", "1");
     }
     start.arg("dev").arg("--dir").arg(cluster.root());
-    // The node notifies systemd when the operator may proceed, so the test plays the role of
-    // systemd.
+    // The node notifies systemd when it is ready for the operator to proceed, so the test listens
+    // on a socket in systemd's place.
     let socket = std::env::temp_dir().join(format!("hadal-{}-{id}", std::process::id()));
     let _ = std::fs::remove_file(&socket);
     let systemd = UnixDatagram::bind(&socket).expect("the socket is bound");
@@ -121,8 +121,9 @@ fn nodes_can_be_upgraded_in_any_order() {
     upgrade_in(&ORDERS, &[true, false]);
 }
 
-/// Replaces a loaded cluster's software in each of the given node orders, switching to the next or
-/// the current version. No call may fail, and no data may be lost.
+/// Replaces the software on a cluster under load, once for each combination of `orders` and
+/// `versions`. In `versions`, `true` means the next version and `false` the current one. No call
+/// may fail, and no data may be lost.
 fn upgrade_in(orders: &[[u8; 3]], versions: &[bool]) {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
@@ -166,8 +167,8 @@ fn namenode(cluster: &TestCluster, id: &str, args: &[&str]) -> Output {
 }
 
 /// Tests a rollback under difficult conditions. One NameNode is re-bootstrapped during the upgrade,
-/// and a JournalNode is down during the rollback. The other NameNode is then started with its old
-/// directory and also asked to roll back.
+/// and a JournalNode is down during the rollback. The other NameNode then tries to start from its
+/// old directory and to repeat the rollback, and both attempts must fail.
 #[test]
 fn rollback_restores_deleted_and_truncated_files() {
     let _turn = take_turn();

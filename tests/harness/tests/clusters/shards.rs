@@ -113,8 +113,8 @@ fn sharded_namenodes_fail_over_without_errors() {
 }
 
 /// A dedicated thread renews the lease, so the lease survives when the namespace thread is busy for
-/// a few seconds. Renewals do not detect that the thread that accepts clients or writes the journal
-/// is stuck. In that case, the log must name the stuck thread and the other NameNode must take
+/// a few seconds. However, renewals would also continue if a network thread or the journal thread
+/// got stuck. In that case, the log must name the stuck thread and the other NameNode must take
 /// over.
 #[test]
 fn stuck_shard_is_logged_and_triggers_a_failover() {

@@ -1,6 +1,5 @@
 //! Tests two NameNodes that store their edits in a shared directory. Roles only change through
-//! `haadmin`, which never activates a NameNode while the other might still be writing, unless the
-//! other has been fenced.
+//! `haadmin`. It only activates a NameNode after the other one has stepped down or been fenced.
 
 use harness::{Output, Ports, SOON, eventually, run, take_turn, without_settings};
 use std::path::{Path, PathBuf};
@@ -20,13 +19,13 @@ struct Cluster {
 impl Cluster {
     fn new() -> Self {
         let cluster = Self {
-            dir: tempfile::tempdir().expect("a temporary directory"),
+            dir: tempfile::tempdir().expect("create a temporary directory"),
             ports: Ports::take(),
             running: Vec::new(),
         };
         let tls = cluster.path("tls");
-        std::fs::create_dir_all(&tls).expect("a directory");
-        let tls = tls.to_str().expect("text");
+        std::fs::create_dir_all(&tls).expect("create the TLS directory");
+        let tls = tls.to_str().expect("the path is valid UTF-8");
         cluster.run(&["tls", "init-ca", tls]).ok();
         for (role, name) in [("namenode", "nn1"), ("namenode", "nn2"), ("admin", USER)] {
             cluster
@@ -34,7 +33,8 @@ impl Cluster {
                 .ok();
         }
         for id in ["nn1", "nn2", "client"] {
-            std::fs::write(cluster.conf(id), cluster.configuration(id)).expect("a file");
+            std::fs::write(cluster.conf(id), cluster.configuration(id))
+                .expect("write the configuration");
         }
         cluster
     }
@@ -119,7 +119,7 @@ name = "{USER}"
     }
 
     fn signal(&self, id: &str, signal: nix::sys::signal::Signal) {
-        let pid = i32::try_from(self.pid(id)).expect("a valid process ID");
+        let pid = i32::try_from(self.pid(id)).expect("the process ID fits in an i32");
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal)
             .expect("the NameNode is running");
     }
@@ -182,7 +182,7 @@ fn edits(dir: &Path) -> Vec<String> {
     entries
         .map(|entry| {
             entry
-                .expect("an entry")
+                .expect("the directory entry is readable")
                 .file_name()
                 .to_string_lossy()
                 .into_owned()
@@ -297,15 +297,16 @@ fn moves_to_another_directory(cluster: &mut Cluster) {
         let moved = cluster
             .configuration(id)
             .replace("filer/edits", "filer/new");
-        std::fs::write(cluster.conf(id), moved).expect("a file");
+        std::fs::write(cluster.conf(id), moved).expect("write the configuration");
     }
-    // Until the command is run, the empty directory is not accepted as a journal.
+    // The new directory is empty, and is not accepted as a journal until `-initializeSharedEdits`
+    // has run.
     cluster.start("nn1");
     cluster.await_state("nn1", "standby");
     let refused = cluster.run(&["haadmin", "-transitionToActive", "--forceactive", "nn1"]);
     refuses(&refused, "not formatted");
     cluster.signal("nn1", nix::sys::signal::Signal::SIGKILL);
-    let (_, mut child) = cluster.running.pop().expect("nn1");
+    let (_, mut child) = cluster.running.pop().expect("nn1 was started");
     child.wait().expect("the NameNode exits");
     cluster.namenode("nn1", &["-initializeSharedEdits"]).ok();
     cluster.start("nn1");

@@ -201,13 +201,17 @@ fn reserved_names_cannot_be_created(cluster: &TestCluster) {
 fn downloads_write_through_links_pipes_and_devices(cluster: &TestCluster) {
     let local = |name: &str| cluster.local(name);
     cluster.write_local("file", "old and longer\n");
-    std::fs::set_permissions(local("file"), std::fs::Permissions::from_mode(0o640)).expect("ours");
+    std::fs::set_permissions(local("file"), std::fs::Permissions::from_mode(0o640))
+        .expect("set the file's permissions");
     symlink("file", local("link")).expect("the symlink is created");
     let get = |target: &str| cluster.dfs(&["-get", "-f", "/precious", target]).ok();
     get("link");
     assert!(local("link").is_symlink());
-    assert_eq!(std::fs::read(local("file")).expect("there"), b"one\n");
-    let mode = local("file").metadata().expect("there").mode();
+    assert_eq!(
+        std::fs::read(local("file")).expect("the file exists"),
+        b"one\n"
+    );
+    let mode = local("file").metadata().expect("the file exists").mode();
     assert_eq!(mode & 0o7777, 0o640);
     run(Command::new("mkfifo").arg(local("pipe"))).ok();
     let reading = std::thread::spawn({
@@ -236,7 +240,7 @@ fn pipes_can_be_uploaded(cluster: &TestCluster) {
     let text = run(&mut bash).ok().stdout;
     assert_eq!(text, "from a pipe\nfrom standard input\n");
     // A pipe inside a directory tree is skipped, because it might never get a writer.
-    std::fs::create_dir(cluster.local("tree")).expect("a directory");
+    std::fs::create_dir(cluster.local("tree")).expect("create the directory");
     run(Command::new("mkfifo").arg(cluster.local("tree/pipe"))).ok();
     refused(&cluster.dfs(&["-put", "tree", "/"]), &["tree/pipe"]);
 }
@@ -251,7 +255,7 @@ fn each_preserve_flag_keeps_only_its_attribute(cluster: &TestCluster) {
     let stat = |path: &str| {
         let text = cluster.dfs(&["-stat", "%Y %u:%g %a", path]).ok().stdout;
         let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-        <[String; 3]>::try_from(words).expect("three words")
+        <[String; 3]>::try_from(words).expect("`-stat` prints three fields")
     };
     let source = stat("/source");
     for (option, kept) in [
@@ -292,7 +296,7 @@ fn concat_explains_its_failure(cluster: &TestCluster) {
 }
 
 fn rm_safely_prompts_before_deleting_many_files(cluster: &TestCluster) {
-    std::fs::create_dir(cluster.local("many")).expect("a directory");
+    std::fs::create_dir(cluster.local("many")).expect("create the directory");
     for n in 0..101 {
         cluster.write_local(&format!("many/{n}"), "");
     }

@@ -38,7 +38,7 @@ impl RunningCommand {
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        let stdin = self.0.stdin.as_mut().expect("open");
+        let stdin = self.0.stdin.as_mut().expect("stdin is still open");
         stdin.write_all(bytes).expect("the command reads its input");
     }
 
@@ -47,8 +47,10 @@ impl RunningCommand {
     fn end(mut self) -> (i32, String) {
         drop(self.0.stdin.take());
         let mut text = String::new();
-        let mut stderr = self.0.stderr.take().expect("piped");
-        stderr.read_to_string(&mut text).expect("text");
+        let mut stderr = self.0.stderr.take().expect("stderr is piped");
+        stderr
+            .read_to_string(&mut text)
+            .expect("stderr is valid UTF-8");
         let status = self.0.wait().expect("the command exits");
         (
             status
@@ -59,7 +61,7 @@ impl RunningCommand {
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.0.id()).expect("a valid process ID");
+        let pid = i32::try_from(self.0.id()).expect("the process ID fits in an i32");
         kill(Pid::from_raw(pid), signal).expect("the command is running");
     }
 }
@@ -91,7 +93,8 @@ fn two_puts(cluster: &TestCluster, directory: &str, options: &[&str]) -> [Runnin
     let args = [&["-put"], options, &["-", target.as_str()]].concat();
     let mut puts = [(); 2].map(|()| RunningCommand::start(cluster, &args));
     for (put, letter) in puts.iter_mut().zip([b"a", b"b"]) {
-        // Write more than the command buffers before it creates the file.
+        // The command buffers some input before it creates the file, so write more than that
+        // amount.
         put.write(&letter.repeat(2 << 20));
     }
     await_temporary(cluster, directory, "same", 2);
@@ -146,7 +149,9 @@ fn concurrent_copies_do_not_interleave(cluster: &TestCluster) {
 }
 
 fn concurrent_gets_do_not_interleave(cluster: &TestCluster) {
-    let contents = ["a", "b"].map(|name| std::fs::read(cluster.local(name)).expect("written"));
+    let contents = ["a", "b"].map(|name| {
+        std::fs::read(cluster.local(name)).expect("the local file was written earlier")
+    });
     for _ in 0..5 {
         let codes = at_once(
             cluster,
@@ -166,9 +171,9 @@ fn concurrent_gets_do_not_interleave(cluster: &TestCluster) {
 
 /// Returns the local files whose names start with a dot.
 fn hidden(cluster: &TestCluster) -> Vec<String> {
-    let entries = std::fs::read_dir(cluster.local("")).expect("the local directory");
-    let names = entries.map(|entry| entry.expect("an entry").file_name());
-    let names = names.map(|name| name.into_string().expect("text"));
+    let entries = std::fs::read_dir(cluster.local("")).expect("the local directory is readable");
+    let names = entries.map(|entry| entry.expect("the directory entry is readable").file_name());
+    let names = names.map(|name| name.into_string().expect("the file name is valid UTF-8"));
     names.filter(|name| name.starts_with('.')).collect()
 }
 
@@ -180,7 +185,10 @@ fn maximum_length_names_round_trip(cluster: &TestCluster) {
         cluster.dfs(&["-put", &name, "/long"]).ok();
         std::fs::remove_file(cluster.local(&name)).expect("the file exists");
         cluster.dfs(&["-get", &path]).ok();
-        assert_eq!(std::fs::read(cluster.local(&name)).expect("got"), b"long");
+        assert_eq!(
+            std::fs::read(cluster.local(&name)).expect("the file was downloaded"),
+            b"long"
+        );
         cluster.dfs(&["-mv", &path, "/long/short"]).ok();
         cluster.dfs(&["-cp", "/long/short", &path]).ok();
         assert_eq!(cluster.dfs(&["-cat", &path]).ok().stdout, "long");
@@ -205,11 +213,12 @@ fn errors_do_not_mention_temporary_names(cluster: &TestCluster) {
 
 /// Returns whether this process ignores `signal`. Child processes inherit that setting.
 fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
+    let status =
+        std::fs::read_to_string("/proc/self/status").expect("/proc/self/status is readable");
     let mut lines = status.lines();
     let ignored = lines.find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = u64::from_str_radix(ignored.expect("a SigIgn line").trim(), 16)
-        .expect("a hexadecimal mask");
+    let ignored = u64::from_str_radix(ignored.expect("the status has a SigIgn line").trim(), 16)
+        .expect("the signal mask is hexadecimal");
     ignored >> (signal as i32 - 1) & 1 == 1
 }
 
@@ -220,8 +229,8 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
         (Signal::SIGTERM, 143),
         (Signal::SIGHUP, 129),
     ] {
-        // Under nohup, a command ignores the signal and keeps running. That includes the case where
-        // this test itself runs under nohup.
+        // Skip signals that this test ignores, as it does under nohup. The command would inherit
+        // that setting and keep running.
         if is_ignored(signal) {
             continue;
         }
@@ -255,8 +264,15 @@ fn a_signal_leaves_nothing_on_the_local_disk(cluster: &TestCluster) {
         for id in cluster.datanode_ids() {
             let file = cluster.root().join("run").join(format!("{id}.pid"));
             let pid = std::fs::read_to_string(file).expect("the pid file is readable");
-            kill(Pid::from_raw(pid.trim().parse().expect("a number")), signal)
-                .expect("the DataNode is running");
+            kill(
+                Pid::from_raw(
+                    pid.trim()
+                        .parse()
+                        .expect("the pid file contains a process ID"),
+                ),
+                signal,
+            )
+            .expect("the DataNode is running");
         }
     };
     for subcommand in ["-get", "-getmerge"] {

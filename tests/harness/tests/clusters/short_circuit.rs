@@ -135,7 +135,7 @@ fn a_reader_with_a_token_gets_exactly_its_block_and_cannot_write() {
     let slot = Some((holder.segment().0, 0));
     let mut kept = Vec::new();
     let other = put(&cluster, "other", &random.bytes(50_000));
-    // One replica shares an extent with others, and the other has its own files.
+    // The small replica shares an extent with other replicas, and the large one has its own files.
     for length in [50_001, 3_000_321] {
         let content = random.bytes(length);
         let block = put(&cluster, &length.to_string(), &content);

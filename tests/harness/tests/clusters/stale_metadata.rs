@@ -1,5 +1,5 @@
-//! Tests restoring the metadata from an old backup. No data is deleted, and the cluster reports the
-//! problem and leaves the decision to the operator.
+//! Tests restoring the metadata from an old backup. The cluster must not delete any data. It
+//! reports the problem and lets the operator decide how to proceed.
 
 use harness::{SOON, TestCluster, eventually, take_turn};
 use std::path::Path;

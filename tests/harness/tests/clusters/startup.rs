@@ -1,4 +1,5 @@
-//! Tests the startup errors of daemons and clients, as well as starting and stopping nodes.
+//! Tests for node startup and shutdown, and for the errors that daemons and clients report at
+//! startup.
 
 use harness::{Output, SOON, TestCluster, daemon, eventually, hadal, run, take_turn};
 use std::process::Command;

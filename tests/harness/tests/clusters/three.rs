@@ -102,7 +102,11 @@ fn no_other_daemon(cluster: &TestCluster) {
         .map(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
             let id = words.iter().position(|word| *word == "--id");
-            format!("{} {}", words[1], words[id.expect("an --id argument") + 1])
+            format!(
+                "{} {}",
+                words[1],
+                words[id.expect("the command line has an --id argument") + 1]
+            )
         })
         .collect();
     running.sort();
@@ -197,8 +201,12 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     save();
     save();
     let here = images(cluster, &active);
-    let (newest, path) = here.last_key_value().expect("an image");
-    let (older, _) = here.first_key_value().expect("another image");
+    let (newest, path) = here
+        .last_key_value()
+        .expect("the active NameNode has an image");
+    let (older, _) = here
+        .first_key_value()
+        .expect("the active NameNode has an image");
     assert_ne!(newest, older);
     let fetched = cluster.local("fetched");
     let fetch = || {
@@ -228,7 +236,7 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
 
     // A standby whose latest image is corrupt logs the problem and starts from the previous image.
     let own = images(cluster, &standby[0]);
-    let (name, path) = own.last_key_value().expect("an image");
+    let (name, path) = own.last_key_value().expect("the standby has an image");
     cluster.kill_node(&standby[0]);
     rot(path);
     cluster.start_node(&standby[0]);
