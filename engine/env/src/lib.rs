@@ -110,7 +110,7 @@ pub trait LocalFile: Send + Sync {
 
     /// Sets whether subsequent reads bypass the page cache. By default they do not. This is only a
     /// hint, and file systems without direct I/O ignore it.
-    fn bypass_cache(&self, past: bool);
+    fn bypass_cache(&self, bypass: bool);
 }
 
 /// Everything a daemon's shard needs: a [`Runtime`], tasks, other cores for pure work, and a disk.

@@ -133,11 +133,11 @@ mod tests {
             join_all((0..100).map(piece)).await
         };
         let done = runtime.unwrap().block_on(pieces);
-        let here = std::thread::current().id();
+        let test_thread = std::thread::current().id();
         assert!(
             (0..)
                 .zip(&done)
-                .all(|(n, (square, at))| *square == n * n && *at != here)
+                .all(|(n, (square, at))| *square == n * n && *at != test_thread)
         );
         assert_eq!(done.len(), 100);
         assert!(Cores.parallelism() > 0);

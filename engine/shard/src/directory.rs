@@ -37,13 +37,13 @@ pub(crate) fn create_all(path: &Path) -> Result<(), DiskError> {
             Err(_) if part.is_dir() => false,
             Err(source) => return Err(DiskError::new(DiskOp::Directory, part, source)),
         };
-        let above = part.parent().unwrap_or(part);
-        match fs::File::open(above).and_then(|directory| directory.sync_all()) {
+        let parent_dir = part.parent().unwrap_or(part);
+        match fs::File::open(parent_dir).and_then(|directory| directory.sync_all()) {
             Ok(()) => {}
             // Ignore the error if the directory already existed and we may not open or sync its
             // parent. Such a directory belongs to the system and is already durable.
             Err(source) if !created && is_denied_or_unsupported(&source) => {}
-            Err(source) => return Err(DiskError::new(DiskOp::Sync, above, source)),
+            Err(source) => return Err(DiskError::new(DiskOp::Sync, parent_dir, source)),
         }
     }
     Ok(())

@@ -53,7 +53,7 @@ struct Pauses {
     /// The time until which the CPU is considered contended, and the work is limited to its share.
     contended_until: Instant,
     /// The time at which the work may resume without exceeding its share.
-    even_at: Instant,
+    resume_at: Instant,
 }
 
 impl Pauses {
@@ -61,7 +61,7 @@ impl Pauses {
         Self {
             preempted,
             contended_until: now,
-            even_at: now,
+            resume_at: now,
         }
     }
 
@@ -70,13 +70,13 @@ impl Pauses {
             (self.preempted, self.contended_until) = (preempted, now + CONTENDED_FOR);
         }
         if now >= self.contended_until {
-            self.even_at = now;
+            self.resume_at = now;
             return None;
         }
-        let behind = began.saturating_duration_since(self.even_at);
-        let even_at = self.even_at + behind.saturating_sub(SLACK) + (now - began) * SHARE;
-        self.even_at = even_at.min(now + SLACK);
-        Some(self.even_at.saturating_duration_since(now)).filter(|pause| *pause >= PAUSE_MIN)
+        let behind = began.saturating_duration_since(self.resume_at);
+        let resume_at = self.resume_at + behind.saturating_sub(SLACK) + (now - began) * SHARE;
+        self.resume_at = resume_at.min(now + SLACK);
+        Some(self.resume_at.saturating_duration_since(now)).filter(|pause| *pause >= PAUSE_MIN)
     }
 }
 
@@ -174,9 +174,12 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build();
         // SAFETY: The call takes only integer arguments.
         let priority = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
-        let there = runtime
+        let worker_priority = runtime
             .unwrap()
             .block_on(Cores.compute_low_priority(move || Some(priority())));
-        assert!(there >= priority() + NICENESS || there == 19, "{there}");
+        assert!(
+            worker_priority >= priority() + NICENESS || worker_priority == 19,
+            "{worker_priority}"
+        );
     }
 }

@@ -57,10 +57,13 @@ impl Drop for ShardMark {
 }
 
 fn on_panic(info: &PanicHookInfo<'_>) {
-    let place = info
+    let panic_location = info
         .location()
         .map_or_else(|| "an unknown location".to_owned(), ToString::to_string);
-    exit_after_panic(&format!("panicked at {place}: {}", message(info.payload())));
+    exit_after_panic(&format!(
+        "panicked at {panic_location}: {}",
+        message(info.payload())
+    ));
 }
 
 fn message(payload: &(dyn Any + Send)) -> &str {

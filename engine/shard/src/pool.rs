@@ -365,7 +365,7 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
 
-    fn now(pool: &Pool, bytes: usize) -> ShardBuf {
+    fn buf_now(pool: &Pool, bytes: usize) -> ShardBuf {
         pool.buf(bytes).now_or_never().expect("the pool has room")
     }
 
@@ -381,7 +381,7 @@ mod tests {
             (1 << 20, 1 << 20),
             (5 << 20, 5 << 20),
         ] {
-            let mut buf = now(&pool, requested);
+            let mut buf = buf_now(&pool, requested);
             assert_eq!(buf.as_ref().len(), got);
             assert_eq!(buf.as_ref().as_ptr().align_offset(ALIGN), 0);
             buf.as_mut().fill(0xA5);
@@ -414,18 +414,18 @@ mod tests {
     #[test]
     fn freed_buffer_is_reused() {
         let pool = Pool::new(8 << 20);
-        let first = now(&pool, 65536).as_ref().as_ptr();
-        assert_eq!(now(&pool, 65536).as_ref().as_ptr(), first);
+        let first = buf_now(&pool, 65536).as_ref().as_ptr();
+        assert_eq!(buf_now(&pool, 65536).as_ref().as_ptr(), first);
         assert_eq!(pool.mapped_bytes(), HUGE_BYTES);
     }
 
     #[test]
     fn slabs_are_reassigned_at_the_bound() {
         let pool = Pool::new(4 << 20);
-        let small: Vec<_> = (0..1024).map(|_| now(&pool, 4096)).collect();
+        let small: Vec<_> = (0..1024).map(|_| buf_now(&pool, 4096)).collect();
         assert_eq!(pool.used_bytes(), pool.bound_bytes());
         drop(small);
-        let large: Vec<_> = (0..4).map(|_| now(&pool, 1 << 20)).collect();
+        let large: Vec<_> = (0..4).map(|_| buf_now(&pool, 1 << 20)).collect();
         assert_eq!(pool.mapped_bytes(), 4 << 20);
         drop(large);
         assert_eq!(pool.used_bytes(), 0);
@@ -436,19 +436,19 @@ mod tests {
         let pool = Pool::new(4 << 20);
         // Keep one small buffer in each of the two slabs, so that the large buffer needs a third
         // slab.
-        let mut small: Vec<_> = (0..1024).map(|_| now(&pool, 4096)).collect();
+        let mut small: Vec<_> = (0..1024).map(|_| buf_now(&pool, 4096)).collect();
         let kept = (small.remove(0), small.pop());
         drop(small);
-        let large = now(&pool, 1 << 20);
+        let large = buf_now(&pool, 1 << 20);
         assert_eq!(pool.mapped_bytes(), 6 << 20);
         drop((kept, large));
         assert_eq!(pool.mapped_bytes(), 4 << 20);
     }
 
     #[test]
-    fn the_bound_holds_and_a_large_request_is_not_overtaken() {
+    fn requests_wait_at_the_bound_and_are_served_in_order() {
         let pool = Pool::new(4 << 20);
-        let held = (now(&pool, 2 << 20), now(&pool, 2 << 20));
+        let held = (buf_now(&pool, 2 << 20), buf_now(&pool, 2 << 20));
         let mut large = Box::pin(pool.buf(2 << 20));
         let mut small = Box::pin(pool.buf(8192));
         assert!((&mut large).now_or_never().is_none());
@@ -469,10 +469,10 @@ mod tests {
     #[test]
     fn single_pages_remain_available_at_the_bound() {
         let pool = Pool::new(4 << 20);
-        let held: Vec<_> = (0..4).map(|_| now(&pool, 1 << 20)).collect();
+        let held: Vec<_> = (0..4).map(|_| buf_now(&pool, 1 << 20)).collect();
         let mut large = Box::pin(pool.buf(1 << 20));
         assert!((&mut large).now_or_never().is_none());
-        let pages: Vec<_> = (0..RESERVED_PAGES).map(|_| now(&pool, 100)).collect();
+        let pages: Vec<_> = (0..RESERVED_PAGES).map(|_| buf_now(&pool, 100)).collect();
         assert!(
             pool.buf(100).now_or_never().is_none(),
             "the reserve should be exhausted"
@@ -480,7 +480,7 @@ mod tests {
         assert_eq!(pool.used_bytes(), (4 << 20) + RESERVED_PAGES * ALIGN);
         drop(pages);
         assert_eq!(pool.used_bytes(), 4 << 20);
-        drop(now(&pool, 4096));
+        drop(buf_now(&pool, 4096));
         drop(held);
         assert!((&mut large).now_or_never().is_some());
         assert_eq!(pool.used_bytes(), 0);

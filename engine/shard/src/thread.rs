@@ -17,8 +17,8 @@ pub const DEFAULT_BUFFER_POOL_BYTES: usize = 256 << 20;
 /// Returns this machine's physical memory in bytes, or 0 if the kernel does not report it.
 #[must_use]
 pub fn machine_memory_bytes() -> usize {
-    let of = |name| sysconf(name).ok().flatten().unwrap_or(0);
-    let (pages, page) = (of(SysconfVar::_PHYS_PAGES), of(SysconfVar::PAGE_SIZE));
+    let query = |name| sysconf(name).ok().flatten().unwrap_or(0);
+    let (pages, page) = (query(SysconfVar::_PHYS_PAGES), query(SysconfVar::PAGE_SIZE));
     usize::try_from(pages.saturating_mul(page)).unwrap_or(0)
 }
 

@@ -46,11 +46,11 @@ fn direct_durable_writes_read_back() {
         disk.sync_dir(dir.path()).await.unwrap();
         assert_eq!(file.length().await.unwrap(), 64 * ALIGN as u64);
 
-        let again = disk
+        let second = disk
             .open(&path, OpenOptions::read().direct())
             .await
             .unwrap();
-        let all = read(disk, &again, 64 * ALIGN, 0).await;
+        let all = read(disk, &second, 64 * ALIGN, 0).await;
         assert!(
             all.chunks(ALIGN)
                 .zip(0u8..)
@@ -190,8 +190,8 @@ fn sync_failure_is_sticky() {
         write(disk, &file, 10, 1, 0).await;
         assert_eq!(regular.metadata().unwrap().len(), 10);
 
-        let again = file.sync_data().await.unwrap_err();
-        assert_eq!(again.source.raw_os_error(), failed.source.raw_os_error());
+        let second = file.sync_data().await.unwrap_err();
+        assert_eq!(second.source.raw_os_error(), failed.source.raw_os_error());
     });
 }
 
@@ -372,7 +372,7 @@ fn locked_directory_cannot_be_locked_again() {
 }
 
 #[test]
-fn full_pool_blocks_until_another_thread_drops_a_buffer() {
+fn request_to_exhausted_pool_waits_until_another_thread_drops_a_buffer() {
     let options = ShardOptions::new("small").buffer_pool_bytes(2 << 20);
     run_on_this_thread(options, async |shard| {
         let (disk, pool) = (shard.disk().clone(), shard.disk().pool().clone());

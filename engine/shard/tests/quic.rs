@@ -38,7 +38,7 @@ fn endpoint(server: Option<ServerConfig>) -> Endpoint {
 }
 
 #[test]
-fn quic_data_is_written_through_the_same_threads_ring() {
+fn one_shard_receives_quic_data_and_writes_it_to_disk() {
     let dir = dir();
     let key = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let certificate: CertificateDer<'static> = key.cert.into();

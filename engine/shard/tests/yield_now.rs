@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const TIMES: usize = 4;
 
 #[test]
-fn quinns_tasks_and_the_main_future_run_when_a_task_yields() {
+fn yielding_lets_quinn_tasks_and_main_future_run() {
     on_shard(async |shard| {
         let env = shard.env(NoNet);
         let (sent, seen) = (Arc::new(AtomicBool::new(false)), Rc::new(Cell::new(false)));

@@ -136,7 +136,7 @@ pub struct Ledger {
     /// Files that were deliberately removed by inode.
     removed: BTreeSet<InodeId>,
     /// Sessions that created a file and then discarded it.
-    given_up: BTreeSet<SessionNumber>,
+    discarded: BTreeSet<SessionNumber>,
     cuts: Vec<Truncation>,
     /// Calls that recover a lease from a file's writer.
     recoveries: Vec<Effect>,
@@ -172,7 +172,7 @@ impl Ledger {
             seen: BTreeMap::new(),
             removals: Vec::new(),
             removed: BTreeSet::new(),
-            given_up: BTreeSet::new(),
+            discarded: BTreeSet::new(),
             cuts: Vec::new(),
             recoveries: Vec::new(),
             openings: Vec::new(),
@@ -371,7 +371,7 @@ impl Ledger {
 
     /// Records that a file's creator is discarding the file instead of completing it.
     pub fn gives_up(&mut self, number: SessionNumber) {
-        self.given_up.insert(number);
+        self.discarded.insert(number);
     }
 
     /// Records the start of a lease recovery call.
@@ -497,7 +497,7 @@ impl Ledger {
     fn is_given_up(&self, inode: InodeId) -> bool {
         let numbers = self.of_inode.get(&inode).into_iter().flatten();
         let (creators, others): (Vec<&SessionNumber>, Vec<_>) =
-            numbers.partition(|number| self.given_up.contains(number));
+            numbers.partition(|number| self.discarded.contains(number));
         let mut others = others.into_iter().filter_map(|it| self.session(*it));
         !creators.is_empty() && others.all(|session| session.acks.is_empty())
     }

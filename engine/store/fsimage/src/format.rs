@@ -333,7 +333,7 @@ mod tests {
             file_digest: [1; 16],
             content_digest: [2; 16],
         };
-        let (mut valid, mut refused) = (0, 0);
+        let (mut valid, mut rejected) = (0, 0);
         for _ in 0..40_000 {
             let mut block = vec![0; BLOCK_LEN];
             block[..8].copy_from_slice(&HEADER_MAGIC);
@@ -369,9 +369,9 @@ mod tests {
             }
             for read in [read, found.is_some()] {
                 valid += u32::from(read);
-                refused += u32::from(!read);
+                rejected += u32::from(!read);
             }
         }
-        assert!(valid > 1000 && refused > 1000, "{valid} {refused}");
+        assert!(valid > 1000 && rejected > 1000, "{valid} {rejected}");
     }
 }

@@ -351,7 +351,7 @@ fn the_newest_images_are_kept_and_leftovers_removed() {
 
 /// An abandoned checkpoint is never read and does not block the next one.
 #[test]
-fn an_abandoned_image_is_not_read_and_blocks_nothing() {
+fn abandoned_image_is_ignored_and_does_not_block_next_checkpoint() {
     let disk = new_disk();
     run(&disk, async {
         let mut writer = ImageWriter::create(&disk, directory(), &namespace(), TxId(7), VERSION)
@@ -455,12 +455,12 @@ fn corruption_anywhere_in_an_image_is_detected() {
     };
     let tried = std::cell::Cell::new(0u32);
     let refused = |content: Vec<u8>, context: &dyn Fn() -> String| {
-        let rotten = new_disk();
-        rotten.set_content(published(3), content);
-        run(&rotten, async {
+        let corrupt_disk = new_disk();
+        corrupt_disk.set_content(published(3), content);
+        run(&corrupt_disk, async {
             assert!(
                 matches!(
-                    newest(&rotten, directory(), NAMESPACE).await,
+                    newest(&corrupt_disk, directory(), NAMESPACE).await,
                     Err(ImageError::NoneReadable(_))
                 ),
                 "{} went unnoticed",
@@ -472,14 +472,14 @@ fn corruption_anywhere_in_an_image_is_detected() {
                     async |image: Image<MemDisk>| read_single_pass(&image).await.map(drop);
                 assert!(
                     matches!(
-                        newest_read(&rotten, directory(), NAMESPACE, single_pass).await,
+                        newest_read(&corrupt_disk, directory(), NAMESPACE, single_pass).await,
                         Err(ImageError::NoneReadable(_))
                     ),
                     "{} went unnoticed in a single-pass read",
                     context()
                 );
             }
-            if let Ok(image) = Image::open(&rotten, directory(), TxId(3), NAMESPACE).await {
+            if let Ok(image) = Image::open(&corrupt_disk, directory(), TxId(3), NAMESPACE).await {
                 for (id, _, content) in sections(3, 300) {
                     if let Ok(served) = read(&image, id).await {
                         assert_eq!(served, content, "{}: wrong content in {id:?}", context());

@@ -108,14 +108,14 @@ impl<D: Disk> SegmentCopy<D> {
             return Err(JournalError::NotWritten {
                 first,
                 have,
-                asked: last,
+                requested: last,
             });
         }
         if have > last {
             return Err(JournalError::HoldsMore {
                 first,
                 have,
-                asked: last,
+                requested: last,
             });
         }
         if digest != self.digest {

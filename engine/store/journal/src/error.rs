@@ -112,19 +112,19 @@ pub enum JournalError {
         last: TxId,
     },
     /// The segment ends before the requested txid.
-    #[error("cannot finalize segment {first} at {asked}: it is only written up to {have}")]
+    #[error("cannot finalize segment {first} at {requested}: it is only written up to {have}")]
     NotWritten {
         /// First txid of the segment.
         first: TxId,
         /// The last txid on this disk, which is less than `first` if the segment is empty.
         have: TxId,
         /// The requested last txid.
-        asked: TxId,
+        requested: TxId,
     },
     /// The segment has records after the requested txid, so it disagrees with the recovery
     /// decision.
     #[error(
-        "cannot finalize segment {first} at {asked}: it holds records up to {have}; truncate or replace it first"
+        "cannot finalize segment {first} at {requested}: it holds records up to {have}; truncate or replace it first"
     )]
     HoldsMore {
         /// First txid of the segment.
@@ -132,7 +132,7 @@ pub enum JournalError {
         /// Last txid on this disk.
         have: TxId,
         /// The requested last txid.
-        asked: TxId,
+        requested: TxId,
     },
     /// No segment contains the requested txid.
     #[error("txid {txid} is not on this disk; the oldest segment starts at {oldest:?}")]

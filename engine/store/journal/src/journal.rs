@@ -55,7 +55,7 @@ impl<D: Disk> Inner<D> {
     pub(crate) fn check_poison(&self) -> Result<(), JournalError> {
         self.poisoned
             .as_ref()
-            .map_or(Ok(()), |why| Err(JournalError::Poisoned(why.clone())))
+            .map_or(Ok(()), |reason| Err(JournalError::Poisoned(reason.clone())))
     }
 
     pub(crate) fn segment(&self, first: TxId) -> Result<&Segment<D>, JournalError> {

@@ -23,7 +23,7 @@ pub(crate) struct Leftovers<D: Disk> {
     busy: bool,
     /// Whether the last attempt to create a spare ran out of space, and no space has been released
     /// since. This avoids retrying on every batch.
-    no_room: bool,
+    out_of_space: bool,
 }
 
 impl<D: Disk> Default for Leftovers<D> {
@@ -33,7 +33,7 @@ impl<D: Disk> Default for Leftovers<D> {
             long: VecDeque::new(),
             names: 0,
             busy: false,
-            no_room: false,
+            out_of_space: false,
         }
     }
 }
@@ -139,9 +139,9 @@ impl<D: Disk> Journal<D> {
                 }
                 None if std::mem::take(&mut removed) => self.disk.sync_dir(&self.directory).await?,
                 None if self.wants_spare() => {
-                    let made = self.new_spare().await?;
-                    self.inner.borrow_mut().leftovers.no_room = !made;
-                    if !made {
+                    let created = self.new_spare().await?;
+                    self.inner.borrow_mut().leftovers.out_of_space = !created;
+                    if !created {
                         return Ok(());
                     }
                 }
@@ -156,8 +156,8 @@ impl<D: Disk> Journal<D> {
     pub fn has_leftovers(&self) -> bool {
         let inner = self.inner.borrow();
         let leftovers = &inner.leftovers;
-        let nothing = leftovers.long.is_empty() && leftovers.retired.is_empty();
-        !leftovers.busy && (!nothing || (self.wants_spare() && !leftovers.no_room))
+        let queues_empty = leftovers.long.is_empty() && leftovers.retired.is_empty();
+        !leftovers.busy && (!queues_empty || (self.wants_spare() && !leftovers.out_of_space))
     }
 
     /// Returns whether a spare should be created. One is needed only while a segment is being
@@ -190,11 +190,11 @@ impl<D: Disk> Journal<D> {
     fn next_leftover(&self) -> Option<Leftover<D>> {
         let leftovers = &mut self.inner.borrow_mut().leftovers;
         if let Some((file, length)) = leftovers.long.pop_front() {
-            leftovers.no_room = false;
+            leftovers.out_of_space = false;
             return Some(Leftover::Long(file, length));
         }
         let (path, finalized) = leftovers.retired.pop_front()?;
-        leftovers.no_room = false;
+        leftovers.out_of_space = false;
         Some(Leftover::Retired(path, finalized))
     }
 
@@ -225,12 +225,12 @@ impl<D: Disk> Journal<D> {
                 .range(first.next()..=below.max(first.next()))
                 .next()
                 .is_some_and(|(&next, _)| next <= below);
-            let over = if segment.info.finalized {
+            let is_obsolete = if segment.info.finalized {
                 segment.last() < below
             } else {
                 superseded
             };
-            if !over || inner.is_open(first) {
+            if !is_obsolete || inner.is_open(first) {
                 break;
             }
             purgeable.push(first);

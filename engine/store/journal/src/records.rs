@@ -391,13 +391,16 @@ mod tests {
     #[test]
     fn batches_round_trip_and_digest_covers_order_epoch_and_content() {
         let whole = Batch::frame(Epoch(3), TxId(5), [9; 16], [&b"a"[..], b"", &[1; 5000]]).unwrap();
-        let again = Batch::verify(whole.bytes().clone(), TxId(5), [9; 16]).unwrap();
-        assert_eq!(again, whole);
+        let decoded = Batch::verify(whole.bytes().clone(), TxId(5), [9; 16]).unwrap();
+        assert_eq!(decoded, whole);
         assert_eq!(
-            (again.first(), again.last(), again.epochs()),
+            (decoded.first(), decoded.last(), decoded.epochs()),
             (TxId(5), TxId(7), (Epoch(3), Epoch(3)))
         );
-        let payloads: Vec<_> = again.records().map(|record| record.payload.len()).collect();
+        let payloads: Vec<_> = decoded
+            .records()
+            .map(|record| record.payload.len())
+            .collect();
         assert_eq!(payloads, [1, 0, 5000]);
         let digest = |epoch, first, payload: &str| {
             Batch::frame(Epoch(epoch), TxId(first), EMPTY_DIGEST, [payload])

@@ -247,14 +247,15 @@ impl Row {
     /// Returns whether `facts` matches this row.
     #[must_use]
     pub fn matches(&self, facts: &Facts) -> bool {
-        let is = |wanted: Option<bool>, found: bool| wanted.is_none_or(|wanted| wanted == found);
+        let field_matches =
+            |wanted: Option<bool>, found: bool| wanted.is_none_or(|wanted| wanted == found);
         self.finalized == facts.finalized
-            && is(self.header_good, facts.header_good)
-            && is(self.empty, facts.empty)
+            && field_matches(self.header_good, facts.header_good)
+            && field_matches(self.empty, facts.empty)
             && self.stop.contains(&facts.stop)
-            && is(self.length_legal, facts.length_legal)
-            && is(self.complete, facts.complete)
-            && is(self.committed, facts.committed)
+            && field_matches(self.length_legal, facts.length_legal)
+            && field_matches(self.complete, facts.complete)
+            && field_matches(self.committed, facts.committed)
     }
 }
 

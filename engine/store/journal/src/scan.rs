@@ -170,10 +170,10 @@ impl<'a, D: Disk> Stream<'a, D> {
     async fn non_zero(&mut self) -> Result<Option<(u64, u64)>, DiskError> {
         let mut found: Option<(u64, u64)> = None;
         loop {
-            let (here, rest) = (self.offset(), self.rest());
+            let (base, rest) = (self.offset(), self.rest());
             if let Some((first, last)) = non_zero_span(rest) {
-                let start = found.map_or(here + first as u64, |(start, _)| start);
-                found = Some((start, here + last as u64 + 1));
+                let start = found.map_or(base + first as u64, |(start, _)| start);
+                found = Some((start, base + last as u64 + 1));
             }
             self.consume(self.rest().len());
             if !self.fill(1).await? {
@@ -189,8 +189,8 @@ fn non_zero_span(bytes: &[u8]) -> Option<(usize, usize)> {
     const PIECE: usize = 256;
     const ZEROS: [u8; PIECE] = [0; PIECE];
     let is_zero = |piece: &[u8]| *piece == ZEROS[..piece.len()];
-    let place = bytes.chunks(PIECE).position(|piece| !is_zero(piece))?;
-    let skipped = place * PIECE;
+    let piece_index = bytes.chunks(PIECE).position(|piece| !is_zero(piece))?;
+    let skipped = piece_index * PIECE;
     let first = skipped + bytes[skipped..].iter().position(|&byte| byte != 0)?;
     let tail = bytes
         .rchunks(PIECE)

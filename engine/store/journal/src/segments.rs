@@ -283,7 +283,7 @@ impl<D: Disk> Journal<D> {
             return Err(JournalError::NotWritten {
                 first,
                 have,
-                asked: last,
+                requested: last,
             });
         }
         if let Some(from) = segment.unreadable_from() {
@@ -293,7 +293,7 @@ impl<D: Disk> Journal<D> {
             return Err(JournalError::HoldsMore {
                 first,
                 have,
-                asked: last,
+                requested: last,
             });
         }
         if digest.is_some_and(|digest| segment.info.digest != Some(digest)) {
@@ -330,7 +330,7 @@ impl<D: Disk> Journal<D> {
                 return Err(JournalError::NotWritten {
                     first,
                     have: segment.last(),
-                    asked: last,
+                    requested: last,
                 });
             }
         }

@@ -85,7 +85,7 @@ fn a_copy_that_was_not_installed_is_dropped() {
 /// When a file has been truncated, it is unknown how many records were lost. The segment is
 /// doubtful until recovery decides where it ends.
 #[test]
-fn cut_resolves_a_truncated_file() {
+fn cut_makes_truncated_segment_writable_again() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -171,7 +171,7 @@ async fn read_until_error(journal: &MemJournal) -> Vec<u64> {
 /// A purge keeps a copy that is still in use, whether or not the copy is finished. Once the copy
 /// has been installed or abandoned, a later purge removes it.
 #[test]
-fn a_purge_spares_a_copy_that_is_being_fetched() {
+fn purge_keeps_copy_that_is_being_fetched() {
     for finished in [false, true] {
         let disk = new_disk();
         run(&disk, async {

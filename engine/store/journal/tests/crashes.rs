@@ -29,19 +29,19 @@ async fn workload(disk: &MemDisk, progress: &Cell<Progress>) -> Result<(), Journ
     let result = write(&journal, progress).await;
     if result.is_err() {
         let operations = disk.operations();
-        let again = start(&journal, 9, 900).await.err();
+        let later_error = start(&journal, 9, 900).await.err();
         let poisoned = journal.poisoned().is_some();
         assert!(
             !poisoned
                 || matches!(
-                    again,
+                    later_error,
                     Some(JournalError::Poisoned(_) | JournalError::NotHere { .. })
                 ),
-            "{again:?}"
+            "{later_error:?}"
         );
-        let again = journal.purge(TxId(1)).await.err();
+        let later_error = journal.purge(TxId(1)).await.err();
         assert!(
-            !poisoned || matches!(again, Some(JournalError::Poisoned(_))),
+            !poisoned || matches!(later_error, Some(JournalError::Poisoned(_))),
             "a failed write should be fatal"
         );
         assert!(
@@ -363,7 +363,7 @@ fn crash_during_cut_leaves_records_doubtful_or_removed() {
 /// A crash while fetching and installing a copy, or while restarting a segment, leaves either the
 /// old segment or the new one.
 #[test]
-fn a_crash_while_replacing_leaves_one_whole_segment() {
+fn crash_during_replacement_leaves_old_or_new_segment() {
     let base = new_disk();
     run(&base, async {
         let journal = try_open(&base, 0).await.unwrap();
@@ -371,7 +371,7 @@ fn a_crash_while_replacing_leaves_one_whole_segment() {
         append(&journal, 1, 1, 80).await.unwrap();
     });
     let source = batch(2, 1, 50, EMPTY_DIGEST);
-    for how in [
+    for install_mode in [
         Some(InstallAs::InProgress),
         Some(InstallAs::Finalized),
         None,
@@ -383,14 +383,14 @@ fn a_crash_while_replacing_leaves_one_whole_segment() {
             disk.crash_in(k);
             let ended = disk.run(async {
                 let journal = try_open(&disk, 0).await.unwrap();
-                if let Some(place) = how {
+                if let Some(install_as) = install_mode {
                     let mut copy = journal
                         .begin_copy(TxId(1), Epoch(2), EMPTY_DIGEST)
                         .await
                         .unwrap();
                     copy.write(source.bytes().clone()).await.unwrap();
                     copy.finish(TxId(50), source.digest()).await.unwrap();
-                    journal.install(copy, place).await.unwrap();
+                    journal.install(copy, install_as).await.unwrap();
                 } else {
                     journal
                         .start_segment(TxId(1), Epoch(2), EMPTY_DIGEST, Start::Restart)
@@ -417,10 +417,10 @@ fn a_crash_while_replacing_leaves_one_whole_segment() {
                     );
                 } else {
                     new += 1;
-                    let expected = how.map_or(EMPTY_DIGEST, |_| source.digest());
+                    let expected = install_mode.map_or(EMPTY_DIGEST, |_| source.digest());
                     assert_eq!(
                         (info.digest, info.finalized),
-                        (Some(expected), how == Some(InstallAs::Finalized))
+                        (Some(expected), install_mode == Some(InstallAs::Finalized))
                     );
                 }
             });

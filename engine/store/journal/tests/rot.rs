@@ -80,9 +80,9 @@ fn every_flipped_bit_is_detected() {
         );
         let mut seen = 0;
         for bit in 0..whole.len() * 8 {
-            let rotten = disk.fork();
-            flip(&rotten, &path, bit);
-            let info = inspect(&rotten, 0);
+            let corrupted = disk.fork();
+            flip(&corrupted, &path, bit);
+            let info = inspect(&corrupted, 0);
             if unchanged(&info) {
                 let sector = if finalize {
                     used
@@ -211,9 +211,9 @@ fn every_misplaced_sector_is_detected() {
                 }
                 let mut bytes = whole.clone();
                 bytes[to..to + 512].copy_from_slice(&source[at..at + 512]);
-                let strayed = disk.fork();
-                strayed.set_content(&path, bytes.clone());
-                let info = inspect(&strayed, 0);
+                let overwritten = disk.fork();
+                overwritten.set_content(&path, bytes.clone());
+                let info = inspect(&overwritten, 0);
                 let reported = matches!(info.end, Some(End::Doubtful(_) | End::Damaged(_)))
                     || info.closed_gap.is_some();
                 if !unchanged(&info) && !reported {
@@ -278,7 +278,7 @@ fn records_out_of_sequence_end_the_log() {
 /// If an empty segment loses its header, no data is lost and a new segment may replace it. If the
 /// segment has records, it is unreadable from the first txid onward.
 #[test]
-fn a_lost_header_is_damage_unless_the_segment_is_empty() {
+fn corrupt_header_is_harmless_only_if_segment_is_empty() {
     let disk = new_disk();
     run(&disk, async {
         let journal = try_open(&disk, 0).await.unwrap();

@@ -163,23 +163,23 @@ fn segment_is_finalized_only_at_its_last_txid() {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 3).await.unwrap();
-        let refused = journal.finalize(TxId(1), TxId(6), None).await.unwrap_err();
+        let rejected = journal.finalize(TxId(1), TxId(6), None).await.unwrap_err();
         assert!(
             matches!(
-                refused,
+                rejected,
                 JournalError::NotWritten {
                     have: TxId(3),
-                    asked: TxId(6),
+                    requested: TxId(6),
                     ..
                 }
             ),
-            "{refused}"
+            "{rejected}"
         );
-        assert!(refused.to_string().contains("only written up to 3"));
+        assert!(rejected.to_string().contains("only written up to 3"));
         let journal = open_async(&disk).await;
-        let refused = journal.finalize(TxId(1), TxId(6), None).await;
+        let rejected = journal.finalize(TxId(1), TxId(6), None).await;
         assert!(matches!(
-            refused,
+            rejected,
             Err(JournalError::NotWritten { have: TxId(3), .. })
         ));
         let longer = journal.finalize(TxId(1), TxId(2), None).await;
@@ -228,9 +228,9 @@ fn segment_is_finalized_only_at_its_last_txid() {
 fn a_missing_segment_cannot_be_finalized() {
     let disk = new_disk();
     let journal = open(&disk);
-    let refused = run(&disk, journal.finalize(TxId(1000), TxId(1001), None));
+    let rejected = run(&disk, journal.finalize(TxId(1000), TxId(1001), None));
     assert!(matches!(
-        refused,
+        rejected,
         Err(JournalError::NoSegment { first: TxId(1000) })
     ));
 }
@@ -326,7 +326,7 @@ fn segment_with_one_record_may_be_started_again() {
 /// A writer with a newer epoch can restart a segment whose records were dropped by recovery, even
 /// if some of them are unreadable.
 #[test]
-fn a_restart_replaces_dropped_records() {
+fn restarted_segment_replaces_records_dropped_by_recovery() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -377,11 +377,11 @@ fn segments_from_another_namespace_are_rejected() {
             namespace_id: 78,
             ..OPTIONS
         };
-        let refused = Journal::open(&disk, Path::new(DIRECTORY), options, TxId(0))
+        let rejected = Journal::open(&disk, Path::new(DIRECTORY), options, TxId(0))
             .await
             .err();
         assert!(matches!(
-            refused,
+            rejected,
             Some(JournalError::OtherNamespace {
                 found: NAMESPACE,
                 expected: 78,
@@ -499,7 +499,7 @@ fn appends_continue_during_a_sweep() {
 /// Having no room for a spare is not an error, and appends continue.
 #[test]
 fn no_room_for_a_spare_does_not_block_appends() {
-    let mut refused = 0;
+    let mut rejected = 0;
     for k in 0..4 {
         let disk = new_disk();
         run(&disk, async {
@@ -507,7 +507,7 @@ fn no_room_for_a_spare_does_not_block_appends() {
             start(&journal, 1, 1).await.unwrap();
             disk.fail_in(k, std::io::ErrorKind::StorageFull);
             journal.sweep().await.unwrap();
-            refused += u32::from(disk.failed().is_some());
+            rejected += u32::from(disk.failed().is_some());
             assert!(
                 !journal.has_leftovers(),
                 "the spare should not be retried on every append"
@@ -521,7 +521,7 @@ fn no_room_for_a_spare_does_not_block_appends() {
             assert!(disk.names(DIRECTORY).contains(&"spare".to_owned()));
         });
     }
-    assert_eq!(refused, 4);
+    assert_eq!(rejected, 4);
 }
 
 /// A stale in-progress segment is purged once a later segment covers all retained txids. It is kept
@@ -556,7 +556,7 @@ fn an_unfinished_segment_is_purged_once_superseded() {
 
 /// Data after the first gap is zeroed on open and never reappears.
 #[test]
-fn a_gap_is_closed_and_stays_closed() {
+fn data_after_a_gap_is_zeroed_on_open() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;

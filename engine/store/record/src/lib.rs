@@ -14,4 +14,4 @@ mod slot;
 pub mod testing;
 
 pub use record::{Contents, Record, RecordError, peek};
-pub use slot::{Decision, PAYLOAD_MAX, Pair, RECOVERY, Row, SLOT_LEN, Take, Why};
+pub use slot::{Decision, PAYLOAD_MAX, Pair, RECOVERY, Row, SLOT_LEN, SlotChoice, SlotCondition};

@@ -1,7 +1,7 @@
 //! Reads and writes a record on disk.
 
 use crate::checksum::crc32c;
-use crate::slot::{PAYLOAD_MAX, Pair, SLOT_LEN, Slot, Take, Why};
+use crate::slot::{PAYLOAD_MAX, Pair, SLOT_LEN, Slot, SlotChoice, SlotCondition};
 use hadal_env::{Disk, DiskError, File, OpenOptions};
 use std::path::{Path, PathBuf};
 
@@ -76,7 +76,7 @@ pub struct Record<D: Disk> {
     file: D::File,
     disk: D,
     sequence: u64,
-    why: Why,
+    condition: SlotCondition,
     state: RecordState,
 }
 
@@ -104,9 +104,9 @@ pub async fn peek<D: Disk>(disk: &D, path: &Path) -> Result<Contents, RecordErro
     let decision = Pair::of(slots[0].as_ref(), slots[1].as_ref()).decide();
     let [a, b] = slots;
     let slot = match decision.take {
-        Take::A => a,
-        Take::B => b,
-        Take::Nothing => None,
+        SlotChoice::A => a,
+        SlotChoice::B => b,
+        SlotChoice::Nothing => None,
     };
     Ok(match slot {
         None => Contents::Unreadable,
@@ -154,14 +154,14 @@ impl<D: Disk> Record<D> {
             }
         }
         let decision = Pair::of(slots[0].as_ref(), slots[1].as_ref()).decide();
-        if let (Take::Nothing, Some(error)) = (decision.take, failed) {
+        if let (SlotChoice::Nothing, Some(error)) = (decision.take, failed) {
             return Err(error.into());
         }
         let [a, b] = slots;
         let (good, other) = match decision.take {
-            Take::A => (a, 1),
-            Take::B => (b, 0),
-            Take::Nothing => (None, 0),
+            SlotChoice::A => (a, 1),
+            SlotChoice::B => (b, 0),
+            SlotChoice::Nothing => (None, 0),
         };
         let mut record = Self {
             path: path.to_owned(),
@@ -169,7 +169,7 @@ impl<D: Disk> Record<D> {
             file,
             disk: disk.clone(),
             sequence: 0,
-            why: decision.why,
+            condition: decision.condition,
             state: RecordState::Ready,
         };
         let Some(slot) = good else {
@@ -218,7 +218,7 @@ impl<D: Disk> Record<D> {
             file,
             disk: disk.clone(),
             sequence: 0,
-            why: Why::Settled,
+            condition: SlotCondition::Settled,
             state: RecordState::Ready,
         };
         let empty = Slot {
@@ -291,11 +291,11 @@ impl<D: Disk> Record<D> {
         self.sequence
     }
 
-    /// The state of the slots when the record was opened. Anything other than [`Why::Settled`] is
+    /// The state of the slots when the record was opened. Anything other than [`SlotCondition::Settled`] is
     /// worth logging.
     #[must_use]
-    pub fn why(&self) -> Why {
-        self.why
+    pub fn condition(&self) -> SlotCondition {
+        self.condition
     }
 
     /// The path of the record's file.

@@ -84,7 +84,7 @@ pub struct Pair {
 
 /// Which slot to trust.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Take {
+pub enum SlotChoice {
     /// Use slot A. If the slots differ, slot B is rewritten from it before the content is returned.
     A,
     /// Use slot B. Slot A is rewritten from it before the content is returned.
@@ -95,7 +95,7 @@ pub enum Take {
 
 /// The explanation for the state of the two slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Why {
+pub enum SlotCondition {
     /// The last store completed.
     Settled,
     /// The node crashed after A was durable but before B was. The store was never acknowledged. Its
@@ -123,11 +123,11 @@ pub enum Why {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Decision {
     /// Which slot to trust.
-    pub take: Take,
+    pub take: SlotChoice,
     /// Whether the other slot must be rewritten first.
     pub heal: bool,
     /// The explanation for this state.
-    pub why: Why,
+    pub condition: SlotCondition,
 }
 
 /// One row of the table. A `None` field matches anything.
@@ -156,16 +156,20 @@ const fn row(
     b_good: bool,
     order: Option<core::cmp::Ordering>,
     same: Option<bool>,
-    take: Take,
+    take: SlotChoice,
     heal: bool,
-    why: Why,
+    condition: SlotCondition,
 ) -> Row {
     Row {
         a_good,
         b_good,
         order,
         same,
-        decision: Decision { take, heal, why },
+        decision: Decision {
+            take,
+            heal,
+            condition,
+        },
     }
 }
 
@@ -183,39 +187,63 @@ pub const RECOVERY: [Row; 7] = {
             true,
             Some(Equal),
             Some(true),
-            Take::A,
+            SlotChoice::A,
             false,
-            Why::Settled,
+            SlotCondition::Settled,
         ),
         row(
             true,
             true,
             Some(Equal),
             Some(false),
-            Take::Nothing,
+            SlotChoice::Nothing,
             false,
-            Why::Conflict,
+            SlotCondition::Conflict,
         ),
         row(
             true,
             true,
             Some(Greater),
             None,
-            Take::A,
+            SlotChoice::A,
             true,
-            Why::StoreCutShort,
+            SlotCondition::StoreCutShort,
         ),
-        row(true, true, Some(Less), None, Take::B, true, Why::ALost),
-        row(true, false, None, None, Take::A, true, Why::BUnreadable),
-        row(false, true, None, None, Take::B, true, Why::AUnreadable),
+        row(
+            true,
+            true,
+            Some(Less),
+            None,
+            SlotChoice::B,
+            true,
+            SlotCondition::ALost,
+        ),
+        row(
+            true,
+            false,
+            None,
+            None,
+            SlotChoice::A,
+            true,
+            SlotCondition::BUnreadable,
+        ),
+        row(
+            false,
+            true,
+            None,
+            None,
+            SlotChoice::B,
+            true,
+            SlotCondition::AUnreadable,
+        ),
         row(
             false,
             false,
             None,
             None,
-            Take::Nothing,
+            SlotChoice::Nothing,
             false,
-            Why::BothUnreadable,
+            SlotCondition::BothUnreadable,
         ),
     ]
 };
@@ -275,9 +303,9 @@ mod tests {
             reached[rows[0].0] = true;
             let decision = pair.decide();
             match decision.take {
-                Take::A => assert!(pair.a_good),
-                Take::B => assert!(pair.b_good),
-                Take::Nothing => assert!(!decision.heal && (pair.a_good == pair.b_good)),
+                SlotChoice::A => assert!(pair.a_good),
+                SlotChoice::B => assert!(pair.b_good),
+                SlotChoice::Nothing => assert!(!decision.heal && (pair.a_good == pair.b_good)),
             }
         }
         assert!(reached.iter().all(|r| *r), "unreachable row: {reached:?}");

@@ -165,8 +165,8 @@ impl Drop for MemLock {
     }
 }
 
-enum Turn {
-    Go,
+enum Outcome {
+    Proceed,
     Crash,
     Fail(io::ErrorKind),
 }
@@ -388,7 +388,7 @@ impl MemDisk {
             .collect()
     }
 
-    async fn turn(&self) -> Turn {
+    async fn next_outcome(&self) -> Outcome {
         let mut first = true;
         poll_fn(|context| {
             if std::mem::take(&mut first) {
@@ -406,11 +406,11 @@ impl MemDisk {
         state.operations += 1;
         if state.crash_at == Some(now) {
             state.crashed = true;
-            return Turn::Crash;
+            return Outcome::Crash;
         }
         match state.fail_at {
-            Some((at, kind)) if at == now => Turn::Fail(kind),
-            _ => Turn::Go,
+            Some((at, kind)) if at == now => Outcome::Fail(kind),
+            _ => Outcome::Proceed,
         }
     }
 
@@ -422,11 +422,11 @@ impl MemDisk {
         path: &Path,
         act: impl FnOnce(&mut DiskState) -> io::Result<T>,
     ) -> Result<T, DiskError> {
-        match self.turn().await {
-            Turn::Go => {
+        match self.next_outcome().await {
+            Outcome::Proceed => {
                 act(&mut self.0.borrow_mut()).map_err(|error| DiskError::new(op, path, error))
             }
-            Turn::Crash => {
+            Outcome::Crash => {
                 // An interrupted sync guarantees nothing, so skip it. Any other operation may
                 // already have taken effect.
                 if op != DiskOp::Sync {
@@ -434,7 +434,7 @@ impl MemDisk {
                 }
                 pending().await
             }
-            Turn::Fail(kind) => {
+            Outcome::Fail(kind) => {
                 self.0.borrow_mut().failed = Some(op);
                 Err(DiskError::new(op, path, kind.into()))
             }
@@ -520,16 +520,16 @@ impl Disk for MemDisk {
                 is_dir: false,
                 length: state.nodes[*node].visible.len() as u64,
             });
-            let below = state
+            let subdirs = state
                 .directories
                 .iter()
                 .filter(|directory| directory.parent() == Some(path));
-            let below = below.map(|directory| DirEntry {
+            let subdirs = subdirs.map(|directory| DirEntry {
                 name: name(directory),
                 is_dir: true,
                 length: 0,
             });
-            let mut entries: Vec<_> = files.chain(below).collect();
+            let mut entries: Vec<_> = files.chain(subdirs).collect();
             entries.sort();
             Ok(entries)
         })
@@ -683,16 +683,16 @@ impl File for MemFile {
             data: buf.0[range].to_vec(),
         };
         let node = self.node;
-        let written = match self.disk.turn().await {
-            Turn::Go => {
+        let written = match self.disk.next_outcome().await {
+            Outcome::Proceed => {
                 self.disk.0.borrow_mut().nodes[node].change(change, self.options.dsync);
                 Ok(())
             }
-            Turn::Crash => {
+            Outcome::Crash => {
                 self.disk.0.borrow_mut().nodes[node].change(change, false);
                 pending().await
             }
-            Turn::Fail(kind) => {
+            Outcome::Fail(kind) => {
                 let mut state = self.disk.0.borrow_mut();
                 state.failed = Some(DiskOp::Write);
                 let Change::Write { offset, mut data } = change else {

@@ -60,9 +60,9 @@ fn stores_and_reads_back() {
     assert_eq!(read(&disk), present(&[7; PAYLOAD_MAX], 3));
     disk.run(async {
         let (mut record, _) = open(&disk).await.unwrap();
-        let refused = record.store(&[0; PAYLOAD_MAX + 1]).await;
+        let rejected = record.store(&[0; PAYLOAD_MAX + 1]).await;
         assert!(
-            matches!(refused, Err(RecordError::TooLong { length, .. }) if length == PAYLOAD_MAX + 1)
+            matches!(rejected, Err(RecordError::TooLong { length, .. }) if length == PAYLOAD_MAX + 1)
         );
         record.store(b"still usable").await.unwrap();
     })
@@ -78,12 +78,16 @@ fn every_flipped_bit_is_repaired() {
     let whole = disk.content(PATH);
     assert_eq!(whole.len(), 2 * SLOT_LEN);
     for bit in 0..whole.len() * 8 {
-        let rotten = disk.fork();
+        let corrupted = disk.fork();
         let mut bytes = whole.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        rotten.set_content(PATH, bytes);
-        assert_eq!(read(&rotten), present(b"epoch 42", 2), "bit {bit}");
-        assert_eq!(rotten.content(PATH), whole, "bit {bit} should be repaired");
+        corrupted.set_content(PATH, bytes);
+        assert_eq!(read(&corrupted), present(b"epoch 42", 2), "bit {bit}");
+        assert_eq!(
+            corrupted.content(PATH),
+            whole,
+            "bit {bit} should be repaired"
+        );
     }
 }
 
@@ -97,14 +101,14 @@ fn corruption_of_both_slots_is_not_mistaken_for_empty() {
             let mut bytes = whole.clone();
             bytes[a] ^= 1;
             bytes[SLOT_LEN + b] ^= 128;
-            let rotten = disk.fork();
-            rotten.set_content(PATH, bytes);
-            assert_eq!(read(&rotten), Contents::Unreadable);
-            let refused = rotten
-                .run(async { open(&rotten).await.unwrap().0.store(b"x").await })
+            let corrupted = disk.fork();
+            corrupted.set_content(PATH, bytes);
+            assert_eq!(read(&corrupted), Contents::Unreadable);
+            let rejected = corrupted
+                .run(async { open(&corrupted).await.unwrap().0.store(b"x").await })
                 .unwrap();
             assert!(
-                matches!(refused, Err(RecordError::Unreadable { .. })),
+                matches!(rejected, Err(RecordError::Unreadable { .. })),
                 "storing would hide the loss"
             );
         }
@@ -166,10 +170,10 @@ fn truncations_and_misplaced_sectors_are_detected() {
             for start in (0..whole.len()).step_by(size) {
                 let mut bytes = whole.clone();
                 bytes[start..start + size].copy_from_slice(&source[start..start + size]);
-                let strayed = disk.fork();
-                strayed.set_content(PATH, bytes);
+                let overwritten = disk.fork();
+                overwritten.set_content(PATH, bytes);
                 assert_eq!(
-                    read(&strayed),
+                    read(&overwritten),
                     present(b"epoch 42", 1),
                     "{size} bytes at {start}"
                 );
@@ -205,7 +209,7 @@ fn no_failed_operation_loses_a_store() {
                 }
             })
             .unwrap();
-            let over = disk.failed().is_none();
+            let no_fault_triggered = disk.failed().is_none();
             disk.heal();
             disk.each_crash(8, |disk| {
                 let found = match read(&disk) {
@@ -220,7 +224,7 @@ fn no_failed_operation_loses_a_store() {
                     "operation {k}: found {found} after {acknowledged} was acknowledged"
                 );
             });
-            if over {
+            if no_fault_triggered {
                 break;
             }
             k += 1;
@@ -267,12 +271,12 @@ fn no_crash_loses_a_store() {
                 "crash in operation {k}: found {seen} after {acknowledged} was acknowledged"
             );
             for slot in [0, SLOT_LEN] {
-                let rotten = disk.fork();
-                let mut bytes = rotten.content(PATH);
+                let corrupted = disk.fork();
+                let mut bytes = corrupted.content(PATH);
                 bytes[slot + 20] ^= 4;
-                rotten.set_content(PATH, bytes);
+                corrupted.set_content(PATH, bytes);
                 assert_eq!(
-                    value(&read(&rotten)),
+                    value(&read(&corrupted)),
                     seen,
                     "corrupting either slot must not roll back a value that was already read"
                 );

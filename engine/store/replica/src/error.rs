@@ -79,45 +79,45 @@ pub enum StoreError {
         stamp: GenerationStamp,
     },
     /// The replica's generation stamp does not match the request, so one of them is stale.
-    #[error("{id}: replica has generation stamp {here}, but the request requires {wanted}")]
+    #[error("{id}: replica has generation stamp {actual}, but the request requires {wanted}")]
     StaleStamp {
         /// The replica's block ID.
         id: BlockId,
         /// The replica's generation stamp.
-        here: GenerationStamp,
+        actual: GenerationStamp,
         /// The generation stamp that the request requires, or the minimum that it accepts.
         wanted: GenerationStamp,
     },
     /// The replica's length does not match the request.
-    #[error("{id}: replica has {here} bytes, but the request requires {wanted}")]
+    #[error("{id}: replica has {actual} bytes, but the request requires {wanted}")]
     WrongLength {
         /// The replica's block ID.
         id: BlockId,
         /// The replica's length in bytes.
-        here: u64,
+        actual: u64,
         /// The length in the request, or the bound that was violated.
         wanted: u64,
     },
     /// A recovery with the same or a higher ID is in progress. Only a newer recovery can preempt
     /// it.
-    #[error("{id}: recovery {running} is in progress, and recovery {asked} is not newer")]
+    #[error("{id}: recovery {running} is in progress, and recovery {requested} is not newer")]
     RecoveryInProgress {
         /// The block being recovered.
         id: BlockId,
         /// The ID of the recovery in progress.
         running: GenerationStamp,
         /// The ID of the requested recovery.
-        asked: GenerationStamp,
+        requested: GenerationStamp,
     },
     /// The update is for a different recovery than the one in progress.
-    #[error("{id}: recovery {running} is in progress, but the update is for recovery {asked}")]
+    #[error("{id}: recovery {running} is in progress, but the update is for recovery {requested}")]
     WrongRecovery {
         /// The block being recovered.
         id: BlockId,
         /// The ID of the recovery in progress.
         running: GenerationStamp,
         /// The recovery ID in the update.
-        asked: GenerationStamp,
+        requested: GenerationStamp,
     },
     /// The replica is not visible to readers, because it is TEMPORARY or waiting to be recovered
     /// (RWR).

@@ -36,10 +36,10 @@ impl DiskSpace {
     /// stay free, and replicas may use at most `allowed` bytes. `free` is the number of bytes that
     /// are already allocated but unused.
     pub(crate) fn remaining(&self, kept: u64, allowed: u64, free: u64) -> u64 {
-        let gone = kept + self.0.taken.load(Relaxed) + self.reserved();
-        let there = self.0.available.load(Relaxed).saturating_sub(gone);
+        let claimed = kept + self.0.taken.load(Relaxed) + self.reserved();
+        let unclaimed = self.0.available.load(Relaxed).saturating_sub(claimed);
         let allowed = allowed.saturating_sub(self.used() + self.reserved());
-        (there + free).min(allowed)
+        (unclaimed + free).min(allowed)
     }
 
     /// Records that `bytes` bytes were allocated from the file system.
@@ -86,30 +86,30 @@ mod tests {
 
     #[test]
     fn stores_on_one_disk_do_not_reserve_the_same_space() {
-        let (lake, pond) = {
+        let (first, second) = {
             let space = DiskSpace::default();
             (space.clone(), space)
         };
-        lake.set(Space {
+        first.set(Space {
             capacity: 1_000,
             available: 800,
         });
-        lake.reserve(300);
-        assert_eq!(pond.remaining(100, u64::MAX, 0), 400);
+        first.reserve(300);
+        assert_eq!(second.remaining(100, u64::MAX, 0), 400);
         // Turn the reservation into an allocation.
-        lake.release(300);
-        lake.took(300);
-        lake.use_bytes(300);
-        assert_eq!(pond.remaining(100, u64::MAX, 0), 400);
+        first.release(300);
+        first.took(300);
+        first.use_bytes(300);
+        assert_eq!(second.remaining(100, u64::MAX, 0), 400);
         assert_eq!(
-            pond.remaining(100, 350, 0),
+            second.remaining(100, 350, 0),
             50,
             "the limit applies to both stores combined"
         );
-        pond.set(Space {
+        second.set(Space {
             capacity: 1_000,
             available: 500,
         });
-        assert_eq!(lake.remaining(100, u64::MAX, 0), 400);
+        assert_eq!(first.remaining(100, u64::MAX, 0), 400);
     }
 }

@@ -131,21 +131,21 @@ impl BlockManager {
     /// loading an image and whenever an edit changes that record.
     ///
     /// `epoch` is the highest epoch in the namespace. `stale_metadata` holds the newest known
-    /// values while an operator's decision is pending, and `given_up` lists the metadata that has
+    /// values while an operator's decision is pending, and `discarded` lists the metadata that has
     /// been discarded.
     pub fn set_history(
         &mut self,
         epoch: Epoch,
         stale_metadata: Option<&Newest>,
-        given_up: &[GivenUpMetadata],
+        discarded: &[GivenUpMetadata],
     ) {
         let newer = &mut self.newer;
         newer.epoch = epoch;
-        let last = given_up.last().copied().unwrap_or_default();
+        let last = discarded.last().copied().unwrap_or_default();
         if core::mem::replace(&mut newer.last_given_up, last) != last {
-            newer.kept = given_up.to_vec();
+            newer.kept = discarded.to_vec();
             newer.replicas.clear();
-            self.upgrades.rolled_back = given_up.iter().filter_map(rolled_back).collect();
+            self.upgrades.rolled_back = discarded.iter().filter_map(rolled_back).collect();
         }
         if newer.newest.txid_epoch <= newer.last_given_up.epoch {
             (newer.newest.txid, newer.newest.txid_epoch) = Default::default();
@@ -212,7 +212,7 @@ impl BlockManager {
         let kept_ms = self.config.given_up_kept_ms;
         let before = self.newer.kept.len();
         let is_kept =
-            |given_up: &GivenUpMetadata| wall_ms < given_up.since_ms.saturating_add(kept_ms);
+            |discarded: &GivenUpMetadata| wall_ms < discarded.since_ms.saturating_add(kept_ms);
         self.newer.kept.retain(is_kept);
         if self.newer.kept.len() < before {
             // The next block reports will find the orphans.
@@ -246,10 +246,10 @@ impl BlockManager {
 }
 
 /// Returns the upgrade that was rolled back when this metadata was discarded, if any.
-fn rolled_back(given_up: &GivenUpMetadata) -> Option<RolledBack> {
+fn rolled_back(discarded: &GivenUpMetadata) -> Option<RolledBack> {
     Some(RolledBack {
-        upgrade: given_up.upgrade?,
-        last_stamp: given_up.after_stamp,
-        given_up_stamp: given_up.last_stamp,
+        upgrade: discarded.upgrade?,
+        last_stamp: discarded.after_stamp,
+        given_up_stamp: discarded.last_stamp,
     })
 }

@@ -663,7 +663,7 @@ mod tests {
         let geometry = Geometry::new(512, 1 << 20).unwrap();
         let slot = slot(1000, 512, &[5, 6]);
         let tail = tail();
-        let (mut valid, mut refused) = (0, 0);
+        let (mut valid, mut rejected) = (0, 0);
         for _ in 0..60_000 {
             let (mut sector, mut page, mut bytes) = ([0; 512], vec![0; 4096], vec![0; 4096]);
             header().encode(&mut sector);
@@ -689,9 +689,9 @@ mod tests {
                 matches!(SlotHeader::decode(PLACE, &bytes), Found::Valid(_)),
             ] {
                 valid += u32::from(read);
-                refused += u32::from(!read);
+                rejected += u32::from(!read);
             }
         }
-        assert!(valid > 1000 && refused > 1000, "{valid} {refused}");
+        assert!(valid > 1000 && rejected > 1000, "{valid} {rejected}");
     }
 }

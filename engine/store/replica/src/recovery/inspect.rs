@@ -257,11 +257,18 @@ async fn inspect_data<D: Disk>(
     header: &FileHeader,
     geometry: &Geometry,
 ) -> Result<(), StoreError> {
-    let named = match header.state {
+    let claimed_length = match header.state {
         StoredState::Finalized => header.length,
         _ => u64::MAX,
     };
-    let units = verify_units(volume, file, found, geometry, geometry.whole(named)).await?;
+    let units = verify_units(
+        volume,
+        file,
+        found,
+        geometry,
+        geometry.whole(claimed_length),
+    )
+    .await?;
     let mut tails = read_tails(volume, file, found, geometry).await?;
     tails.retain(|tail| tail.tail.sequence >= header.tail_floor);
     let synced = tails
@@ -269,18 +276,18 @@ async fn inspect_data<D: Disk>(
         .map(|tail| tail.synced_length)
         .max()
         .unwrap_or(0);
-    let synced = synced.max(header.synced_length).min(named);
+    let synced = synced.max(header.synced_length).min(claimed_length);
     let unit = units / geometry.unit as u64;
     let best = tails
         .iter()
         .filter(|tail| tail.tail.unit == unit && tail.verified > 0)
         .max_by_key(|tail| (tail.verified, tail.tail.sequence));
     found.tail = best.map(|tail| tail.tail);
-    found.length = (units + best.map_or(0, |tail| tail.verified as u64)).min(named);
+    found.length = (units + best.map_or(0, |tail| tail.verified as u64)).min(claimed_length);
     found.durable = synced;
     found.evidence.data = match found.length {
         length if length < synced => Data::Short,
-        length if length < named && header.state == StoredState::Finalized => Data::Prefix,
+        length if length < claimed_length && header.state == StoredState::Finalized => Data::Prefix,
         _ => Data::All,
     };
     Ok(())

@@ -457,7 +457,7 @@ impl<D: Disk> Body<D> {
             self.checksums.push(computed);
         }
         let count = self.checksums.len() - before;
-        self.took(replica, count * chunk);
+        self.record_received(replica, count * chunk);
         match mismatch {
             None => Ok(count),
             Some((computed, expected)) => Err(StoreError::ChecksumMismatch {
@@ -470,7 +470,7 @@ impl<D: Disk> Body<D> {
     }
 
     /// Accounts for bytes that have been copied into the gather buffer and verified.
-    fn took(&mut self, replica: &Replica<D>, bytes: usize) {
+    fn record_received(&mut self, replica: &Replica<D>, bytes: usize) {
         self.fill += bytes;
         replica.meta.borrow_mut().received = self.received();
         replica.volume.counters.update(|c| {
@@ -480,14 +480,14 @@ impl<D: Disk> Body<D> {
     }
 
     /// Appends `bytes` bytes, all within one chunk, if their checksum matches `expected`. If
-    /// `alone` is set, that checksum covers only these bytes; otherwise it covers the chunk from
+    /// `covers_only_new_bytes` is set, that checksum covers only these bytes; otherwise it covers the chunk from
     /// its start. Returns the computed checksum.
     async fn append_verified(
         &mut self,
         replica: &Replica<D>,
         pieces: &mut Pieces<'_>,
         bytes: usize,
-        alone: bool,
+        covers_only_new_bytes: bool,
         expected: u32,
     ) -> Result<u32, StoreError> {
         if self.fill == self.geometry.group {
@@ -511,12 +511,12 @@ impl<D: Disk> Body<D> {
             .expect("ensure_gather provided a buffer")
             .as_mut()[start..start + bytes];
         pieces.copy_to(target);
-        let crc = crc32c_append(if alone { 0 } else { before }, target);
+        let crc = crc32c_append(if covers_only_new_bytes { 0 } else { before }, target);
         if crc != expected {
             // `fill` has not advanced, so the copied bytes are discarded.
             return Ok(crc);
         }
-        let whole = if alone && inside > 0 {
+        let whole = if covers_only_new_bytes && inside > 0 {
             extend(before, inside, target)
         } else {
             crc
@@ -529,7 +529,7 @@ impl<D: Disk> Body<D> {
                 .last_mut()
                 .expect("a partial chunk has a checksum") = whole;
         }
-        self.took(replica, bytes);
+        self.record_received(replica, bytes);
         Ok(crc)
     }
 }

@@ -293,7 +293,7 @@ impl<D: Disk> ReplicaMap<D> {
         if self
             .by_key
             .get(&mix(replica.id))
-            .is_some_and(|here| Rc::ptr_eq(here, replica))
+            .is_some_and(|current| Rc::ptr_eq(current, replica))
         {
             self.by_key.remove(&mix(replica.id));
             replica.meta.set_listed(false);

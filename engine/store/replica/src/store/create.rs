@@ -89,11 +89,11 @@ impl<D: Disk> ReplicaStore<D> {
         stamp: GenerationStamp,
         spec: CreateSpec,
     ) -> Result<ReplicaWriter<D>, StoreError> {
-        if let Ok(here) = self.find(id) {
+        if let Ok(existing) = self.find(id) {
             return Err(StoreError::AlreadyExists {
                 id,
-                state: here.state(),
-                stamp: here.stamp(),
+                state: existing.state(),
+                stamp: existing.stamp(),
             });
         }
         self.create(id, stamp, &spec, ReplicaState::Rbw)
@@ -108,16 +108,19 @@ impl<D: Disk> ReplicaStore<D> {
         stamp: GenerationStamp,
         spec: CreateSpec,
     ) -> Result<ReplicaWriter<D>, StoreError> {
-        while let Ok(here) = self.find(id) {
-            let open = matches!(here.state(), ReplicaState::Temporary | ReplicaState::Rbw);
-            if !open || here.stamp() >= stamp {
+        while let Ok(existing) = self.find(id) {
+            let open = matches!(
+                existing.state(),
+                ReplicaState::Temporary | ReplicaState::Rbw
+            );
+            if !open || existing.stamp() >= stamp {
                 return Err(StoreError::AlreadyExists {
                     id,
-                    state: here.state(),
-                    stamp: here.stamp(),
+                    state: existing.state(),
+                    stamp: existing.stamp(),
                 });
             }
-            match self.delete_replica(&here).await {
+            match self.delete_replica(&existing).await {
                 Ok(deleted) => self.collect(deleted).await?,
                 Err(StoreError::NotFound { .. }) => {}
                 Err(error) => return Err(error),

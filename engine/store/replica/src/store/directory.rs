@@ -82,9 +82,9 @@ impl<D: Disk> ReplicaStore<D> {
                 }
             }
         }
-        for some in files.chunks(STEP) {
-            pace(some.len()).await;
-            for entry in some.iter().filter(|entry| !entry.is_dir) {
+        for batch in files.chunks(STEP) {
+            pace(batch.len()).await;
+            for entry in batch.iter().filter(|entry| !entry.is_dir) {
                 let id = block_of(&entry.name).filter(|id| self.owns(*id));
                 let Some(id) = id else { continue };
                 // Deletion renames the file before removing the replica from the map, and creation
@@ -151,13 +151,13 @@ impl<D: Disk> ReplicaStore<D> {
     /// Returns whether `replica` is still the FINALIZED replica of its block, is in the same
     /// location, and is not being modified.
     fn is_unchanged(&self, replica: &Rc<Replica<D>>, location: &Location<D>) -> bool {
-        let here = self.inner.map.borrow().get(replica.id);
-        here.is_some_and(|here| Rc::ptr_eq(&here, replica))
+        let current = self.inner.map.borrow().get(replica.id);
+        current.is_some_and(|current| Rc::ptr_eq(&current, replica))
             && replica.state() == ReplicaState::Finalized
             && replica.body.try_lock().is_some_and(|body| body.is_none())
             && match (&replica.meta.borrow().location, location) {
-                (Location::Slot(here), Location::Slot(there)) => Rc::ptr_eq(here, there),
-                (Location::File(here), Location::File(there)) => Rc::ptr_eq(here, there),
+                (Location::Slot(current), Location::Slot(earlier)) => Rc::ptr_eq(current, earlier),
+                (Location::File(current), Location::File(earlier)) => Rc::ptr_eq(current, earlier),
                 _ => false,
             }
     }

@@ -28,14 +28,14 @@ impl<D: Disk> ReplicaStore<D> {
         let replica = self.find(id)?;
         let _unchanged = replica.body.lock().await;
         replica.check_present()?;
-        let (state, here) = (replica.state(), replica.stamp());
+        let (state, actual) = (replica.state(), replica.stamp());
         if state != ReplicaState::Finalized {
             return Err(StoreError::Unfinalized { id, state });
         }
-        if here < stamp {
+        if actual < stamp {
             return Err(StoreError::StaleStamp {
                 id,
-                here,
+                actual,
                 wanted: stamp,
             });
         }

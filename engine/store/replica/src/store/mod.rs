@@ -222,7 +222,7 @@ impl<D: Disk> ReplicaStore<D> {
         if meta.stamp < stamp {
             return Err(StoreError::StaleStamp {
                 id,
-                here: meta.stamp,
+                actual: meta.stamp,
                 wanted: stamp,
             });
         }
@@ -337,11 +337,11 @@ impl<D: Disk> ReplicaStore<D> {
         stamp: GenerationStamp,
     ) -> Result<Rc<Replica<D>>, StoreError> {
         let replica = self.find(id)?;
-        let here = replica.stamp();
-        if here > stamp {
+        let actual = replica.stamp();
+        if actual > stamp {
             return Err(StoreError::StaleStamp {
                 id,
-                here,
+                actual,
                 wanted: stamp,
             });
         }
@@ -440,12 +440,12 @@ impl<D: Disk> Drop for Inner<D> {
         }
         for volume in self.volumes.iter().filter(|volume| !volume.is_failed()) {
             let map = self.map.borrow();
-            let here = || map.iter().filter(|it| Rc::ptr_eq(&it.volume, volume));
+            let actual = || map.iter().filter(|it| Rc::ptr_eq(&it.volume, volume));
             if volume.shared.shards() == 1 {
-                assert_eq!(volume.shared.listed(), here().count());
+                assert_eq!(volume.shared.listed(), actual().count());
             }
             let mut tree = volume.digest.borrow().clone();
-            here()
+            actual()
                 .filter(|replica| replica.state() == ReplicaState::Finalized)
                 .for_each(|replica| tree.remove(&replica.block()));
             let rest = (tree.replicas(), tree.root());

@@ -25,18 +25,18 @@ fn check_stamp<D: Disk>(
     least: GenerationStamp,
     most: GenerationStamp,
 ) -> Result<(), StoreError> {
-    let here = replica.stamp();
-    if here < least {
+    let actual = replica.stamp();
+    if actual < least {
         return Err(StoreError::StaleStamp {
             id: replica.id,
-            here,
+            actual,
             wanted: least,
         });
     }
-    if here > most {
+    if actual > most {
         return Err(StoreError::StaleStamp {
             id: replica.id,
-            here,
+            actual,
             wanted: most,
         });
     }
@@ -44,11 +44,11 @@ fn check_stamp<D: Disk>(
 }
 
 fn check_length<D: Disk>(replica: &Replica<D>, wanted: u64) -> Result<(), StoreError> {
-    let here = replica.meta.borrow().received;
-    if here != wanted {
+    let actual = replica.meta.borrow().received;
+    if actual != wanted {
         return Err(StoreError::WrongLength {
             id: replica.id,
-            here,
+            actual,
             wanted,
         });
     }
@@ -117,7 +117,7 @@ impl<D: Disk> ReplicaStore<D> {
         if new_stamp <= block.generation_stamp && !Planted::AppendUnderOldStamp.is_on() {
             return Err(StoreError::StaleStamp {
                 id: block.id,
-                here: block.generation_stamp,
+                actual: block.generation_stamp,
                 wanted: new_stamp,
             });
         }
@@ -206,14 +206,14 @@ impl<D: Disk> ReplicaStore<D> {
         if acked < min {
             return Err(StoreError::WrongLength {
                 id,
-                here: acked,
+                actual: acked,
                 wanted: min,
             });
         }
         if received > max {
             return Err(StoreError::WrongLength {
                 id,
-                here: received,
+                actual: received,
                 wanted: max,
             });
         }
@@ -328,7 +328,7 @@ impl<D: Disk> ReplicaStore<D> {
         if received < visible {
             return Err(StoreError::WrongLength {
                 id,
-                here: received,
+                actual: received,
                 wanted: visible,
             });
         }
@@ -365,7 +365,7 @@ impl<D: Disk> ReplicaStore<D> {
         if new_stamp < stamp {
             return Err(StoreError::StaleStamp {
                 id,
-                here: stamp,
+                actual: stamp,
                 wanted: new_stamp,
             });
         }
@@ -415,21 +415,21 @@ impl<D: Disk> ReplicaStore<D> {
             return Err(StoreError::RecoveryInProgress {
                 id,
                 running,
-                asked: recovery_id,
+                requested: recovery_id,
             });
         }
-        let here = replica.stamp();
-        if here < stamp {
+        let actual = replica.stamp();
+        if actual < stamp {
             return Err(StoreError::StaleStamp {
                 id,
-                here,
+                actual,
                 wanted: stamp,
             });
         }
-        if here >= recovery_id {
+        if actual >= recovery_id {
             return Err(StoreError::StaleStamp {
                 id,
-                here,
+                actual,
                 wanted: recovery_id,
             });
         }
@@ -484,20 +484,20 @@ impl<D: Disk> ReplicaStore<D> {
             return Err(StoreError::WrongRecovery {
                 id,
                 running,
-                asked: recovery_id,
+                requested: recovery_id,
             });
         }
         if on_disk != old_length {
             return Err(StoreError::WrongLength {
                 id,
-                here: on_disk,
+                actual: on_disk,
                 wanted: old_length,
             });
         }
         if new_length > on_disk {
             return Err(StoreError::WrongLength {
                 id,
-                here: on_disk,
+                actual: on_disk,
                 wanted: new_length,
             });
         }

@@ -94,7 +94,7 @@ impl<D: Disk> ReplicaStore<D> {
         if policy == CachePolicy::HotData {
             sync_direct_writes(&replica).await?;
         }
-        let (state, here) = {
+        let (state, actual) = {
             let meta = replica.meta.borrow();
             (meta.state, meta.stamp)
         };
@@ -104,10 +104,10 @@ impl<D: Disk> ReplicaStore<D> {
                 state: replica.state(),
             });
         }
-        if here < stamp {
+        if actual < stamp {
             return Err(StoreError::StaleStamp {
                 id,
-                here,
+                actual,
                 wanted: stamp,
             });
         }
@@ -141,7 +141,7 @@ impl<D: Disk> ReplicaStore<D> {
         policy: CachePolicy,
     ) -> Result<ReplicaReader<D>, StoreError> {
         let end = offset + length;
-        let here = replica.stamp();
+        let actual = replica.stamp();
         let chunk = replica.geometry.bytes_per_checksum as u64;
         let (position, end) = if length == 0 {
             (offset, offset)
@@ -173,7 +173,7 @@ impl<D: Disk> ReplicaStore<D> {
             handles,
             policy,
             access,
-            stamp: here,
+            stamp: actual,
             length: visible,
             position,
             end,

@@ -19,8 +19,8 @@ impl<D: Disk> ReplicaStore<D> {
     pub fn next_finalized(&self, storage: StorageUuid, after: Option<u64>) -> Option<ReplicaInfo> {
         self.forget_failed();
         let map = self.inner.map.borrow();
-        let mut behind = map.iter_after(after);
-        behind
+        let mut remaining = map.iter_after(after);
+        remaining
             .find(|replica| {
                 replica.volume.storage == storage && replica.state() == ReplicaState::Finalized
             })

@@ -47,7 +47,7 @@ enum IdleLocation {
 }
 
 impl IdleReplica {
-    fn of<D: Disk>(replica: &Replica<D>) -> Self {
+    fn from_replica<D: Disk>(replica: &Replica<D>) -> Self {
         let meta = replica.meta.borrow();
         let place = match &meta.location {
             Location::Slot(lease) => IdleLocation::Slot {
@@ -94,9 +94,10 @@ impl<D: Disk> ReplicaStore<D> {
         let others: Vec<Rc<Replica<D>>> = others.cloned().collect();
         for replica in others {
             let part = &mut parts[usize::from(shard_of(replica.id, shards)) - 1];
-            let here = volumes.iter().zip(&mut part.volumes);
-            here.filter(|(volume, _)| Rc::ptr_eq(volume, &replica.volume))
-                .for_each(|(_, (_, replicas))| replicas.push(IdleReplica::of(&replica)));
+            let volume_parts = volumes.iter().zip(&mut part.volumes);
+            volume_parts
+                .filter(|(volume, _)| Rc::ptr_eq(volume, &replica.volume))
+                .for_each(|(_, (_, replicas))| replicas.push(IdleReplica::from_replica(&replica)));
             map.remove(&replica);
         }
         drop(map);

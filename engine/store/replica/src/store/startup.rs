@@ -267,14 +267,14 @@ impl<D: Disk> ReplicaStore<D> {
             reservation: 0,
         };
         let other = self.inner.map.borrow().get(kept.block.id);
-        let worth =
+        let rank =
             |replica: &Replica<D>| (replica.stamp(), replica.state(), replica.block().length);
         let replica = self.admit(volume, kept.block.id, geometry, meta, None);
         if let Some(other) = other {
             // The block exists on two volumes, for example because one of them was unplugged for a
             // while. Keep the better replica.
             report.removed += 1;
-            let loser = if worth(&other) >= worth(&replica) {
+            let loser = if rank(&other) >= rank(&replica) {
                 self.inner.map.borrow_mut().insert(other);
                 replica
             } else {

@@ -175,7 +175,7 @@ impl<D: Disk> ReplicaStore<D> {
     /// including `discarded`, were issued before the rollback and are no longer valid. If a block
     /// has several versions, this keeps the newest one that has a valid stamp. If a crash
     /// interrupts this call, the next call finishes the work.
-    pub async fn bring_back(
+    pub async fn restore_from_trash(
         &self,
         upgrade: TxId,
         last_stamp: GenerationStamp,
@@ -208,8 +208,8 @@ impl<D: Disk> ReplicaStore<D> {
         }
         let unreadable = &Unreadable::default();
         let mut restored = 0;
-        for some in trash.chunks(INSPECTED_MAX) {
-            let inspections = some
+        for batch in trash.chunks(INSPECTED_MAX) {
+            let inspections = batch
                 .iter()
                 .map(|trashed| inspect_trashed(volume, unreadable, trashed));
             // Finish all inspections before the next step. A pending inspection holds a buffer, and
@@ -219,15 +219,15 @@ impl<D: Disk> ReplicaStore<D> {
                 .collect()
                 .await;
             let mut blocks: BTreeMap<BlockId, Vec<_>> = BTreeMap::new();
-            for (trashed, found) in some.iter().zip(found) {
+            for (trashed, found) in batch.iter().zip(found) {
                 let versions = blocks.entry(trashed.id).or_default();
                 versions.push((*trashed, found?));
             }
-            let returns = blocks
+            let restorations = blocks
                 .into_values()
                 .map(|versions| self.restore_block(volume, versions, discarded));
-            let mut returns = stream::iter(returns).buffer_unordered(SLOTS_AT_ONCE);
-            while let Some(count) = returns.next().await {
+            let mut restorations = stream::iter(restorations).buffer_unordered(SLOTS_AT_ONCE);
+            while let Some(count) = restorations.next().await {
                 restored += count?;
             }
         }

@@ -40,7 +40,7 @@ async fn write_on(
     writer: &mut Writer,
     n: u64,
     to: usize,
-    how: &str,
+    flush_mode: &str,
 ) -> Result<(), StoreError> {
     let (data, from) = {
         let guarantee = &ledger.borrow()[&n];
@@ -50,7 +50,7 @@ async fn write_on(
         )
     };
     send(writer, &data, from, to).await?;
-    match how {
+    match flush_mode {
         "flush" => {
             writer.flush().await?;
             note(ledger, n, |p| p.flushed = to);
@@ -102,19 +102,19 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
     finish_on(ledger, one, 1, 10).await?;
 
     let mut two = create_on(ledger, store, 2, content(2, 50_000)).await?;
-    for (to, how) in [
+    for (to, flush_mode) in [
         (10_000, "flush"),
         (20_123, "sync"),
         (20_124, "flush"),
         (30_000, "flush"),
         (50_000, ""),
     ] {
-        write_on(ledger, &mut two, 2, to, how).await?;
+        write_on(ledger, &mut two, 2, to, flush_mode).await?;
     }
     finish_on(ledger, two, 2, 10).await?;
 
     let mut three = create_on(ledger, store, 3, content(3, 7000)).await?;
-    for (to, how) in [
+    for (to, flush_mode) in [
         (3000, "flush"),
         (5000, "sync"),
         (6000, "flush"),
@@ -122,7 +122,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
         (6200, "flush"),
         (7000, ""),
     ] {
-        write_on(ledger, &mut three, 3, to, how).await?;
+        write_on(ledger, &mut three, 3, to, flush_mode).await?;
     }
     finish_on(ledger, three, 3, 10).await?;
 
@@ -245,12 +245,12 @@ async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
 
 /// The sequence of operations to run.
 #[derive(Clone, Copy, Debug)]
-enum Course {
+enum Workload {
     Everything,
     Pipelines,
 }
 
-const COURSES: [Course; 2] = [Course::Everything, Course::Pipelines];
+const WORKLOADS: [Workload; 2] = [Workload::Everything, Workload::Pipelines];
 
 /// Opens the store after a crash and checks that all guaranteed data is present and that all data
 /// present is correct. If `alive` is set, only the process died, so hflushed data must have
@@ -338,16 +338,16 @@ fn kinds() -> [StoreOptions; 2] {
     ]
 }
 
-fn courses() -> impl Iterator<Item = (Course, StoreOptions)> {
-    COURSES
+fn workloads() -> impl Iterator<Item = (Workload, StoreOptions)> {
+    WORKLOADS
         .into_iter()
-        .flat_map(|course| kinds().map(|options| (course, options)))
+        .flat_map(|workload| kinds().map(|options| (workload, options)))
 }
 
-/// Runs `course`, optionally injecting a fault after the given number of operations. Returns the
+/// Runs `workload`, optionally injecting a fault after the given number of operations. Returns the
 /// disk, the guarantees, whether the run completed, and the number of disk operations.
 fn run(
-    course: Course,
+    workload: Workload,
     options: StoreOptions,
     fault: Option<(u64, Fault)>,
 ) -> (TestDisk, BTreeMap<u64, Guarantee>, bool, u64) {
@@ -359,9 +359,9 @@ fn run(
             disk.inject(after, fault);
         }
         let ledger = Ledger::default();
-        let completed = match course {
-            Course::Everything => scenario(&store, &ledger).await.is_ok(),
-            Course::Pipelines => pipelines(&store, &ledger).await.is_ok(),
+        let completed = match workload {
+            Workload::Everything => scenario(&store, &ledger).await.is_ok(),
+            Workload::Pipelines => pipelines(&store, &ledger).await.is_ok(),
         };
         let operations = disk.operations() - start;
         drop(store);
@@ -374,15 +374,15 @@ fn run(
 /// boundaries.
 #[test]
 fn guarantees_hold_after_power_failure_at_any_operation() {
-    for (course, options) in courses() {
-        let (_, _, completed, operations) = run(course, options, None);
+    for (workload, options) in workloads() {
+        let (_, _, completed, operations) = run(workload, options, None);
         assert!(
             completed && operations > 100,
             "the scenario should complete with over 100 disk operations, but ran {operations}"
         );
         let mut cases = 0;
         for k in 0..operations {
-            let (disk, guarantees, completed, _) = run(course, options, Some((k, Fault::Crash)));
+            let (disk, guarantees, completed, _) = run(workload, options, Some((k, Fault::Crash)));
             assert!(!completed, "the crash went unnoticed");
             let pending = disk.unsynced();
             let masks: Vec<u64> = if pending <= 6 {
@@ -400,7 +400,7 @@ fn guarantees_hold_after_power_failure_at_any_operation() {
                 .chain((0..16).map(|seed| Keep::Torn(k * 100 + seed)));
             for keep in keeps {
                 let case = format!(
-                    "{course:?}, small {}, operation {k}, {keep:?}",
+                    "{workload:?}, small {}, operation {k}, {keep:?}",
                     options.small_bytes
                 );
                 block_on(check(
@@ -421,12 +421,12 @@ fn guarantees_hold_after_power_failure_at_any_operation() {
 /// bytes must survive as well.
 #[test]
 fn flushed_bytes_survive_process_crash() {
-    for (course, options) in courses() {
-        let (_, _, _, operations) = run(course, options, None);
+    for (workload, options) in workloads() {
+        let (_, _, _, operations) = run(workload, options, None);
         for k in 0..operations {
-            let (disk, guarantees, ..) = run(course, options, Some((k, Fault::Crash)));
+            let (disk, guarantees, ..) = run(workload, options, Some((k, Fault::Crash)));
             let case = format!(
-                "{course:?}, small {}, operation {k}, killed",
+                "{workload:?}, small {}, operation {k}, killed",
                 options.small_bytes
             );
             block_on(check(
@@ -447,10 +447,10 @@ fn flushed_bytes_survive_process_crash() {
 /// must still verify it.
 #[test]
 fn guarantees_hold_after_second_crash() {
-    for (course, options) in courses() {
-        let (_, _, _, operations) = run(course, options, None);
+    for (workload, options) in workloads() {
+        let (_, _, _, operations) = run(workload, options, None);
         for k in 0..operations {
-            let (disk, guarantees, ..) = run(course, options, Some((k, Fault::Crash)));
+            let (disk, guarantees, ..) = run(workload, options, Some((k, Fault::Crash)));
             for first in [Keep::Cached, Keep::Torn(k), Keep::Torn(k + 1000)] {
                 let between = disk.after_crash(first);
                 let later = content(98, 900);
@@ -461,7 +461,7 @@ fn guarantees_hold_after_second_crash() {
                 for second in [Keep::Cached, Keep::Mask(0)] {
                     let found = between.after_crash(second);
                     let case = format!(
-                        "{course:?}, small {}, operation {k}, {first:?}, then {second:?}",
+                        "{workload:?}, small {}, operation {k}, {first:?}, then {second:?}",
                         options.small_bytes
                     );
                     block_on(async {
@@ -534,11 +534,11 @@ fn slot_freed_by_killed_process_is_synced_before_reuse() {
 /// Every acknowledgment must hold, and no replica may end up in the wrong state.
 #[test]
 fn disk_errors_are_reported_and_guarantees_hold() {
-    for (course, options) in courses() {
-        let (_, _, _, operations) = run(course, options, None);
+    for (workload, options) in workloads() {
+        let (_, _, _, operations) = run(workload, options, None);
         for k in 0..operations {
             for fault in [Fault::Error, Fault::Full] {
-                let (disk, guarantees, completed, _) = run(course, options, Some((k, fault)));
+                let (disk, guarantees, completed, _) = run(workload, options, Some((k, fault)));
                 assert!(
                     !completed || fault == Fault::Full,
                     "operation {k} failed, but the failure was not reported"
@@ -550,7 +550,7 @@ fn disk_errors_are_reported_and_guarantees_hold() {
                     Keep::Torn(k + 1000),
                 ] {
                     let case = format!(
-                        "{course:?}, small {}, operation {k} {fault:?}, {keep:?}",
+                        "{workload:?}, small {}, operation {k} {fault:?}, {keep:?}",
                         options.small_bytes
                     );
                     let alive = matches!(keep, Keep::All);
@@ -570,8 +570,8 @@ fn disk_errors_are_reported_and_guarantees_hold() {
 /// Fails each disk operation of startup in turn. The next startup must find all of the data.
 #[test]
 fn failed_startup_loses_no_data() {
-    for (course, options) in courses() {
-        let (disk, guarantees, completed, _) = run(course, options, None);
+    for (workload, options) in workloads() {
+        let (disk, guarantees, completed, _) = run(workload, options, None);
         assert!(completed);
         let crashed = disk.after_crash(Keep::All);
         let mut k = 0;
@@ -632,8 +632,8 @@ async fn step(
             match rng.below(8) {
                 0..4 => {
                     let to = known + rng.below((length - known) as u64 + 1) as usize;
-                    let how = ["", "flush", "sync", "rest"][rng.below(4) as usize];
-                    write_on(ledger, &mut writer, n, to, how).await?;
+                    let flush_mode = ["", "flush", "sync", "rest"][rng.below(4) as usize];
+                    write_on(ledger, &mut writer, n, to, flush_mode).await?;
                     Ok(BlockPhase::Open(writer, stamp))
                 }
                 4 => {

@@ -38,18 +38,18 @@ async fn filled(options: StoreOptions) -> (TestDisk, Store) {
         .expect("send the data");
     open.sync().await.expect("sync the replica");
     let found = compare(&store).await;
-    let nothing = DirectoryFindings {
+    let no_findings = DirectoryFindings {
         compared: 3,
         ..DirectoryFindings::default()
     };
-    assert_eq!(found, nothing);
+    assert_eq!(found, no_findings);
     store
         .collect(deleted)
         .await
         .expect("reclaim the deleted replica's space");
     let disk = disk.after_crash(Keep::All);
     let (store, _) = super::open(&disk, options).await;
-    assert_eq!(compare(&store).await, nothing);
+    assert_eq!(compare(&store).await, no_findings);
     (disk, store)
 }
 
@@ -63,8 +63,8 @@ fn replica_with_missing_file_is_dropped_and_reported() {
         let found = compare(&store).await;
         assert_eq!(found.missing, [block(2, 10, 9_000)]);
         assert_eq!(store.get(id(2)), None);
-        let again = compare(&store).await;
-        assert_eq!((again.compared, again.missing), (2, Vec::new()));
+        let second_scan = compare(&store).await;
+        assert_eq!((second_scan.compared, second_scan.missing), (2, Vec::new()));
         assert_eq!(read_all(&store, 1).await, Ok(content(1, 9_000)));
         // The block can be stored here again.
         put(&store, 2, 11, &content(2, 9_000), chunk(512)).await;
@@ -110,10 +110,10 @@ fn truncated_file_or_extent_is_reported_and_fails_verification() {
 fn test_disk_put_does_not_replace_other_files() {
     block_on(async {
         let disk = TestDisk::default();
-        let made = disk.open(Path::new("/made"), OpenOptions::create()).await;
-        let made = made.expect("create the file");
+        let created = disk.open(Path::new("/made"), OpenOptions::create()).await;
+        let created = created.expect("create the file");
         disk.put(Path::new("/put"), vec![1]);
-        assert_eq!(made.length().await.expect("the file exists"), 0);
+        assert_eq!(created.length().await.expect("the file exists"), 0);
     });
 }
 

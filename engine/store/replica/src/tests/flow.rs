@@ -513,7 +513,7 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
             (20_000, 1),
             (70_001, 2),
         ] {
-            for then in [
+            for next_op in [
                 "write", "flush", "sync", "recover", "cut", "append", "finish",
             ] {
                 block_on(async {
@@ -543,7 +543,7 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
                         "acknowledged data must be on disk"
                     );
                     let mut from = before;
-                    match then {
+                    match next_op {
                         "flush" => assert_eq!(writer.flush().await.unwrap(), before as u64),
                         "sync" => assert_eq!(writer.sync().await.unwrap(), before as u64),
                         "recover" => {
@@ -564,7 +564,7 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
                         }
                         _ => {}
                     }
-                    if then != "finish" {
+                    if next_op != "finish" {
                         for to in [before + 100, before + 20_000, before + 30_000] {
                             send(&mut writer, &all, from, to).await.unwrap();
                             writer.rest().await.unwrap();
@@ -573,7 +573,7 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
                     }
                     writer.finish(true).await.unwrap();
                     let (store, _) = open(&disk.after_crash(Keep::Mask(0)), options).await;
-                    let case = format!("{before} bytes, {flushes} flushes, then {then}");
+                    let case = format!("{before} bytes, {flushes} flushes, then {next_op}");
                     assert_eq!(
                         read_all(&store, 1).await.as_deref(),
                         Ok(&all[..from]),

@@ -112,7 +112,7 @@ fn operations_are_allowed_only_in_valid_states() {
                     let n = column as u64 + 1;
                     let before = store.get(id(n));
                     let target = block(n, 10, LENGTH);
-                    let answer = match *operation {
+                    let outcome = match *operation {
                         "append" => outcome_label(store.append(target, gs(11), LENGTH).await),
                         "recoverAppend" => {
                             outcome_label(store.recover_append(target, gs(11), LENGTH).await)
@@ -127,12 +127,12 @@ fn operations_are_allowed_only_in_valid_states() {
                         _ => outcome_label(store.create_temporary(id(n), gs(10), chunk(512)).await),
                     };
                     assert_eq!(
-                        answer,
+                        outcome,
                         *expected,
                         "{operation} on {:?}",
                         before.map(|info| info.state)
                     );
-                    if answer != "ok" {
+                    if outcome != "ok" {
                         assert_eq!(store.get(id(n)), before, "{operation}");
                     } else if !operation.starts_with("create") {
                         assert_eq!(store.get(id(n)).unwrap().block.generation_stamp, gs(11));

@@ -17,7 +17,7 @@ fn file_of(disk: &TestDisk, prefix: &str) -> PathBuf {
 }
 
 /// Returns the disk state after a process flushes `data` to an RBW replica and is then killed.
-async fn killed(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> TestDisk {
+async fn disk_after_kill(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> TestDisk {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
     let mut writer = store
@@ -37,7 +37,7 @@ fn rbw_becomes_rwr_with_flushed_length_after_restart() {
         for length in [0, 1, 515, 4096, 16_384, 20_000, 70_000] {
             block_on(async {
                 let data = content(1, length);
-                let disk = killed(options, &data, 512).await;
+                let disk = disk_after_kill(options, &data, 512).await;
                 let (store, report) = open(&disk, options).await;
                 assert_eq!((report.waiting, report.finalized), (1, 0));
                 let info = store.get(id(1)).unwrap();
@@ -157,7 +157,7 @@ fn rbw_with_corrupt_tail_is_truncated_to_last_valid_chunk() {
     block_on(async {
         let data = content(1, 515);
         for options in [small(), files_only()] {
-            let disk = killed(options, &data, 512).await;
+            let disk = disk_after_kill(options, &data, 512).await;
             let path = if options.small_bytes > 0 {
                 file_of(&disk, "x")
             } else {
@@ -184,7 +184,7 @@ fn rbw_with_corrupt_tail_is_truncated_to_last_valid_chunk() {
 fn chunk_without_checksum_is_discarded() {
     block_on(async {
         let data = content(1, 32_768);
-        let disk = killed(files_only(), &data, 4096).await;
+        let disk = disk_after_kill(files_only(), &data, 4096).await;
         let geometry = crate::Geometry::new(4096, small().group_bytes).unwrap();
         disk.edit(&file_of(&disk, "blk_1.meta"), |bytes| {
             let entry = geometry.head_offset(1) as usize + 3 * 4;

@@ -54,7 +54,7 @@ fn every_bit_flip_is_detected_on_read() {
             let data = content(1, 65_536 - 100);
             let disk = with_replica(options, &data, 4096).await;
             let (store, _) = open(&disk, options).await;
-            let (mut noticed, mut unchanged) = (0, 0);
+            let (mut detected, mut unchanged) = (0, 0);
             for (path, byte) in bytes_of(&disk, options) {
                 for bit in 0..8 {
                     // Flip every bit in areas that may hold metadata, but only one bit per byte
@@ -68,14 +68,14 @@ fn every_bit_flip_is_detected_on_read() {
                             assert!(got == data, "bit {bit} of byte {byte}: wrong data");
                             unchanged += 1;
                         }
-                        Err(_) => noticed += 1,
+                        Err(_) => detected += 1,
                     }
                     disk.flip(&path, byte, 1 << bit);
                 }
             }
             assert!(
-                noticed > 65_000 && unchanged > 0,
-                "{noticed} flips detected, {unchanged} had no effect"
+                detected > 65_000 && unchanged > 0,
+                "{detected} flips detected, {unchanged} had no effect"
             );
             assert_eq!(read_all(&store, 1).await, Ok(data));
         });

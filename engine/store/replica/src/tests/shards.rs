@@ -21,7 +21,7 @@ impl Shards {
         (Self(stores), report)
     }
 
-    fn of(&self, n: u64) -> &Store {
+    fn store_for(&self, n: u64) -> &Store {
         let shards = u16::try_from(self.0.len()).expect("the shard count fits in a u16");
         &self.0[usize::from(shard_of(id(n), shards))]
     }
@@ -80,7 +80,7 @@ fn changing_shard_count_moves_no_data() {
                 assert_eq!(Some(store.digest().root()), root);
                 for n in 1..=40 {
                     let data = content(n, n as usize * 700);
-                    assert_eq!(read_all(store.of(n), n).await, Ok(data));
+                    assert_eq!(read_all(store.store_for(n), n).await, Ok(data));
                 }
                 for one in &store.0 {
                     let status = &one.volumes()[0];
@@ -109,7 +109,7 @@ fn acked_data_survives_crashes_and_shard_count_changes() {
                 assert_eq!(store.replicas().len(), known.len(), "{place}");
                 for (n, (_, data)) in &known {
                     assert_eq!(
-                        read_all(store.of(*n), *n).await.as_ref(),
+                        read_all(store.store_for(*n), *n).await.as_ref(),
                         Ok(data),
                         "{place}"
                     );
@@ -122,8 +122,8 @@ fn acked_data_survives_crashes_and_shard_count_changes() {
                             let (stamp, _) = known
                                 .remove(&n)
                                 .expect("the key was just read from the map");
-                            let deleted = store.of(n).delete(id(n), gs(stamp)).await;
-                            store.of(n).collect(deleted.unwrap()).await.unwrap();
+                            let deleted = store.store_for(n).delete(id(n), gs(stamp)).await;
+                            store.store_for(n).collect(deleted.unwrap()).await.unwrap();
                         }
                         1 if !known.is_empty() => {
                             let at = rng.below(known.len() as u64) as usize;
@@ -134,14 +134,14 @@ fn acked_data_survives_crashes_and_shard_count_changes() {
                             data.extend(content(seed + next, rng.below(9_000) as usize));
                             *stamp += 1;
                             let grown = data.len() as u64;
-                            let writer = store.of(*n).append(old, gs(*stamp), grown).await;
+                            let writer = store.store_for(*n).append(old, gs(*stamp), grown).await;
                             let mut writer = writer.unwrap();
                             send(&mut writer, data, from, data.len()).await.unwrap();
                             writer.finish(true).await.unwrap();
                         }
                         _ => {
                             let data = content(next, rng.below(30_000) as usize);
-                            put(store.of(next), next, 10, &data, chunk(512)).await;
+                            put(store.store_for(next), next, 10, &data, chunk(512)).await;
                             known.insert(next, (10, data));
                             next += 1;
                         }
@@ -160,9 +160,12 @@ fn a_volume_fails_for_all_shards_at_once() {
         let disk = TestDisk::default();
         let (store, _) = Shards::open(&disk, small(), 3).await;
         for n in 1..=30 {
-            put(store.of(n), n, 10, &content(n, 900), chunk(512)).await;
+            put(store.store_for(n), n, 10, &content(n, 900), chunk(512)).await;
         }
-        let writer = store.of(31).create_rbw(id(31), gs(10), chunk(512)).await;
+        let writer = store
+            .store_for(31)
+            .create_rbw(id(31), gs(10), chunk(512))
+            .await;
         let mut writer = writer.unwrap();
         send(&mut writer, &content(31, 900), 0, 900).await.unwrap();
         disk.inject(1, Fault::Error);
@@ -174,7 +177,7 @@ fn a_volume_fails_for_all_shards_at_once() {
             .collect();
         assert!(reasons[0].is_some());
         assert!(reasons.iter().all(|reason| *reason == reasons[0]));
-        assert!((1..=30).all(|n| store.of(n).get(id(n)).is_none()));
+        assert!((1..=30).all(|n| store.store_for(n).get(id(n)).is_none()));
         for one in &store.0 {
             let refused = one.create_rbw(id(99), gs(10), chunk(512)).await;
             assert!(matches!(refused, Err(StoreError::NoVolume)));
@@ -192,7 +195,7 @@ fn shards_share_the_last_free_slots() {
         let (first, second): (Vec<u64>, Vec<u64>) =
             (1..200).partition(|n| shard_of(id(*n), 2) == 0);
         put(
-            store.of(first[0]),
+            store.store_for(first[0]),
             first[0],
             10,
             &content(1, 900),
@@ -208,16 +211,16 @@ fn shards_share_the_last_free_slots() {
         let slots = status.remaining / 8192;
         assert!(slots >= 3, "{} bytes are left in slots", status.remaining);
         for n in second.iter().take(3).copied() {
-            put(store.of(n), n, 10, &content(n, 900), chunk(512)).await;
+            put(store.store_for(n), n, 10, &content(n, 900), chunk(512)).await;
         }
         for n in second.iter().take(3).copied() {
-            assert_eq!(read_all(store.of(n), n).await, Ok(content(n, 900)));
-            let deleted = store.of(n).delete(id(n), gs(10)).await.unwrap();
-            store.of(n).collect(deleted).await.unwrap();
+            assert_eq!(read_all(store.store_for(n), n).await, Ok(content(n, 900)));
+            let deleted = store.store_for(n).delete(id(n), gs(10)).await.unwrap();
+            store.store_for(n).collect(deleted).await.unwrap();
         }
         // Freed slots return to their home shard.
         for n in first.iter().skip(1).take(3).copied() {
-            put(store.of(n), n, 10, &content(n, 900), chunk(512)).await;
+            put(store.store_for(n), n, 10, &content(n, 900), chunk(512)).await;
         }
     });
 }

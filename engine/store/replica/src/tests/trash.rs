@@ -17,11 +17,11 @@ async fn set_aside(store: &Store, n: u64, upgrade: TxId) {
 }
 
 /// Truncates replica 1 as a DataNode does during an upgrade, first copying it to the trash.
-async fn cut(store: &Store, length: u64, new_length: u64) -> Result<(), StoreError> {
+async fn truncate(store: &Store, length: u64, new_length: u64) -> Result<(), StoreError> {
     store.init_recovery(id(1), gs(10), gs(20)).await?;
     store.set_copy_aside(id(1), UPGRADE).await?;
-    let cut = store.update_recovered(id(1), gs(20), length, new_length);
-    assert_eq!(cut.await?, block(1, 20, new_length));
+    let truncate = store.update_recovered(id(1), gs(20), length, new_length);
+    assert_eq!(truncate.await?, block(1, 20, new_length));
     Ok(())
 }
 
@@ -41,11 +41,11 @@ fn trashed_replica_is_restored_unchanged() {
                 assert_eq!((report.finalized, report.foreign), (0, vec![]));
                 assert_eq!(store.trash_upgrades(), [UPGRADE]);
                 assert_eq!(
-                    store.bring_back(TxId(51), gs(10), gs(90)).await,
+                    store.restore_from_trash(TxId(51), gs(10), gs(90)).await,
                     0,
                     "a different upgrade must restore nothing"
                 );
-                assert_eq!(store.bring_back(UPGRADE, gs(10), gs(90)).await, 1);
+                assert_eq!(store.restore_from_trash(UPGRADE, gs(10), gs(90)).await, 1);
                 let (store, _) = open(&disk.after_crash(Keep::Mask(0)), options).await;
                 assert_eq!(store.get(id(1)).unwrap().block, block(1, 10, length as u64));
                 assert_eq!(read_all(&store, 1).await, Ok(data));
@@ -67,7 +67,7 @@ fn open_replica_is_restored_with_all_its_data() {
             send(&mut writer, &data, 0, 9_000).await.unwrap();
             set_aside(&store, 1, UPGRADE).await;
             let (store, _) = open(&disk.after_crash(Keep::Mask(0)), options).await;
-            assert_eq!(store.bring_back(UPGRADE, gs(10), gs(90)).await, 1);
+            assert_eq!(store.restore_from_trash(UPGRADE, gs(10), gs(90)).await, 1);
             assert_eq!(state(&store, 1), Some(ReplicaState::Rwr));
             assert_eq!(read_recovered(&store, 1).await, Ok(data));
         });
@@ -80,20 +80,20 @@ fn rolling_back_truncation_restores_bytes() {
         for length in [9_000, 70_000] {
             // The namespace is rolled back to a point either before or after the truncation. In the
             // third case, the truncation happened after the rollback, while this disk was offline.
-            for (last_stamp, given_up, whole) in [(15, 90, true), (25, 90, false), (15, 19, false)]
+            for (last_stamp, discarded, whole) in [(15, 90, true), (25, 90, false), (15, 19, false)]
             {
                 block_on(async {
                     let disk = TestDisk::default();
                     let (store, _) = open(&disk, options).await;
                     let data = content(1, length);
                     put(&store, 1, 10, &data, chunk(512)).await;
-                    cut(&store, length as u64, 700).await.unwrap();
+                    truncate(&store, length as u64, 700).await.unwrap();
                     assert_eq!(read_all(&store, 1).await, Ok(data[..700].to_vec()));
                     let disk = disk.after_crash(Keep::Mask(0));
                     let (store, _) = open(&disk, options).await;
                     assert_eq!(read_all(&store, 1).await, Ok(data[..700].to_vec()));
                     let back = store
-                        .bring_back(UPGRADE, gs(last_stamp), gs(given_up))
+                        .restore_from_trash(UPGRADE, gs(last_stamp), gs(discarded))
                         .await;
                     assert_eq!(back, usize::from(whole));
                     let kept = if whole { length } else { 700 };
@@ -119,9 +119,9 @@ fn retried_truncation_copies_replica_only_once() {
             store.set_copy_aside(id(1), UPGRADE).await.unwrap();
             let with_copy = used(&store);
             assert!(with_copy > before);
-            cut(&store, 70_000, 700).await.unwrap();
+            truncate(&store, 70_000, 700).await.unwrap();
             assert!(used(&store) <= with_copy);
-            assert_eq!(store.bring_back(UPGRADE, gs(10), gs(90)).await, 1);
+            assert_eq!(store.restore_from_trash(UPGRADE, gs(10), gs(90)).await, 1);
             assert_eq!(read_all(&store, 1).await, Ok(data));
         });
     }
@@ -145,7 +145,7 @@ fn emptying_trash_frees_space() {
             let disk = disk.after_crash(Keep::Mask(0));
             let (store, _) = open(&disk, options).await;
             assert_eq!(used(&store), all / 3 * 2);
-            assert_eq!(store.bring_back(UPGRADE, gs(10), gs(90)).await, 0);
+            assert_eq!(store.restore_from_trash(UPGRADE, gs(10), gs(90)).await, 0);
             assert_eq!(store.empty_trash(TxId(60)).await.unwrap(), 1);
             assert_eq!(used(&store), all / 3);
             assert_eq!(read_all(&store, 3).await, Ok(content(3, 9_000)));
@@ -167,15 +167,15 @@ fn trash_survives_power_failures() {
                     let data = content(1, 9_000);
                     put(&store, 1, 10, &data, chunk(512)).await;
                     disk.inject(operation, Fault::Crash);
-                    if cut(&store, 9_000, 700).await.is_ok() {
+                    if truncate(&store, 9_000, 700).await.is_ok() {
                         let _ = store.set_aside(id(1), gs(20), UPGRADE).await;
                     }
                     let disk = disk.after_crash(keep);
                     let (store, _) = open(&disk, options).await;
                     disk.inject(operation / 4, Fault::Crash);
-                    store.bring_back(UPGRADE, gs(10), gs(90)).await;
+                    store.restore_from_trash(UPGRADE, gs(10), gs(90)).await;
                     let (store, _) = open(&disk.after_crash(keep), options).await;
-                    store.bring_back(UPGRADE, gs(10), gs(90)).await;
+                    store.restore_from_trash(UPGRADE, gs(10), gs(90)).await;
                     let read = read_all(&store, 1).await;
                     assert_eq!(read, Ok(data), "{keep:?}, operation {operation}");
                 });

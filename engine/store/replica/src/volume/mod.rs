@@ -222,8 +222,8 @@ impl<D: Disk> Volume<D> {
     /// lost.
     pub(crate) fn check<T>(&self, result: Result<T, DiskError>) -> Result<T, StoreError> {
         result.map_err(|error| {
-            let asks = matches!(error.op, DiskOp::Write | DiskOp::Allocate | DiskOp::Open);
-            if asks && error.is_full() {
+            let allocates = matches!(error.op, DiskOp::Write | DiskOp::Allocate | DiskOp::Open);
+            if allocates && error.is_full() {
                 return StoreError::OutOfSpace { wanted: 0 };
             }
             // The process (EMFILE, 24) or the system (ENFILE, 23) has too many open files. That is

@@ -225,7 +225,7 @@ async fn handle_version<E: Env>(
     service.common.keys.learn(service.env.now(), &[]);
     match service.open_store(info).await {
         Ok(()) if service.first.is_open() => {
-            trash::bring_back(service, rolled_back).await;
+            trash::restore_from_trash(service, rolled_back).await;
             let now = service.env.now();
             slot.actor.borrow_mut().handle_version(now);
             apply_claim(service, slot, claim).await;

@@ -28,7 +28,7 @@ pub(crate) fn empty<E: Env>(service: &Rc<BlockPoolService<E>>, upgrade: TxId) {
 /// Has each shard restore the replicas kept for upgrades that were rolled back. This must complete
 /// before a report is sent to the NameNode that announced the rollback, or the report would omit
 /// those replicas.
-pub(crate) async fn bring_back<E: Env>(
+pub(crate) async fn restore_from_trash<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     rolled_back: &[RolledBack],
 ) {
@@ -68,7 +68,9 @@ async fn restore_one<E: Env>(service: &Rc<BlockPoolService<E>>, rolled_back: Rol
                 given_up_stamp,
             } = rolled_back;
             if let Ok(store) = shard.store() {
-                let count = store.bring_back(upgrade, last_stamp, given_up_stamp).await;
+                let count = store
+                    .restore_from_trash(upgrade, last_stamp, given_up_stamp)
+                    .await;
                 if count > 0 {
                     tracing::info!("upgrade {upgrade} was rolled back: restored {count} replicas");
                 }
