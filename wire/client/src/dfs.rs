@@ -189,7 +189,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             let is_ours = fault.class == FaultClass::AlreadyBeingCreated
                 && fault.hint == self.client_id().to_string();
             let inode = InodeId(fault.value);
-            if !is_ours || self.is_written_here(inode).await {
+            if !is_ours || self.has_local_writer(inode).await {
                 return Err(fault.into());
             }
             if reclaiming.is_none() {
@@ -202,7 +202,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
     }
 
     /// Returns whether one of this client's streams is writing the file.
-    async fn is_written_here(&self, inode: InodeId) -> bool {
+    async fn has_local_writer(&self, inode: InodeId) -> bool {
         let ClientInner {
             writers, runtime, ..
         } = &*self.shared;

@@ -22,7 +22,7 @@ const BUFFER_MIN: usize = 32;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileChecksum {
     /// The algorithm name, which includes the sizes that the checksum depends on. For example,
-    /// `MD5-of-0MD5-of-512CRC32C`.
+    /// `MD5-from_blocks-0MD5-from_blocks-512CRC32C`.
     pub algorithm: String,
     /// The encoded checksum: the bytes per CRC, the CRCs per block, and the MD5.
     pub bytes: Vec<u8>,
@@ -31,7 +31,7 @@ pub struct FileChecksum {
 impl FileChecksum {
     /// Combines block checksums into a file checksum. Returns `None` if the blocks were written
     /// with different CRC settings or without CRCs. HDFS has no checksum for such files either.
-    fn of(blocks: &[BlockChecksum]) -> Option<Self> {
+    fn from_blocks(blocks: &[BlockChecksum]) -> Option<Self> {
         let settings = |block: &BlockChecksum| (block.crc_type, block.bytes_per_crc);
         let (kind, chunk) = match blocks.first().map(settings) {
             None => ("CRC32".to_owned(), 0),
@@ -100,7 +100,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         for block in located.blocks.iter().filter(|it| it.block.length > 0) {
             blocks.push(self.block_checksum(path, &located, block).await?);
         }
-        FileChecksum::of(&blocks).ok_or_else(|| {
+        FileChecksum::from_blocks(&blocks).ok_or_else(|| {
             let message = format!(
                 "{path} has no checksum, because its blocks were written with dfs.checksum.type NULL or with different checksum settings; copy the file to get one"
             );
@@ -185,7 +185,7 @@ mod tests {
     }
 
     fn checksum(blocks: &[BlockChecksum]) -> String {
-        FileChecksum::of(blocks)
+        FileChecksum::from_blocks(blocks)
             .expect("the file has a checksum")
             .to_string()
     }
@@ -226,7 +226,7 @@ mod tests {
             block(CrcType::Crc32, 512, 2, 1),
             block(CrcType::Crc32c, 1024, 2, 1),
         ] {
-            assert_eq!(FileChecksum::of(&[first.clone(), other]), None);
+            assert_eq!(FileChecksum::from_blocks(&[first.clone(), other]), None);
         }
     }
 }

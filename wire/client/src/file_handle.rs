@@ -9,7 +9,7 @@ use hadal_types::{Block, BlockPoolId, DatanodeUuid, InodeId};
 
 /// The maximum number of nodes that can fail for one block and still be retried. If more nodes
 /// fail, none of them is retried.
-const BAD_NODES_FORGIVEN: usize = 3;
+const MAX_RETRYABLE_BAD_NODES: usize = 3;
 
 /// The details of an open file that are needed to make calls about its blocks.
 #[derive(Clone)]
@@ -71,7 +71,7 @@ impl FileHandle {
                 Err(ClientError::Fault(fault))
                     if fault.class == FaultClass::NoDatanodes
                         && exclude.len() > 1
-                        && bad.len() <= BAD_NODES_FORGIVEN =>
+                        && bad.len() <= MAX_RETRYABLE_BAD_NODES =>
                 {
                     exclude.drain(..exclude.len() - 1);
                 }

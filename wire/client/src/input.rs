@@ -72,7 +72,7 @@ impl<R: Runtime> DfsInputStream<R> {
 
     /// Creates a reader for a single block. The reader stops at the end of that block, regardless
     /// of the file's length. Used for [`Self::last_chunk`].
-    pub(crate) fn of_block(
+    pub(crate) fn for_block(
         dfs: DistributedFileSystem<R>,
         file: &FileHandle,
         block: LocatedBlock,

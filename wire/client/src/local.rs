@@ -25,10 +25,10 @@ use std::sync::{Mutex, PoisonError};
 /// and small replicas do not have their own file anyway.
 const MIN_READ_BYTES: u64 = 1 << 20;
 /// How long to skip a DataNode that does not allow short-circuit reads.
-const REFUSED_MS: u64 = 600_000;
+const SKIP_DURATION_MS: u64 = 600_000;
 /// The maximum number of DataNodes in the skip list. When the list is full, expired entries are
 /// evicted. If none have expired, the new entry is dropped.
-const REFUSED_MAX: usize = 1_024;
+const SKIP_LIST_MAX: usize = 1_024;
 
 /// Local DataNodes that do not allow short-circuit reads, each with the time until which it is
 /// skipped.
@@ -43,11 +43,11 @@ impl Refusals {
 
     fn add(&self, now: Tick, address: SocketAddr) {
         let mut refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if refused.len() >= REFUSED_MAX {
+        if refused.len() >= SKIP_LIST_MAX {
             refused.retain(|_, until| now < *until);
         }
-        if refused.len() < REFUSED_MAX {
-            refused.insert(address, now.after_ms(REFUSED_MS));
+        if refused.len() < SKIP_LIST_MAX {
+            refused.insert(address, now.after_ms(SKIP_DURATION_MS));
         }
     }
 }

@@ -128,8 +128,8 @@ mod tests {
         let file = OwnedFd::from(File::open(path).unwrap());
         let is_direct = || fcntl_getfl(&file).unwrap().contains(OFlags::DIRECT);
         // The bytes must be correct even if the file system does not support direct I/O.
-        let taken = set_direct(&file, true).is_ok();
-        assert_eq!(is_direct(), taken);
+        let accepted = set_direct(&file, true).is_ok();
+        assert_eq!(is_direct(), accepted);
         file
     }
 
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn rejected_direct_read_falls_back_to_page_cache() {
         let direct = Cell::new(true);
-        let left = || {
+        let disable_direct = || {
             direct.set(false);
             Ok(())
         };
@@ -185,11 +185,11 @@ mod tests {
                 Ok(7)
             }
         };
-        assert_eq!(read_with_cache_fallback(refused, left), Ok(7));
+        assert_eq!(read_with_cache_fallback(refused, disable_direct), Ok(7));
         let broken = read_with_cache_fallback(|| Err::<(), _>(Errno::INVAL), || Ok(()));
         assert_eq!(broken, Err(Errno::INVAL));
         direct.set(true);
-        let failed = read_with_cache_fallback(|| Err::<(), _>(Errno::IO), left);
+        let failed = read_with_cache_fallback(|| Err::<(), _>(Errno::IO), disable_direct);
         assert_eq!((failed, direct.get()), (Err(Errno::IO), true));
     }
 }

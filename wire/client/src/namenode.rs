@@ -40,13 +40,13 @@ const DELETE_RETRIES_MAX: u32 = 2;
 /// Returns an error if a call that may walk a large tree has lost the active NameNode too many
 /// times.
 fn retry_limit_error(request: &Request, lost: u32) -> Option<ClientError> {
-    let (did, path) = match request {
+    let (action, path) = match request {
         Request::GetContentSummary { path } if lost > SUMMARY_RETRIES_MAX => ("counted", path),
         Request::Delete { path, .. } if lost > DELETE_RETRIES_MAX => ("deleted", path),
         _ => return None,
     };
     let message = format!(
-        "the active NameNode was lost {lost} times while it {did} the contents of {path}; not \
+        "the active NameNode was lost {lost} times while it {action} the contents of {path}; not \
          retrying, because this call may be the cause"
     );
     Some(ClientError::Fault(Fault::new(FaultClass::Retry, message)))

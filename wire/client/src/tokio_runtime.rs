@@ -28,7 +28,7 @@ pub struct TokioRuntime {
     net: QuicNet,
     start: Instant,
     /// Caches whether each address belongs to this machine.
-    here: Arc<Mutex<BTreeMap<IpAddr, bool>>>,
+    is_local: Arc<Mutex<BTreeMap<IpAddr, bool>>>,
     /// Buffers for reading local files.
     buffers: Buffers,
 }
@@ -40,7 +40,7 @@ impl TokioRuntime {
         Self {
             net,
             start: Instant::now(),
-            here: Arc::default(),
+            is_local: Arc::default(),
             buffers: Buffers::default(),
         }
     }
@@ -77,16 +77,16 @@ impl Runtime for TokioRuntime {
     }
 
     fn is_here(&self, address: IpAddr) -> bool {
-        let mut known = self.here.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(here) = known.get(&address) {
-            return *here;
+        let mut known = self.is_local.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(is_local) = known.get(&address) {
+            return *is_local;
         }
         // Binding succeeds only for this machine's own addresses.
-        let here = UdpSocket::bind((address, 0)).is_ok();
+        let is_local = UdpSocket::bind((address, 0)).is_ok();
         if known.len() < LOCAL_ADDRESSES_MAX {
-            known.insert(address, here);
+            known.insert(address, is_local);
         }
-        here
+        is_local
     }
 
     fn open_local(&self, socket: &str, ticket: u128) -> Opening {

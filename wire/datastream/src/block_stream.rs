@@ -74,7 +74,7 @@ pub enum ImpossibleAck {
     #[error(
         "the pipeline ended the block after {offset} bytes, but the writer did not end it there"
     )]
-    NotTheEnd {
+    UnexpectedEnd {
         /// The number of bytes that the pipeline acknowledged.
         offset: u64,
     },
@@ -300,7 +300,7 @@ impl BlockStream {
     pub fn handle_end_ack(&mut self, length: u64) -> Result<(), ImpossibleAck> {
         self.handle_ack(length)?;
         if !self.is_closing() {
-            return Err(ImpossibleAck::NotTheEnd { offset: length });
+            return Err(ImpossibleAck::UnexpectedEnd { offset: length });
         }
         self.phase = Phase::Finished;
         Ok(())

@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn probes_start_after_head_start_or_silence_and_back_off() {
+    fn probes_start_after_a_delay_and_then_back_off() {
         let mut call = call(2);
         let silence_ms = FailoverOptions::default().silence_ms;
         assert_eq!(call.probe_at(at_ms(10), None), Some(at_ms(260)));

@@ -94,18 +94,20 @@ impl Observers {
     #[must_use]
     pub fn candidates(&self, now: Tick) -> Vec<usize> {
         let count = self.known.len();
-        let of = |wanted: HaState| {
+        let in_state = |wanted: HaState| {
             let in_turn = (0..count).map(move |at| (self.current + at) % count);
             in_turn.filter(move |index| {
                 let known = &self.known[*index];
-                let is = known.state.is_some_and(|(_, state)| state == Some(wanted));
-                is && known.skip_until <= now
+                let has_state = known.state.is_some_and(|(_, state)| state == Some(wanted));
+                has_state && known.skip_until <= now
             })
         };
         match self.from {
             ReadFrom::Active => Vec::new(),
-            ReadFrom::Observer => of(HaState::Observer).collect(),
-            ReadFrom::Standby => of(HaState::Observer).chain(of(HaState::Standby)).collect(),
+            ReadFrom::Observer => in_state(HaState::Observer).collect(),
+            ReadFrom::Standby => in_state(HaState::Observer)
+                .chain(in_state(HaState::Standby))
+                .collect(),
         }
     }
 
@@ -137,7 +139,7 @@ mod tests {
         Tick(0).after_ms(ms)
     }
 
-    fn three(from: ReadFrom) -> Observers {
+    fn one_of_each_role(from: ReadFrom) -> Observers {
         let mut observers = Observers::new(from, None, 3);
         assert_eq!(observers.take_unknown(at_ms(1)), [0, 1, 2]);
         observers.handle_state(at_ms(1), 0, HaState::Active);
@@ -148,14 +150,24 @@ mod tests {
 
     #[test]
     fn observers_precede_standbys_and_active_is_excluded() {
-        assert_eq!(three(ReadFrom::Standby).candidates(at_ms(2)), [2, 1]);
-        assert_eq!(three(ReadFrom::Observer).candidates(at_ms(2)), [2]);
-        assert!(three(ReadFrom::Active).candidates(at_ms(2)).is_empty());
+        assert_eq!(
+            one_of_each_role(ReadFrom::Standby).candidates(at_ms(2)),
+            [2, 1]
+        );
+        assert_eq!(
+            one_of_each_role(ReadFrom::Observer).candidates(at_ms(2)),
+            [2]
+        );
+        assert!(
+            one_of_each_role(ReadFrom::Active)
+                .candidates(at_ms(2))
+                .is_empty()
+        );
     }
 
     #[test]
     fn state_is_refreshed_after_expiry_rejection_or_failure() {
-        let mut observers = three(ReadFrom::Observer);
+        let mut observers = one_of_each_role(ReadFrom::Observer);
         assert!(observers.take_unknown(at_ms(9_000)).is_empty());
         observers.handle_refused(2);
         assert_eq!(observers.take_unknown(at_ms(9_000)), [2]);
@@ -167,7 +179,7 @@ mod tests {
 
     #[test]
     fn failed_observer_is_skipped_temporarily() {
-        let mut observers = three(ReadFrom::Standby);
+        let mut observers = one_of_each_role(ReadFrom::Standby);
         observers.handle_failed(at_ms(10), 2);
         assert_eq!(observers.candidates(at_ms(11)), [1]);
         observers.handle_answered(1);
@@ -179,15 +191,15 @@ mod tests {
 
     #[test]
     fn msync_runs_before_first_read_and_then_periodically() {
-        let never = |auto| {
+        let synced_once = |auto| {
             let mut observers = Observers::new(ReadFrom::Observer, auto, 1);
             assert!(observers.wants_msync(at_ms(5)));
             observers.handle_synced(at_ms(5));
             observers
         };
-        assert!(!never(None).wants_msync(at_ms(1 << 40)));
-        assert!(never(Some(0)).wants_msync(at_ms(5)));
-        let period = never(Some(1_000));
+        assert!(!synced_once(None).wants_msync(at_ms(1 << 40)));
+        assert!(synced_once(Some(0)).wants_msync(at_ms(5)));
+        let period = synced_once(Some(1_000));
         assert!(!period.wants_msync(at_ms(1_004)) && period.wants_msync(at_ms(1_005)));
     }
 }

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_policy_replaces_when_flushed_or_half_the_nodes_are_lost() {
+    fn default_policy_replaces_after_flush_or_loss_of_half_the_nodes() {
         for replication in 1..=5u16 {
             for live in 0..=5usize {
                 for relied_on in [false, true] {

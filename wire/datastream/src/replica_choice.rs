@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_nodes_are_avoided_then_tried_again_a_bounded_number_of_times() {
+    fn failed_nodes_are_retried_for_a_limited_number_of_rounds() {
         let nodes = [DatanodeUuid(1), DatanodeUuid(2)];
         let mut choice = ReplicaChoice::default();
         let mut tried = Vec::new();
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_renewed_once_until_bytes_arrive() {
+    fn token_is_not_renewed_twice_without_progress() {
         let mut choice = ReplicaChoice::default();
         assert!(choice.handle_refused_token());
         assert!(!choice.handle_refused_token());
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_between_rounds_grow_and_are_jittered() {
+    fn backoff_grows_and_has_jitter() {
         let mut choice = ReplicaChoice::default();
         let mut before = 0;
         for _ in 0..3 {

@@ -219,7 +219,7 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, RpcError> {
     let mut frame = buffer.split_to(length).freeze();
     frame.advance(4);
     let header: RpcRequestHeaderProto = take_message(&mut frame, "RpcRequestHeaderProto")?;
-    let reject = |why: String| Err(RpcError::Header(why));
+    let reject = |reason: String| Err(RpcError::Header(reason));
     match header.rpc_op {
         Some(0) => {}
         Some(other) => {

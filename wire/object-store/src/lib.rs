@@ -299,8 +299,8 @@ impl ObjectStore for HadalStore {
                 let directory = target
                     .rsplit_once('/')
                     .map_or("", |(directory, _)| directory);
-                let made = self.dfs.mkdirs(directory, DIRECTORY_PERMISSION, true).await;
-                made.map_err(|error| store_error(to, error))?;
+                let created = self.dfs.mkdirs(directory, DIRECTORY_PERMISSION, true).await;
+                created.map_err(|error| store_error(to, error))?;
                 self.dfs.rename(&source, &target, overwrite).await
             }
             renamed => renamed,

@@ -24,10 +24,10 @@ pub fn inode_path(inode: InodeId) -> String {
 /// Returns `InvalidArgument` if the path is relative, contains a colon, or has a component that is
 /// `.`, `..` or empty. Trailing slashes are allowed, and so is `..` after an inode ID.
 pub fn check_new_path(path: &str) -> Result<(), Fault> {
-    let invalid = |why: &str| {
+    let invalid = |reason: &str| {
         // Truncate the path, so that a malicious client cannot cause a huge error message.
         let shown: String = path.chars().take(256).collect();
-        let message = format!("Invalid path name {shown} ({why})");
+        let message = format!("Invalid path name {shown} ({reason})");
         Err(Fault::new(FaultClass::InvalidArgument, message).thrown_as(JavaException::InvalidPath))
     };
     if !path.starts_with('/') {

@@ -40,7 +40,7 @@ impl Rng {
 
 /// Tries to decode a value from the start of `bytes`, and checks that it re-encodes to the same
 /// bytes.
-fn try_one<T: Wire + PartialEq + std::fmt::Debug>(bytes: &Bytes) -> Option<T> {
+fn try_decode<T: Wire + PartialEq + std::fmt::Debug>(bytes: &Bytes) -> Option<T> {
     let mut input = Input::new(bytes.clone(), VERSION);
     let value = T::decode(&mut input).ok()?;
     let used = bytes.len() - input.left();
@@ -57,7 +57,7 @@ fn try_one<T: Wire + PartialEq + std::fmt::Debug>(bytes: &Bytes) -> Option<T> {
 fn feed<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u32) -> u32 {
     let mut rng = Rng(seed);
     let inputs = (0..count).map(|_| Bytes::from(rng.bytes()));
-    let decoded = inputs.filter_map(|bytes| try_one::<T>(&bytes));
+    let decoded = inputs.filter_map(|bytes| try_decode::<T>(&bytes));
     decoded.count() as u32
 }
 
@@ -78,7 +78,7 @@ fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)])
                 0 => 1,
                 _ => 0,
             }));
-            let Some(value) = try_one::<T>(&Bytes::from(bytes)) else {
+            let Some(value) = try_decode::<T>(&Bytes::from(bytes)) else {
                 continue;
             };
             let good = encode(&value, VERSION);
@@ -91,7 +91,7 @@ fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)])
                 for bit in 0..8 {
                     let mut flipped = good.to_vec();
                     flipped[at] ^= 1 << bit;
-                    let other = try_one::<T>(&Bytes::from(flipped));
+                    let other = try_decode::<T>(&Bytes::from(flipped));
                     assert_ne!(
                         other.as_ref(),
                         Some(&value),

@@ -43,13 +43,13 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Result<Holder, NoPrinc
     let (_, parsed) = X509Certificate::from_der(certificate)
         .map_err(|error| NoPrincipal::Unparsable(error.to_string()))?;
     let subject = parsed.subject();
-    let unit = only(
+    let unit = exactly_one(
         "organizational unit",
         subject
             .iter_organizational_unit()
             .map(|attribute| attribute.as_str()),
     )?;
-    let name = only(
+    let name = exactly_one(
         "common name",
         subject
             .iter_common_name()
@@ -126,7 +126,7 @@ pub(crate) fn strip_leading_zeros(serial: &[u8]) -> &[u8] {
     &serial[zeros..]
 }
 
-fn only<'a, E: std::fmt::Display>(
+fn exactly_one<'a, E: std::fmt::Display>(
     attribute: &'static str,
     values: impl Iterator<Item = Result<&'a str, E>>,
 ) -> Result<&'a str, NoPrincipal> {

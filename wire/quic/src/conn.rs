@@ -54,13 +54,16 @@ impl std::fmt::Debug for ConnectionInner {
 }
 
 impl ConnectionInner {
-    fn error(&self, kind: NetErrorKind, said: impl std::fmt::Display) -> NetError {
-        NetError::new(kind, format!("{} at {}: {said}", self.principal, self.addr))
+    fn error(&self, kind: NetErrorKind, message: impl std::fmt::Display) -> NetError {
+        NetError::new(
+            kind,
+            format!("{} at {}: {message}", self.principal, self.addr),
+        )
     }
 
     fn lost(&self, error: &ConnectionError) -> NetError {
-        let (kind, said) = classify(error, NetErrorKind::Lost);
-        self.error(kind, said)
+        let (kind, message) = classify(error, NetErrorKind::Lost);
+        self.error(kind, message)
     }
 
     /// Returns the peer and its path statistics, with packet counts since the previous call.
@@ -144,9 +147,9 @@ pub(crate) fn classify(error: &ConnectionError, silent: NetErrorKind) -> (NetErr
         }
         ConnectionError::ConnectionClosed(close) => {
             let number = u64::from(close.error_code);
-            let said = String::from_utf8_lossy(&close.reason);
+            let message = String::from_utf8_lossy(&close.reason);
             if CRYPTO_ERRORS.contains(&number) {
-                return tls::explain(number as u8, &said, true);
+                return tls::explain(number as u8, &message, true);
             }
             // CONNECTION_REFUSED (RFC 9000, 20.1) means that the endpoint is at capacity.
             let kind = if number == 2 {
@@ -157,14 +160,14 @@ pub(crate) fn classify(error: &ConnectionError, silent: NetErrorKind) -> (NetErr
             (kind, close.to_string())
         }
         ConnectionError::ApplicationClosed(close) => {
-            let said = String::from_utf8_lossy(&close.reason);
+            let message = String::from_utf8_lossy(&close.reason);
             if close.error_code.into_inner() == code::REFUSED {
-                return (NetErrorKind::Untrusted, said.into_owned());
+                return (NetErrorKind::Untrusted, message.into_owned());
             }
             (
                 NetErrorKind::Closed,
                 format!(
-                    "closed by the peer with code {}: {said}",
+                    "closed by the peer with code {}: {message}",
                     close.error_code.into_inner()
                 ),
             )

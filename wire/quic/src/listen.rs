@@ -96,11 +96,13 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
         let is_node = !is_user(&peer.principal);
         let mut counted = None;
         if !is_node {
-            let most = options.user_connections;
-            counted = shared.user_connections.admit(peer.principal.clone(), most);
+            let max_connections = options.user_connections;
+            counted = shared
+                .user_connections
+                .admit(peer.principal.clone(), max_connections);
             if counted.is_none() {
                 let reason = format!(
-                    "{} already has {most} connections to this node, the maximum allowed by cluster.user_connections",
+                    "{} already has {max_connections} connections to this node, the maximum allowed by cluster.user_connections",
                     peer.principal
                 );
                 log(shared, addr, format_args!("rejected peer: {reason}"));

@@ -149,7 +149,7 @@ impl Default for TransportOptions {
 
 impl TransportOptions {
     pub(crate) fn check(&self) -> Result<(), TransportError> {
-        let out = |option, value, range| {
+        let out_of_range = |option, value, range| {
             Err(TransportError::Option {
                 option,
                 value,
@@ -159,10 +159,10 @@ impl TransportOptions {
         if let Some(mtu) = self.mtu
             && !(1200..=65507).contains(&mtu)
         {
-            return out("mtu", u64::from(mtu), "1200 to 65507 bytes");
+            return out_of_range("mtu", u64::from(mtu), "1200 to 65507 bytes");
         }
         if self.stream_window < 64 << 10 || self.stream_window > 1 << 28 {
-            return out(
+            return out_of_range(
                 "stream_window",
                 u64::from(self.stream_window),
                 "64 KiB to 256 MiB",
@@ -173,7 +173,7 @@ impl TransportOptions {
             ("send_window", self.send_window),
         ] {
             if !(self.stream_window..=1 << 29).contains(&bytes) {
-                return out(
+                return out_of_range(
                     option,
                     u64::from(bytes),
                     "between stream_window and 512 MiB",
@@ -181,17 +181,17 @@ impl TransportOptions {
             }
         }
         if self.handshake_timeout_ms == 0 {
-            return out("handshake_timeout_ms", 0, "at least 1");
+            return out_of_range("handshake_timeout_ms", 0, "at least 1");
         }
         if self.idle_timeout_ms == 0 || self.keep_alive_ms >= self.idle_timeout_ms {
-            return out(
+            return out_of_range(
                 "keep_alive_ms",
                 u64::from(self.keep_alive_ms),
                 "less than idle_timeout_ms, which must be at least 1",
             );
         }
         if self.backlog == 0 {
-            return out("backlog", 0, "at least 1");
+            return out_of_range("backlog", 0, "at least 1");
         }
         Ok(())
     }

@@ -328,13 +328,13 @@ impl ClusterCa {
 }
 
 fn check_name(name: &str) -> Result<(), PkiError> {
-    let good = (1..=NAME_CAP).contains(&name.len())
+    let is_valid = (1..=NAME_CAP).contains(&name.len())
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
         && !["ca", "ca-key", "crl"].contains(&name);
-    if good {
+    if is_valid {
         Ok(())
     } else {
         Err(PkiError::Name {

@@ -111,7 +111,7 @@ impl<R: RecvStream> Reader<R> {
         }
         let mut out = BytesMut::with_capacity(length);
         self.buffered += length;
-        self.each(length, |piece| out.extend_from_slice(&piece));
+        self.consume_pieces(length, |piece| out.extend_from_slice(&piece));
         out.freeze()
     }
 
@@ -122,7 +122,7 @@ impl<R: RecvStream> Reader<R> {
             "cannot take more bytes than are buffered"
         );
         let mut out = Vec::with_capacity(self.pieces.len());
-        self.each(length, |piece| out.push(piece));
+        self.consume_pieces(length, |piece| out.push(piece));
         out
     }
 
@@ -132,7 +132,7 @@ impl<R: RecvStream> Reader<R> {
             length <= self.buffered,
             "cannot skip more bytes than are buffered"
         );
-        self.each(length, drop);
+        self.consume_pieces(length, drop);
     }
 
     /// Tells the sender to stop.
@@ -140,16 +140,16 @@ impl<R: RecvStream> Reader<R> {
         self.recv.stop(code);
     }
 
-    fn each(&mut self, mut length: usize, mut give: impl FnMut(Bytes)) {
+    fn consume_pieces(&mut self, mut length: usize, mut sink: impl FnMut(Bytes)) {
         self.buffered -= length;
         while length > 0 {
             let first = self.pieces.front_mut().expect("the buffer is not empty");
             if first.len() > length {
-                give(first.split_to(length));
+                sink(first.split_to(length));
                 return;
             }
             length -= first.len();
-            give(self.pieces.pop_front().expect("the buffer is not empty"));
+            sink(self.pieces.pop_front().expect("the buffer is not empty"));
         }
     }
 

@@ -58,7 +58,7 @@ impl<T> Relayed<T> {
 /// Yields to the other ready tasks on this thread, which are reading other streams. All of them
 /// then relay their bursts at about the same time, so the other thread wakes up once instead of
 /// once per stream.
-async fn let_others_read() {
+async fn yield_to_other_readers() {
     let mut yielded = false;
     poll_fn(|context| {
         if mem::replace(&mut yielded, true) {
@@ -82,7 +82,7 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
         let reading = async move {
             while let Some(first) = self.next().await {
                 let mut burst = vec![first];
-                let_others_read().await;
+                yield_to_other_readers().await;
                 while burst.len() < BURST
                     && self.read_bytes < BURST_BYTES
                     && let Some(Some(next)) = self.next().now_or_never()

@@ -81,8 +81,8 @@ impl ClusterCa {
             .names;
         let Principal { role, name: owner } = &holder.principal;
         names.retain(|name| *name != role_name(*role));
-        let lasted = (holder.not_after_s - holder.not_before_s) / DAY_S;
-        let days = days.unwrap_or_else(|| u32::try_from(lasted).unwrap_or(1).max(1));
+        let old_validity_days = (holder.not_after_s - holder.not_before_s) / DAY_S;
+        let days = days.unwrap_or_else(|| u32::try_from(old_validity_days).unwrap_or(1).max(1));
         let issued = self.issue(*role, owner, &names, Validity::days(days))?;
         replace(&dir.join(format!("{name}-key.pem")), &issued.key_pem, true)?;
         replace(&path, &issued.certificate_pem, false)?;

@@ -109,14 +109,14 @@ mod tests {
 
     #[test]
     fn tokens_depend_on_key_and_address() {
-        let of = |key: &[u8], local: &str| {
+        let token_for = |key: &[u8], local: &str| {
             let tokens =
                 ResetKey::new(key).tokens(local.parse().expect("the address should be valid"));
             hmac::sign(&tokens, b"an id").as_ref().to_vec()
         };
-        let one = of(b"one", "10.0.0.1:8020");
-        assert_eq!(one, of(b"one", "10.0.0.1:8020"));
-        assert_ne!(one, of(b"other", "10.0.0.1:8020"));
-        assert_ne!(one, of(b"one", "10.0.0.1:8021"));
+        let one = token_for(b"one", "10.0.0.1:8020");
+        assert_eq!(one, token_for(b"one", "10.0.0.1:8020"));
+        assert_ne!(one, token_for(b"other", "10.0.0.1:8020"));
+        assert_ne!(one, token_for(b"one", "10.0.0.1:8021"));
     }
 }

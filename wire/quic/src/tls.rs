@@ -172,46 +172,50 @@ mod alert {
     pub(super) const NO_APPLICATION_PROTOCOL: u8 = 120;
 }
 
-/// Describes a TLS failure and its remedy. `alert` is the TLS alert number. `said` is the error
+/// Describes a TLS failure and its remedy. `alert` is the TLS alert number. `message` is the error
 /// message from the TLS library. If the alert was raised on the peer, QUIC transmits that message
 /// to this side. `ours` is set if the peer rejected this side.
-pub(crate) fn explain(alert: u8, said: &str, ours: bool) -> (NetErrorKind, String) {
-    let (whose, where_) = if ours {
+pub(crate) fn explain(alert: u8, message: &str, ours: bool) -> (NetErrorKind, String) {
+    let (whose, location) = if ours {
         ("our certificate", "on this node")
     } else {
         ("the peer's certificate", "on the peer")
     };
     let text = match alert {
         alert::CERTIFICATE_EXPIRED
-            if said.contains("not valid yet") || said.contains("NotValidYet") =>
+            if message.contains("not valid yet") || message.contains("NotValidYet") =>
         {
             format!(
-                "{whose} is not yet valid; check the clocks on both machines, or issue a certificate with an earlier start time ({said})"
+                "{whose} is not yet valid; check the clocks on both machines, or issue a certificate with an earlier start time ({message})"
             )
         }
         alert::CERTIFICATE_EXPIRED => {
-            format!("{whose} has expired; issue a new one with `hadal tls renew` {where_} ({said})")
+            format!(
+                "{whose} has expired; issue a new one with `hadal tls renew` {location} ({message})"
+            )
         }
         alert::CERTIFICATE_REVOKED => {
-            format!("{whose} was revoked; issue a new one with `hadal tls renew` {where_} ({said})")
+            format!(
+                "{whose} was revoked; issue a new one with `hadal tls renew` {location} ({message})"
+            )
         }
         alert::UNKNOWN_CA | alert::DECRYPT_ERROR => format!(
-            "{whose} was issued by a foreign CA; both nodes need certificates from the same cluster CA ({said})"
+            "{whose} was issued by a foreign CA; both nodes need certificates from the same cluster CA ({message})"
         ),
         alert::BAD_CERTIFICATE
-            if said.contains("not valid for name") || said.contains("NotValidForName") =>
+            if message.contains("not valid for name") || message.contains("NotValidForName") =>
         {
             format!(
-                "{whose} has the wrong role; check that the address belongs to the expected kind of node and that the node has the right certificate ({said})"
+                "{whose} has the wrong role; check that the address belongs to the expected kind of node and that the node has the right certificate ({message})"
             )
         }
         alert::CERTIFICATE_REQUIRED => format!(
-            "no certificate was presented; every peer needs one issued by the cluster CA ({said})"
+            "no certificate was presented; every peer needs one issued by the cluster CA ({message})"
         ),
         alert::NO_APPLICATION_PROTOCOL => format!(
-            "the peer does not speak Hadal's protocol; another program is listening on this address ({said})"
+            "the peer does not speak Hadal's protocol; another program is listening on this address ({message})"
         ),
-        _ => format!("TLS handshake failed with alert {alert} ({said})"),
+        _ => format!("TLS handshake failed with alert {alert} ({message})"),
     };
     (NetErrorKind::Untrusted, text)
 }

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn overflow_invalidates_older_tokens() {
+    fn reaching_block_limit_invalidates_older_tokens() {
         let at = Tick::from_ms;
         let mut created = Created::new(at(0));
         for id in 0..=2 * BLOCKS_MAX as u64 {

@@ -158,11 +158,11 @@ impl DigestTree {
     /// Adds the replicas from another tree for the same block pool. The two trees must be disjoint.
     pub fn merge(&mut self, other: &Self) {
         if let Some(leaves) = &other.leaves {
-            let here = self
+            let ours = self
                 .leaves
                 .get_or_insert_with(|| Box::new([Digest::default(); DIGEST_LEAVES]));
-            for (here, there) in here.iter_mut().zip(&leaves[..]) {
-                here.add(*there);
+            for (ours, theirs) in ours.iter_mut().zip(&leaves[..]) {
+                ours.add(*theirs);
             }
         }
         self.replicas += other.replicas;

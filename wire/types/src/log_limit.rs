@@ -25,11 +25,13 @@ impl LogLimit {
     /// how many lines were suppressed before it. `now` must always come from the same clock.
     #[must_use]
     pub fn admit(&self, now: Tick) -> Option<LeftOut> {
-        let one_more = |taken_until: u64| {
+        let reserve_line = |taken_until: u64| {
             let taken_until = taken_until.max(now.0).saturating_add(PERIOD);
             (taken_until - now.0 <= BURST * PERIOD).then_some(taken_until)
         };
-        let taken = self.taken_until.fetch_update(Relaxed, Relaxed, one_more);
+        let taken = self
+            .taken_until
+            .fetch_update(Relaxed, Relaxed, reserve_line);
         if taken.is_err() {
             self.left_out.fetch_add(1, Relaxed);
             return None;

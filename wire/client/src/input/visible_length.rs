@@ -77,7 +77,7 @@ impl<R: Runtime> DfsInputStream<R> {
             // Limit how long an unresponsive DataNode can delay the reader before the next one is
             // tried.
             let deadline = shared.runtime.now().after_ms(VISIBLE_LENGTH_MAX_MS);
-            let why = match until(&shared.runtime, deadline, query).await {
+            let cause = match until(&shared.runtime, deadline, query).await {
                 Some(Ok(transfer::Response::VisibleLength { length })) => return Ok(length),
                 Some(Ok(other)) => format!("unexpected response {}", other.name()),
                 Some(Err(AttemptError::Fault(fault))) if fault.class == FaultClass::NotFound => {
@@ -87,7 +87,7 @@ impl<R: Runtime> DfsInputStream<R> {
                 Some(Err(attempt)) => attempt.to_string(),
                 None => "no response".into(),
             };
-            reason = format!("{}: {why}", node.name);
+            reason = format!("{}: {cause}", node.name);
         }
         if without_replica == block.locations.len() && block.may_be_unwritten() {
             return Ok(0);

@@ -94,7 +94,7 @@ impl<R: Runtime> DfsOutputStream<R> {
     ) -> Result<(), ClientError> {
         let length = located.block.length;
         let mut file = self.file.clone();
-        let mut reader = DfsInputStream::of_block(self.dfs.clone(), &file, located.clone());
+        let mut reader = DfsInputStream::for_block(self.dfs.clone(), &file, located.clone());
         let (chunk, tail) = reader.last_chunk().await?;
         if let Some(chunk) = chunk {
             // Keep the chunk size that the block was written with.

@@ -44,11 +44,11 @@ impl<R: Runtime> Pipeline<R> {
     /// Runs recovery steps, starting with `next`, until a pipeline is set up.
     pub(super) async fn recover_by(&mut self, mut next: Recovery) -> Result<(), ClientError> {
         loop {
-            let again = match next {
+            let step_failure = match next {
                 Recovery::Abandon => self.replace_block().await?,
                 Recovery::Continue => self.resume_block().await?,
             };
-            let Some(failure) = again else {
+            let Some(failure) = step_failure else {
                 return Ok(());
             };
             tracing::debug!(

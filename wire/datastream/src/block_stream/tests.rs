@@ -82,12 +82,12 @@ fn impossible_acknowledgment_is_an_error() {
     let never_sent = ImpossibleAck::NeverSent { offset: 5 };
     assert_eq!(stream.handle_ack(5), Err(never_sent));
     assert_eq!(stream.acked(), 0);
-    let not_the_end = ImpossibleAck::NotTheEnd { offset: 4 };
-    assert_eq!(stream.handle_end_ack(4), Err(not_the_end));
+    let unexpected_end = ImpossibleAck::UnexpectedEnd { offset: 4 };
+    assert_eq!(stream.handle_end_ack(4), Err(unexpected_end));
     stream.push(packet(4));
     stream.finish(8);
     assert_eq!(drain(&mut stream), [4]);
-    assert_eq!(stream.handle_end_ack(4), Err(not_the_end));
+    assert_eq!(stream.handle_end_ack(4), Err(unexpected_end));
     assert!(!stream.is_finished());
     assert_eq!(stream.handle_end_ack(8), Ok(()));
 }
@@ -253,7 +253,7 @@ fn node_is_replaced_before_any_byte_is_acknowledged() {
 /// Failed nodes are retried only if no others are available, and the node that just failed is never
 /// retried.
 #[test]
-fn nodes_that_failed_before_the_last_progress_may_be_tried_again() {
+fn failed_nodes_can_be_retried_after_progress() {
     let mut stream = stream();
     stream.push(packet(0));
     stream.push(packet(4));
@@ -297,7 +297,7 @@ fn interrupted_stream_resumes_with_same_nodes() {
 /// The stream waits for a restarting node if it is the only one left or is on the writer's host,
 /// and otherwise continues without it. There is no limit on how often this can happen.
 #[test]
-fn restarting_nodes_are_awaited_or_removed_without_counting_a_recovery() {
+fn node_restarts_do_not_count_toward_recovery_limit() {
     let mut stream = stream();
     let own_host = Some([10, 0, 0, 9].into());
     stream.push(packet(0));
@@ -384,7 +384,7 @@ fn finished_block_is_closed_again_after_cancellation() {
 /// Once everything except the end of the block is acknowledged, a failure counts as a failed close.
 /// Closing again finishes the block.
 #[test]
-fn a_failed_close_is_recovered_as_a_close() {
+fn failed_close_uses_close_recovery() {
     let mut stream = stream();
     stream.push(packet(0));
     drain(&mut stream);

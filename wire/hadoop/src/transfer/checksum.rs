@@ -84,7 +84,7 @@ impl DataChecksum {
         let chunks = data.chunks(self.chunk as usize);
         let mut out = BytesMut::with_capacity(chunks.len() * 4);
         if self.kind != ChecksumTypeProto::ChecksumNull {
-            chunks.for_each(|chunk| out.put_u32(self.of(chunk)));
+            chunks.for_each(|chunk| out.put_u32(self.checksum_chunk(chunk)));
         }
         out.freeze()
     }
@@ -102,13 +102,13 @@ impl DataChecksum {
             return Err(0);
         }
         let mut pairs = chunks.zip(checksums.chunks_exact(4));
-        match pairs.position(|(chunk, sum)| self.of(chunk).to_be_bytes() != *sum) {
+        match pairs.position(|(chunk, sum)| self.checksum_chunk(chunk).to_be_bytes() != *sum) {
             Some(bad) => Err(bad),
             None => Ok(()),
         }
     }
 
-    fn of(self, chunk: &[u8]) -> u32 {
+    fn checksum_chunk(self, chunk: &[u8]) -> u32 {
         match self.kind {
             ChecksumTypeProto::ChecksumNull => 0,
             ChecksumTypeProto::ChecksumCrc32 => crc32fast::hash(chunk),

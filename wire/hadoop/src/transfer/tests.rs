@@ -49,7 +49,7 @@ fn from_hex(text: &str) -> BytesMut {
 
 /// Decodes an operation. Also checks that any truncated version of it is reported as incomplete,
 /// and that trailing bytes are left in the buffer.
-fn take_slowly(text: &str) -> Operation {
+fn decode_incrementally(text: &str) -> Operation {
     let mut bytes = from_hex(text);
     for cut in 0..bytes.len() {
         assert_eq!(take_operation(&mut BytesMut::from(&bytes[..cut])), Ok(None));
@@ -71,7 +71,7 @@ fn decodes_operations_sent_by_java() {
         assert_eq!(block.num_bytes, Some(128 << 20));
         assert_eq!(&base.token.as_ref().unwrap().identifier[..], [1, 2, 3]);
     };
-    let Operation::WriteBlock(request) = take_slowly(WRITE) else {
+    let Operation::WriteBlock(request) = decode_incrementally(WRITE) else {
         panic!("expected WRITE_BLOCK");
     };
     base(&request.header.base_header);
@@ -97,7 +97,7 @@ fn decodes_operations_sent_by_java() {
         Ok(DataChecksum::crc32c(512))
     );
 
-    let Operation::ReadBlock(request) = take_slowly(READ) else {
+    let Operation::ReadBlock(request) = decode_incrementally(READ) else {
         panic!("expected READ_BLOCK");
     };
     base(&request.header.base_header);
@@ -106,7 +106,7 @@ fn decodes_operations_sent_by_java() {
         (100, 200, true)
     );
 
-    let Operation::TransferBlock(request) = take_slowly(TRANSFER) else {
+    let Operation::TransferBlock(request) = decode_incrementally(TRANSFER) else {
         panic!("expected TRANSFER_BLOCK");
     };
     base(&request.header.base_header);
@@ -118,7 +118,7 @@ fn decodes_operations_sent_by_java() {
         (9867, &["DS-2".to_owned()][..])
     );
 
-    let Operation::BlockChecksum(request) = take_slowly(CHECKSUM) else {
+    let Operation::BlockChecksum(request) = decode_incrementally(CHECKSUM) else {
         panic!("expected BLOCK_CHECKSUM");
     };
     base(&request.header);

@@ -261,7 +261,7 @@ async fn rejected_append_stream_reports_the_reason() {
 }
 
 #[tokio::test]
-async fn fault_ack_is_delivered_despite_stop() {
+async fn fault_ack_is_delivered_after_stream_is_stopped() {
     let pair = pair().await;
     let (mut sender, mut acks) = open_append(&pair.dialer, PROTOCOL, &0u64).await.unwrap();
     let fault = Fault::new(FaultClass::Fenced, "epoch 7 was promised").with_value(7);

@@ -19,7 +19,7 @@ fn requests_and_responses<P: Protocol>(bytes: &Bytes) {
 }
 
 /// Splits `bytes` into chunks, cycling through the given lengths.
-fn cut(mut bytes: Bytes, lengths: &[usize]) -> Vec<Bytes> {
+fn split_into_chunks(mut bytes: Bytes, lengths: &[usize]) -> Vec<Bytes> {
     let mut out = Vec::new();
     let mut lengths = lengths.iter().cycle();
     while !bytes.is_empty() {
@@ -87,7 +87,7 @@ proptest! {
             all.extend_from_slice(&header.to_le_bytes());
             all.extend_from_slice(&bytes);
         }
-        prop_assert!(receive(cut(Bytes::from(all), &lengths)).now_or_never().is_some());
+        prop_assert!(receive(split_into_chunks(Bytes::from(all), &lengths)).now_or_never().is_some());
     }
 
     /// Frames arrive intact no matter how the transport splits the bytes. A flipped bit in a header
@@ -120,11 +120,11 @@ proptest! {
             if let Some((at, bit)) = flip {
                 all[first_head + at] ^= 1 << bit;
             }
-            let (mut again, _) = dialer.open().await.unwrap();
-            for chunk in cut(Bytes::from(all), &lengths) {
-                again.write_chunk(chunk).await.unwrap();
+            let (mut replay, _) = dialer.open().await.unwrap();
+            for chunk in split_into_chunks(Bytes::from(all), &lengths) {
+                replay.write_chunk(chunk).await.unwrap();
             }
-            again.finish();
+            replay.finish();
             let Incoming::Append(_, stream) = accept(&listener).await.unwrap() else {
                 panic!("expected an append stream")
             };

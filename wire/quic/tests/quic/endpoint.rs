@@ -25,7 +25,7 @@ async fn both_sides_agree_on_a_version() {
         newest: FormatVersion(newest),
     };
     let cluster = Cluster::new();
-    let speaking = |role, name, formats| {
+    let endpoint_supporting = |role, name, formats| {
         let options = TransportOptions {
             formats,
             ..long_timeouts()
@@ -36,17 +36,17 @@ async fn both_sides_agree_on_a_version() {
             &options,
         )
     };
-    let listening = speaking(Role::Datanode, "dn1", range(2, 3));
+    let listening = endpoint_supporting(Role::Datanode, "dn1", range(2, 3));
     let (addr, expect) = (listening.local_addr(), Expect::node(Role::Datanode, "dn1"));
     for (formats, common) in [(range(1, 2), 2), (range(3, 9), 3)] {
-        let dialing = speaking(Role::Client, "it", formats);
+        let dialing = endpoint_supporting(Role::Client, "it", formats);
         let (dialer, listener) =
             futures_util::join!(dialing.connect(addr, &expect), listening.accept());
         let versions = [dialer.unwrap().version(), listener.unwrap().version()];
         assert_eq!(versions, [FormatVersion(common); 2]);
     }
     for (formats, older) in [(range(1, 1), "this side"), (range(4, 5), "the peer")] {
-        let dialing = speaking(Role::Client, "it", formats);
+        let dialing = endpoint_supporting(Role::Client, "it", formats);
         let outcome = tokio::select! {
             outcome = dialing.connect(addr, &expect) => outcome,
             _ = listening.accept() => panic!("accepted a connection without a common version"),
@@ -66,10 +66,10 @@ async fn users_may_open_fewer_streams_than_nodes() {
         node_streams: 5,
         ..long_timeouts()
     };
-    for (role, most) in [(Role::Client, 2), (Role::Admin, 2), (Role::Datanode, 5)] {
+    for (role, max_streams) in [(Role::Client, 2), (Role::Admin, 2), (Role::Datanode, 5)] {
         let pair = pair_with(role, &options).await;
         let mut streams = Vec::new();
-        for _ in 0..most {
+        for _ in 0..max_streams {
             streams.push(pair.dialer.open().await.unwrap());
         }
         assert!(pair.dialer.open().now_or_never().is_none(), "{role}");
@@ -111,7 +111,7 @@ async fn connections_per_user_are_limited() {
 /// Batches of large datagrams stay within the kernel's size limit, so the path never falls back to
 /// a smaller MTU.
 #[tokio::test]
-async fn every_datagram_size_carries_data() {
+async fn bulk_transfer_works_at_every_mtu() {
     for (mtu, expected) in [
         (None, 65_000),
         (Some(65_000), 65_000),
@@ -216,7 +216,7 @@ async fn slow_handshake_does_not_block_others() {
 /// Replaying a recorded first handshake datagram has no effect. Once `retry_above` handshakes are
 /// in progress, peers must validate their address, so legitimate peers can still connect.
 #[tokio::test]
-async fn replayed_first_flights_are_harmless() {
+async fn replayed_handshake_packets_are_harmless() {
     let cluster = Cluster::new();
     let flight = first_flight(&cluster).await;
     let options = TransportOptions {
@@ -457,19 +457,19 @@ async fn restarted_process_resets_its_old_connections() {
         (killed, thread)
     };
     // Keep the socket open so that no unrelated process can take the port between restarts.
-    let again = || port.try_clone().unwrap();
-    let (kill, thread) = process(again(), identity.clone(), options.clone());
+    let same_port = || port.try_clone().unwrap();
+    let (kill, thread) = process(same_port(), identity.clone(), options.clone());
     let conn = connects_to(&dialing, address).await;
     kill.abort();
     thread.join().unwrap();
     // A different node on the same port cannot send a reset that the peer will accept.
     let stranger = cluster.identity(Role::Namenode, "nn2");
-    let (kill, thread) = process(again(), stranger, options.clone());
+    let (kill, thread) = process(same_port(), stranger, options.clone());
     let closed = tokio::time::timeout(Duration::from_millis(300), conn.closed()).await;
     assert!(closed.is_err(), "{closed:?}");
     kill.abort();
     thread.join().unwrap();
-    let (kill, thread) = process(again(), identity, options);
+    let (kill, thread) = process(same_port(), identity, options);
     let error = conn.closed().await;
     assert_eq!(error.kind, NetErrorKind::Lost);
     assert!(error.detail.contains("the peer restarted"), "{error}");

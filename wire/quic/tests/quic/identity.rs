@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime};
 
 #[test]
-fn ca_is_created_once_and_issues_after_reload() {
+fn ca_is_created_once_and_can_issue_certificates_after_reload() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("tls");
     ClusterCa::init(&dir, "prod").unwrap();

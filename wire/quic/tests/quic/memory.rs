@@ -56,7 +56,7 @@ fn closed() -> NetError {
 impl MemoryConn {
     /// Creates both ends of a connection. The second end sees the first as a DataNode.
     pub(crate) fn pair() -> (Self, Self) {
-        let (there, here) = (unbounded(), unbounded());
+        let (forward, backward) = (unbounded(), unbounded());
         let peer = |role| {
             Arc::new(Principal {
                 role,
@@ -66,13 +66,13 @@ impl MemoryConn {
         (
             Self {
                 peer: peer(Role::Namenode),
-                opening: there.0,
-                opened: here.1,
+                opening: forward.0,
+                opened: backward.1,
             },
             Self {
                 peer: peer(Role::Datanode),
-                opening: here.0,
-                opened: there.1,
+                opening: backward.0,
+                opened: forward.1,
             },
         )
     }

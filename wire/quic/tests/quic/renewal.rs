@@ -58,7 +58,7 @@ async fn connect(from: &QuicNet, to: &QuicNet) -> Result<(QuicConn, QuicConn), N
 /// Rotates the CA step by step without recreating any endpoint. Connections stay open while both
 /// CAs are trusted.
 #[tokio::test]
-async fn ca_rotates_while_endpoints_run() {
+async fn ca_can_be_rotated_without_restarting_endpoints() {
     let old = Dir::new();
     let (nn1, alice) = (old.load("nn1").unwrap(), old.load("alice").unwrap());
     let (listening, dialing) = (endpoint(&nn1, true), endpoint(&alice, false));
@@ -185,8 +185,8 @@ async fn invalid_new_files_are_ignored() {
     }
     // A valid certificate that belongs to a different principal.
     for end in [".pem", "-key.pem"] {
-        let of = |name: &str| dir.file(&format!("{name}{end}"));
-        std::fs::copy(of("alice"), of("nn1")).unwrap();
+        let file_for = |name: &str| dir.file(&format!("{name}{end}"));
+        std::fs::copy(file_for("alice"), file_for("nn1")).unwrap();
     }
     let error = nn1.refresh(SystemTime::now()).unwrap_err();
     assert!(

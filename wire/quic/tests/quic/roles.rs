@@ -86,7 +86,7 @@ async fn rejected_caller_gets_the_reason() {
 }
 
 #[tokio::test]
-async fn noise_on_a_stream_ends_only_the_stream() {
+async fn garbage_on_a_stream_does_not_close_the_connection() {
     let pair = pair_with(Role::Client, &long_timeouts()).await;
     for noise in [
         &b"GET / HTTP/1.1\r\n"[..],

@@ -146,15 +146,15 @@ async fn listener_rejects_certificate_without_role() {
         }
     };
     let hand_made = Cluster { ca };
-    let listening_there = listen(&hand_made);
+    let hand_made_listener = listen(&hand_made);
     let config = raw_client(&hand_made, Some(&by_hand), b"hadal/1");
-    let error = raw_dial(config, listening_there.local_addr()).await;
+    let error = raw_dial(config, hand_made_listener.local_addr()).await;
     let quinn::ConnectionError::ApplicationClosed(close) = error else {
         panic!("expected a rejection after chain verification, got: {error}")
     };
     let reason = String::from_utf8_lossy(&close.reason).into_owned();
     assert!(reason.contains("organizational unit"), "{reason}");
-    assert_only_valid_peer_connects(&hand_made, &listening_there).await;
+    assert_only_valid_peer_connects(&hand_made, &hand_made_listener).await;
     assert_only_valid_peer_connects(&cluster, &listening).await;
 }
 
