@@ -153,7 +153,7 @@ impl Dispatch {
             return None;
         }
         let ids: Vec<DatanodeUuid> = self.sources.keys().copied().collect();
-        let next = ids.into_iter().find_map(|id| self.next_of(id))?;
+        let next = ids.into_iter().find_map(|id| self.next_move_from(id))?;
         for node in [next.proxy, next.target] {
             *self.busy.entry(node).or_default() += 1;
         }
@@ -165,7 +165,7 @@ impl Dispatch {
     }
 
     /// Takes the source's first block that can be moved now. Drops blocks that do not fit any task.
-    fn next_of(&mut self, id: DatanodeUuid) -> Option<Move> {
+    fn next_move_from(&mut self, id: DatanodeUuid) -> Option<Move> {
         if let Some(source) = self.sources.get_mut(&id) {
             // Drop tasks whose source and target are already balanced.
             let levels = &self.levels;
@@ -225,7 +225,7 @@ impl Dispatch {
         busy < self.limits.moves_per_node
     }
 
-    fn failed_often(&self, node: DatanodeUuid) -> bool {
+    fn reached_failure_limit(&self, node: DatanodeUuid) -> bool {
         let failures = self.failures.get(&node).copied().unwrap_or_default();
         failures >= FAILURES_MAX
     }
@@ -240,7 +240,7 @@ impl Dispatch {
     /// many. If a move broke these rules, the NameNode would move the replica again to satisfy its
     /// placement policy.
     fn may_move(&self, holders: &[DatanodeUuid], task: &Task) -> bool {
-        if holders.contains(&task.target) || self.failed_often(task.target) {
+        if holders.contains(&task.target) || self.reached_failure_limit(task.target) {
             return false;
         }
         let spread = |nodes: &mut dyn Iterator<Item = DatanodeUuid>| {
@@ -255,16 +255,17 @@ impl Dispatch {
         let before = spread(&mut holders.iter().copied());
         let staying = holders.iter().copied().filter(|node| *node != task.source);
         let after = spread(&mut staying.chain([task.target]));
-        let most = before.values().copied().max().unwrap_or_default().max(2);
+        let max_per_rack = before.values().copied().max().unwrap_or_default().max(2);
         let on_rack = self.rack(task.target).and_then(|rack| after.get(rack));
-        after.len() >= before.len() && on_rack.is_some_and(|count| *count <= most)
+        after.len() >= before.len() && on_rack.is_some_and(|count| *count <= max_per_rack)
     }
 
     /// Chooses the DataNode that sends the data. Prefers an available node on the target's rack,
     /// then the least busy node.
     fn proxy(&self, holders: &[DatanodeUuid], target: DatanodeUuid) -> Option<DatanodeUuid> {
-        let able = holders.iter().copied();
-        able.filter(|node| self.is_free(*node) && !self.failed_often(*node))
+        let eligible = holders.iter().copied();
+        eligible
+            .filter(|node| self.is_free(*node) && !self.reached_failure_limit(*node))
             .min_by_key(|node| {
                 let far = self.rack(*node) != self.rack(target);
                 (far, self.busy.get(node).copied().unwrap_or_default(), *node)
@@ -343,8 +344,9 @@ mod tests {
         }
     }
 
-    fn racks(of: &[(u64, &str)]) -> BTreeMap<DatanodeUuid, String> {
-        of.iter()
+    fn racks(nodes: &[(u64, &str)]) -> BTreeMap<DatanodeUuid, String> {
+        nodes
+            .iter()
             .map(|(node, rack)| (id(*node), (*rack).into()))
             .collect()
     }
@@ -566,7 +568,7 @@ mod tests {
                     Dispatch::new(&plan, racks.collect(), core::mem::take(&mut moved), limits);
                 while !dispatch.is_finished() {
                     if let Some(source) = dispatch.poll_source() {
-                        let here: Vec<Candidate> = world
+                        let candidates: Vec<Candidate> = world
                             .blocks
                             .iter()
                             .filter(|(_, (_, holders))| holders.contains(&source))
@@ -579,7 +581,7 @@ mod tests {
                                 holders: holders.iter().copied().collect(),
                             })
                             .collect();
-                        dispatch.handle_blocks(source, here, false);
+                        dispatch.handle_blocks(source, candidates, false);
                         continue;
                     }
                     let Some(next) = dispatch.poll_move() else {

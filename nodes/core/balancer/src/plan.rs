@@ -110,12 +110,12 @@ pub fn plan(nodes: &[NodeUsage], options: &PlanOptions) -> Plan {
         Policy::Datanode => node.used,
         Policy::Blockpool => node.pool_used,
     };
-    let there = || nodes.iter().filter(|node| node.capacity > 0);
-    let capacity: u64 = there().map(|node| node.capacity).sum();
+    let usable = || nodes.iter().filter(|node| node.capacity > 0);
+    let capacity: u64 = usable().map(|node| node.capacity).sum();
     if capacity == 0 {
         return Plan::default();
     }
-    let average = percent(there().map(used).sum(), capacity);
+    let average = percent(usable().map(used).sum(), capacity);
     let mut plan = Plan {
         average_percent: average,
         levels: Levels::new(average),
@@ -124,7 +124,7 @@ pub fn plan(nodes: &[NodeUsage], options: &PlanOptions) -> Plan {
     let (mut over, mut above) = (Vec::new(), Vec::new());
     let (mut below, mut under) = (Vec::new(), Vec::new());
     let (mut too_much, mut too_little) = (0u64, 0u64);
-    for node in there() {
+    for node in usable() {
         let level = (node.datanode, used(node), node.capacity);
         plan.levels.enter(level.0, level.1, level.2);
         let distance = percent(used(node), node.capacity) - average;

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_acknowledged_before_this_node_and_the_next_have_it() {
+    fn ack_waits_for_local_and_downstream_progress() {
         let mut tracker = AckTracker::new(true);
         for sequence in 0..4 {
             tracker.handle_received(sequence, (sequence + 1) * 100);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_node_acknowledges_what_it_has() {
+    fn last_node_acks_without_downstream() {
         let mut tracker = AckTracker::new(false);
         tracker.handle_received(0, 10);
         tracker.handle_received(1, 20);

@@ -177,20 +177,20 @@ mod tests {
         let until = Tick::from_ms(between_ms.end);
         let mut read = alloc::vec![0; tasks.len()];
         while now < until {
-            let mut again = Tick::NEVER;
+            let mut next_poll = Tick::NEVER;
             for (task, read) in tasks.iter().zip(&mut read) {
                 match time.poll_read(*task, now, Tick::NEVER) {
                     None => {
                         now = now.after_ms(read_ms);
                         time.handle_read(*task, now);
                         *read += read_ms;
-                        again = now;
+                        next_poll = now;
                         break;
                     }
-                    Some(later) => again = again.min(later),
+                    Some(later) => next_poll = next_poll.min(later),
                 }
             }
-            now = again;
+            now = next_poll;
         }
         read
     }
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_hung_is_read_again_soon() {
+    fn pause_after_hung_read_is_capped() {
         let mut time = DiskTime::new(1);
         let task = time.add(Rereplication);
         let clients = Tick::NEVER;

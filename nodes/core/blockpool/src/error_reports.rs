@@ -14,7 +14,7 @@ use hadal_types::{Block, DatanodeUuid};
 const BAD_MAX: usize = 1_000;
 /// Maximum number of queued transfer failures. Any more are dropped, since the transfers will time
 /// out on the NameNode.
-const COPIES_MAX: usize = 1_000;
+const FAILED_TRANSFERS_MAX: usize = 1_000;
 /// Maximum number of queued error reports. Any more are dropped, since they only inform operators.
 const ERRORS_MAX: usize = 100;
 
@@ -60,7 +60,7 @@ impl ErrorReports {
     }
 
     pub(crate) fn push_failed_copy(&mut self, block: Block, target: DatanodeUuid) {
-        if self.copies.len() < COPIES_MAX {
+        if self.copies.len() < FAILED_TRANSFERS_MAX {
             self.copies.push_back((block, target));
         }
     }
@@ -68,7 +68,7 @@ impl ErrorReports {
     /// Returns whether a transfer failure can be reported now. Corrupt replicas are reported first,
     /// because the transfer may have failed due to a corrupt source replica. If the NameNode did
     /// not know about the corruption, it could choose the same source again.
-    fn wants_copy(&self) -> bool {
+    fn can_report_failed_transfer(&self) -> bool {
         !self.copies.is_empty()
             && self.copy_in_flight.is_none()
             && self.bad.is_empty()
@@ -82,7 +82,7 @@ impl ErrorReports {
     pub(crate) fn has_unsent(&self) -> bool {
         (!self.bad.is_empty() && self.bad_in_flight.is_empty())
             || (!self.errors.is_empty() && self.error_in_flight.is_none())
-            || self.wants_copy()
+            || self.can_report_failed_transfer()
     }
 
     pub(crate) fn poll_output(&mut self) -> Option<ActorOutput> {
@@ -97,7 +97,7 @@ impl ErrorReports {
             self.error_in_flight = Some(message.clone());
             return Some(ActorOutput::SendErrorReport { message });
         }
-        if self.wants_copy()
+        if self.can_report_failed_transfer()
             && let Some((block, target)) = self.copies.pop_front()
         {
             self.copy_in_flight = Some((block, target));

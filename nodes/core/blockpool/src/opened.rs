@@ -44,7 +44,7 @@ impl<B: Copy + Ord> OpenedBlocks<B> {
     /// recently and should therefore be read through the page cache.
     #[must_use]
     pub fn handle_opened(&mut self, block: B, length: u64) -> bool {
-        let before = self.forget(block);
+        let was_recent = self.forget(block);
         self.blocks.insert(block, (self.next, length));
         self.order.insert(self.next, block);
         self.next += 1;
@@ -56,7 +56,7 @@ impl<B: Copy + Ord> OpenedBlocks<B> {
             let oldest = *oldest;
             self.forget(oldest);
         }
-        before
+        was_recent
     }
 
     fn forget(&mut self, block: B) -> bool {

@@ -178,23 +178,23 @@ mod tests {
         assert!(queue.take_batch(10).is_none(), "one batch at a time");
         queue.push(change(2, ChangeKind::Deleted));
         queue.handle_failed();
-        let (again, resent) = queue.take_batch(10).unwrap();
+        let (next_sequence, resent) = queue.take_batch(10).unwrap();
         assert_eq!(
-            (again, &resent),
+            (next_sequence, &resent),
             (sequence, &batch),
             "the same batch: it may have been applied"
         );
-        queue.handle_acknowledged(again);
-        let (again, batch) = queue.take_batch(10).unwrap();
-        assert_eq!(again, sequence + 1);
+        queue.handle_acknowledged(next_sequence);
+        let (next_sequence, batch) = queue.take_batch(10).unwrap();
+        assert_eq!(next_sequence, sequence + 1);
         assert_eq!(batch, [change(2, ChangeKind::Deleted)]);
         queue.push(change(3, ChangeKind::Received));
-        queue.handle_acknowledged(again);
+        queue.handle_acknowledged(next_sequence);
         assert_eq!(queue.len(), 1);
     }
 
     #[test]
-    fn received_is_urgent_and_carries_pending_deletions() {
+    fn received_change_is_urgent_and_flushes_pending_deletions() {
         let mut queue = PendingReports::new(100);
         queue.push(change(1, ChangeKind::Deleted));
         assert!(!queue.is_urgent() && queue.has_unsent());

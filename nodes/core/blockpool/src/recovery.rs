@@ -169,18 +169,18 @@ fn join<'a>(work: &RecoveryWork, reasons: impl Iterator<Item = (usize, &'a str)>
 ///
 /// # Errors
 /// Can return any [`RecoveryError`] except [`RecoveryError::UpdatesFailed`].
-pub fn plan(work: &RecoveryWork, answers: &[LocationResponse]) -> Result<Plan, RecoveryError> {
+pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan, RecoveryError> {
     let block = work.block;
-    if answers.contains(&LocationResponse::Preempted) {
+    if responses.contains(&LocationResponse::Preempted) {
         return Err(RecoveryError::Preempted {
             id: block.id,
             recovery_id: work.recovery_id,
         });
     }
-    let failures: Vec<(usize, &str)> = answers
+    let failures: Vec<(usize, &str)> = responses
         .iter()
         .enumerate()
-        .filter_map(|(index, answer)| match answer {
+        .filter_map(|(index, response)| match response {
             LocationResponse::Failed(reason) | LocationResponse::Silent(reason) => {
                 Some((index, reason.as_str()))
             }
@@ -191,11 +191,11 @@ pub fn plan(work: &RecoveryWork, answers: &[LocationResponse]) -> Result<Plan, R
         reasons if reasons.is_empty() => "they have not registered with the NameNode".into(),
         reasons => reasons,
     };
-    if failures.len() == answers.len() {
+    if failures.len() == responses.len() {
         let reasons = reasons();
         return Err(RecoveryError::AllFailed { block, reasons });
     }
-    let replicas = usable_replicas(block, answers);
+    let replicas = usable_replicas(block, responses);
     let with_bytes = replicas.iter().filter(|it| it.1.block.length > 0);
     let Some(best) = with_bytes.clone().map(|(_, info)| info.state).max() else {
         let is_proven = replicas.iter().any(|it| it.1.state != ReplicaState::Rwr);
@@ -208,8 +208,8 @@ pub fn plan(work: &RecoveryWork, answers: &[LocationResponse]) -> Result<Plan, R
             participants: Vec::new(),
         });
     };
-    let is_silent = |answer: &LocationResponse| matches!(answer, LocationResponse::Silent(_));
-    if best == ReplicaState::Rwr && (work.awaits_others || answers.iter().any(is_silent)) {
+    let is_silent = |response: &LocationResponse| matches!(response, LocationResponse::Silent(_));
+    if best == ReplicaState::Rwr && (work.awaits_others || responses.iter().any(is_silent)) {
         let reasons = reasons();
         return Err(RecoveryError::OnlyRestarted { block, reasons });
     }
@@ -246,9 +246,9 @@ pub fn plan(work: &RecoveryWork, answers: &[LocationResponse]) -> Result<Plan, R
 
 /// Returns the replicas that were up to date and readable or writable before the recovery, each
 /// with its location index.
-fn usable_replicas(block: Block, answers: &[LocationResponse]) -> Vec<(usize, &ReplicaInfo)> {
-    let replicas = answers.iter().enumerate();
-    let replicas = replicas.filter_map(|(index, answer)| match answer {
+fn usable_replicas(block: Block, responses: &[LocationResponse]) -> Vec<(usize, &ReplicaInfo)> {
+    let replicas = responses.iter().enumerate();
+    let replicas = replicas.filter_map(|(index, response)| match response {
         LocationResponse::Replica(info) => Some((index, info)),
         _ => None,
     });
@@ -400,8 +400,8 @@ mod tests {
     }
 
     /// Returns the planned length and the participating locations.
-    fn decide(answers: &[LocationResponse]) -> Result<(u64, Vec<usize>), RecoveryError> {
-        let plan = plan(&work(answers.len(), None), answers)?;
+    fn decide(responses: &[LocationResponse]) -> Result<(u64, Vec<usize>), RecoveryError> {
+        let plan = plan(&work(responses.len(), None), responses)?;
         let locations = plan.participants.iter().map(|p| p.location).collect();
         Ok((plan.length, locations))
     }
@@ -461,8 +461,8 @@ mod tests {
         }
         assert_eq!(decide(&[replica(Rwr, N), failed()]), Ok((N, vec![0])));
         for better in [Rbw, Finalized] {
-            let answers = [replica(better, N), replica(Rwr, M), silent()];
-            assert_eq!(decide(&answers), Ok((N, vec![0])));
+            let responses = [replica(better, N), replica(Rwr, M), silent()];
+            assert_eq!(decide(&responses), Ok((N, vec![0])));
         }
     }
 
@@ -496,14 +496,14 @@ mod tests {
 
     #[test]
     fn block_is_deleted_only_if_certainly_empty() {
-        for answers in [
+        for responses in [
             vec![replica(Rbw, 0), replica(Rwr, 0)],
             vec![LocationResponse::Absent, replica(Rbw, 0)],
             vec![LocationResponse::Absent, LocationResponse::Absent],
             vec![replica(Rbw, 0), failed()],
         ] {
-            let work = work(answers.len(), None);
-            let plan = plan(&work, &answers).unwrap();
+            let work = work(responses.len(), None);
+            let plan = plan(&work, &responses).unwrap();
             let done = conclude(&work, &plan, &[]).unwrap();
             assert!(done.delete && done.length == 0 && done.nodes.is_empty());
         }
@@ -533,9 +533,9 @@ mod tests {
 
     #[test]
     fn nothing_is_committed_if_all_updates_fail() {
-        let answers = [replica(Rbw, N), replica(Rbw, M)];
+        let responses = [replica(Rbw, N), replica(Rbw, M)];
         let work = work(2, None);
-        let plan = plan(&work, &answers).unwrap();
+        let plan = plan(&work, &responses).unwrap();
         let refused = || Err("recovery id differs".to_string());
         let error = conclude(&work, &plan, &[refused(), refused()]).unwrap_err();
         assert!(
@@ -554,8 +554,8 @@ mod tests {
 
     #[test]
     fn truncation_uses_the_requested_length() {
-        let decide = |answers: &[LocationResponse]| {
-            let plan = plan(&work(answers.len(), Some(M)), answers)?;
+        let decide = |responses: &[LocationResponse]| {
+            let plan = plan(&work(responses.len(), Some(M)), responses)?;
             let locations: Vec<usize> = plan.participants.iter().map(|p| p.location).collect();
             Ok::<_, RecoveryError>((plan.length, locations))
         };

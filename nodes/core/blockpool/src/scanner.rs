@@ -349,7 +349,7 @@ mod tests {
     /// Every replica is read once per period within the rate limit, and the next round does not
     /// start before the period ends.
     #[test]
-    fn every_replica_is_read_once_a_period_within_the_rate() {
+    fn scans_each_replica_once_per_period_within_rate_limit() {
         let start = Tick(0);
         let mut scanner = BlockScanner::new(config(), None, start, WALL);
         let read = drive(&mut scanner, &replicas(), start, start.after_ms(99_999));
@@ -381,9 +381,14 @@ mod tests {
             .expect("the cursor should be due for saving");
         assert_eq!(scanner.poll_save(start.after_ms(30_000)), None, "unchanged");
         let saved = Cursor::decode(&saved.encode()).expect("the cursor round-trips");
-        let again = start.after_ms(12_000);
-        let mut scanner = BlockScanner::new(config(), Some(saved), again, WALL + 12_000);
-        let rest = drive(&mut scanner, &replicas(), again, start.after_ms(99_999));
+        let restarted_at = start.after_ms(12_000);
+        let mut scanner = BlockScanner::new(config(), Some(saved), restarted_at, WALL + 12_000);
+        let rest = drive(
+            &mut scanner,
+            &replicas(),
+            restarted_at,
+            start.after_ms(99_999),
+        );
         assert!(first.len() > 3 && first.len() + rest.len() == 20);
         assert!(
             rest.iter()
@@ -420,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_is_reported_when_it_is_bad_twice_in_a_row() {
+    fn replica_is_reported_after_two_failed_checks() {
         let now = Tick(0);
         let mut scanner = BlockScanner::new(config(), None, now, WALL);
         for (second, verdict) in [

@@ -11,7 +11,7 @@ use hadal_types::{Block, Epoch, Tick, TxId};
 /// dropped, and the NameNode reissues them after a timeout.
 const WAITING_MAX: usize = 4_096;
 /// Maximum number of transfers per command.
-const COPIES_MAX: usize = 64;
+const TRANSFERS_MAX: usize = 64;
 /// Maximum number of commands sent but not yet executed.
 const SENT_MAX: usize = 16;
 
@@ -54,16 +54,16 @@ impl Outbox {
         if let Action::Transfer { work } = &mut action
             && let Some((last, Action::Transfer { work: before })) = self.waiting.back_mut()
             && *last == cause
-            && before.len() + work.len() <= COPIES_MAX
+            && before.len() + work.len() <= TRANSFERS_MAX
         {
             before.append(work);
             return;
         }
-        let is_repeated = matches!(
+        let is_reissued = matches!(
             action,
             Action::Transfer { .. } | Action::RecoverBlock { .. }
         );
-        if !is_repeated {
+        if !is_reissued {
             // This kind of command is never reissued, so always queue it. Only the newest one of
             // each kind matters.
             let kind = discriminant(&action);

@@ -232,8 +232,8 @@ impl Partition {
                 view.nodes.owner(*storage).standing(entry.key) == Standing::Maintained
             })
             .count();
-        let least = usize::from(view.config.maintenance_min_replication).min(wanted);
-        wanted.saturating_sub(maintained).max(least)
+        let minimum = usize::from(view.config.maintenance_min_replication).min(wanted);
+        wanted.saturating_sub(maintained).max(minimum)
     }
 
     /// Returns the replicas that count for the rack rule, which are all good replicas except those
@@ -249,14 +249,14 @@ impl Partition {
 
     /// If a block has too few replicas on in-service DataNodes, returns how many it has and how
     /// many it needs.
-    fn lacks(&self, key: u64, maintenance: bool, view: &View<'_>) -> Option<(usize, usize)> {
+    fn shortfall(&self, key: u64, maintenance: bool, view: &View<'_>) -> Option<(usize, usize)> {
         let entry = self.table.get(key)?;
         let min = usize::from(view.config.min_replication);
         let (staying, needed) = match entry.state() {
             BlockState::Complete => {
-                let least = usize::from(view.config.maintenance_min_replication);
+                let minimum = usize::from(view.config.maintenance_min_replication);
                 let needed = if maintenance {
-                    least.min(usize::from(entry.replication))
+                    minimum.min(usize::from(entry.replication))
                 } else {
                     self.wanted(entry, view)
                 };
@@ -318,8 +318,15 @@ impl BlockManager {
             .hosts
             .wanted(self.hosts_read, &entry.name, entry.address);
         // The list may still name a DataNode whose maintenance has ended.
-        let over = matches!(wanted, WantedState::Maintenance { until } if until <= self.now);
-        self.set_admin_state(node, if over { WantedState::InService } else { wanted });
+        let has_expired = matches!(wanted, WantedState::Maintenance { until } if until <= self.now);
+        self.set_admin_state(
+            node,
+            if has_expired {
+                WantedState::InService
+            } else {
+                wanted
+            },
+        );
     }
 
     /// Moves a DataNode toward the requested state. Its blocks are then recounted incrementally.
@@ -445,7 +452,7 @@ impl BlockManager {
         known.any(|storage| {
             let admin_state = self.nodes.owner(storage).admin_state;
             matches!(admin_state, AdminState::Decommissioning { .. })
-        }) && partition.lacks(key, false, &view).is_some()
+        }) && partition.shortfall(key, false, &view).is_some()
     }
 
     /// Starts a round of checks that covers up to `scan_batch` blocks on each DataNode that is
@@ -497,7 +504,7 @@ impl BlockManager {
             self.with_partition(partition_at(from), |partition, view, _| {
                 let (keys, next) = partition.next_or_open_on(view.nodes, &storages, from, budget);
                 let lacking = keys.iter().filter_map(|key| {
-                    let (staying, needed) = partition.lacks(*key, until.is_some(), view)?;
+                    let (staying, needed) = partition.shortfall(*key, until.is_some(), view)?;
                     Some((id_of(*key), staying, needed))
                 });
                 let held: Vec<_> = lacking.take(HELD_MAX).collect();

@@ -227,7 +227,7 @@ impl BlockManager {
             .filter(|(key, block)| {
                 let partition = &self.partitions[partition_of(block.id)];
                 let is_listed = match partition.believes(*key, storage) {
-                    Some(here) => here.generation_stamp == block.generation_stamp,
+                    Some(believed) => believed.generation_stamp == block.generation_stamp,
                     None => partition.table.get(*key).is_none(),
                 };
                 !is_listed && agreed(*key)

@@ -120,8 +120,8 @@ impl Partition {
     /// Returns the FINALIZED replica of a block that `storage` is believed to hold, if any.
     pub(crate) fn believes(&self, key: u64, storage: u32) -> Option<Block> {
         let believed = self.believed(key);
-        let mut here = believed.into_iter().filter(|(of, _)| *of == storage);
-        here.next().map(|(_, block)| block)
+        let mut on_storage = believed.into_iter().filter(|(of, _)| *of == storage);
+        on_storage.next().map(|(_, block)| block)
     }
 
     fn believed(&self, key: u64) -> Believed {

@@ -64,7 +64,10 @@ impl BlockManager {
         entries: &[Vec<Bytes>],
         newer: &[u64],
     ) -> Result<MergeTally, BlockId> {
-        assert!(self.away == 0, "partitions are still being sorted");
+        assert!(
+            self.partitions_out == 0,
+            "partitions are still being sorted"
+        );
         let mut partitions = core::mem::take(&mut self.partitions);
         let view = &self.view();
         let merges = partitions[first..].iter_mut().zip(entries).enumerate();

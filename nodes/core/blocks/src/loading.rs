@@ -218,7 +218,7 @@ impl BlockManager {
         for sorting in &sorting {
             self.totals.subtract(sorting.partition.counters);
         }
-        self.away += sorting.len();
+        self.partitions_out += sorting.len();
         sorting
     }
 
@@ -228,8 +228,8 @@ impl BlockManager {
     /// Panics if no partition was taken out.
     pub fn handle_sorted(&mut self, sorted: Sorted) {
         let partition = *sorted.partition;
-        self.away = self
-            .away
+        self.partitions_out = self
+            .partitions_out
             .checked_sub(1)
             .expect("a partition was taken out for sorting");
         self.totals.add(partition.counters);

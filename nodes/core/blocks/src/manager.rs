@@ -35,7 +35,7 @@ pub struct BlockManager {
     pub(crate) info: NamespaceInfo,
     pub(crate) partitions: Vec<Partition>,
     /// The number of partitions currently taken out for sorting; see [`Self::take_sorting`].
-    pub(crate) away: usize,
+    pub(crate) partitions_out: usize,
     /// Threads that help with large reports.
     pub(crate) helpers: Option<Arc<dyn Helpers>>,
     /// Counters summed over all partitions.
@@ -105,7 +105,7 @@ impl BlockManager {
             partitions: (0..PARTITION_COUNT)
                 .map(|index| Partition::new(index, key))
                 .collect(),
-            away: 0,
+            partitions_out: 0,
             helpers: None,
             totals: Counters::default(),
             nodes: Registry::default(),
@@ -419,7 +419,10 @@ impl BlockManager {
         at: usize,
         f: impl FnOnce(&mut Partition, &View<'_>, &mut Vec<Effect>) -> R,
     ) -> R {
-        assert!(self.away == 0, "partitions are still being sorted");
+        assert!(
+            self.partitions_out == 0,
+            "partitions are still being sorted"
+        );
         let mut out = core::mem::take(&mut self.effects);
         // Move the partitions out, because the view borrows the rest of `self`.
         let mut partitions = core::mem::take(&mut self.partitions);

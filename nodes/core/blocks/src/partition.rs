@@ -223,10 +223,10 @@ impl Partition {
         if !self.table.is_staged() {
             return;
         }
-        for twice in self.table.unstage(&mut self.remembered, &self.digests) {
-            let needed = usize::from(twice.replication);
+        for duplicate in self.table.unstage(&mut self.remembered, &self.digests) {
+            let needed = usize::from(duplicate.replication);
             self.counters
-                .subtract(Counters::of(&twice, 0, (0, needed), 1));
+                .subtract(Counters::of(&duplicate, 0, (0, needed), 1));
         }
     }
 

@@ -122,7 +122,7 @@ impl BlockManager {
 
     /// Returns whether a member is permanently lost, either because the operator removed it from
     /// the cluster or because another DataNode has taken its name.
-    pub(crate) fn is_given_up(&self, member: &PipelineMember) -> bool {
+    pub(crate) fn is_permanently_lost(&self, member: &PipelineMember) -> bool {
         let Some(node) = self.nodes.find(member.datanode) else {
             return self.hosts.exclude.contains(&member.name)
                 || self.nodes.find_name(&member.name).is_some();

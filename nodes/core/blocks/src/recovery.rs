@@ -88,7 +88,7 @@ impl BlockManager {
             candidates.len() < usize::from(entry.replication)
         } else {
             let mut members = pipeline.iter();
-            members.any(|it| !self.nodes.is_member_alive(it) && !self.is_given_up(it))
+            members.any(|it| !self.nodes.is_member_alive(it) && !self.is_permanently_lost(it))
         };
         // A replica has every flushed byte if its DataNode has not restarted or if the replica has
         // the committed length. If no such replica is available, wait for the missing pipeline
@@ -136,7 +136,7 @@ impl BlockManager {
             .map(|storage| self.nodes.member(*storage));
         let members = pipeline.iter().cloned().chain(unavailable);
         let awaited: BTreeSet<String> = members
-            .filter(|member| !self.is_given_up(member))
+            .filter(|member| !self.is_permanently_lost(member))
             .map(|member| member.name)
             .collect();
         if awaited.is_empty() {

@@ -94,7 +94,9 @@ impl Partition {
             replica.storage != storage || replica.block.generation_stamp != stamp
         });
         if let Some(open) = self.open.get_mut(&key) {
-            open.forget(storage, |here| here.generation_stamp == stamp);
+            open.forget(storage, |reported_block| {
+                reported_block.generation_stamp == stamp
+            });
         }
         // If the generation stamp differs, an older version was deleted and the current replica
         // still exists.

@@ -251,8 +251,8 @@ impl BlockManager {
     /// Acquires a report slot for this storage and starts recording incremental changes.
     pub(crate) fn admit_report(&mut self, storage: u32) -> Result<(), Fault> {
         if self.is_departing(storage) {
-            let why = "its previous replicas are still being removed";
-            return Err(self.retry_fault(storage, why.into()));
+            let reason = "its previous replicas are still being removed";
+            return Err(self.retry_fault(storage, reason.into()));
         }
         let (slots, length) = (self.config.report_slots, self.config.report_slot_ms);
         if !self.admission.grant(self.now, storage, slots, length) {
@@ -271,11 +271,11 @@ impl BlockManager {
     }
 
     /// Returns a fault that requests a new report. The storage keeps its slot for the retry.
-    pub(crate) fn retry_fault(&self, storage: u32, why: alloc::string::String) -> Fault {
+    pub(crate) fn retry_fault(&self, storage: u32, reason: alloc::string::String) -> Fault {
         Fault::new(
             FaultClass::Retry,
             format!(
-                "block report of storage {}: {why}; send a new one",
+                "block report of storage {}: {reason}; send a new one",
                 self.nodes.storage(storage).uuid
             ),
         )

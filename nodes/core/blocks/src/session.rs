@@ -105,7 +105,7 @@ impl RecentChanges {
         let mut keys: Vec<u64> = self
             .log
             .iter()
-            .filter(|(sequence, of, _)| *sequence > includes && *of == storage)
+            .filter(|(sequence, owner, _)| *sequence > includes && *owner == storage)
             .map(|(.., key)| *key)
             .collect();
         keys.sort_unstable();
@@ -127,7 +127,7 @@ impl Admission {
     pub(crate) fn grant(&mut self, now: Tick, storage: u32, slots: usize, length_ms: u64) -> bool {
         self.granted
             .retain(|(_, since)| now.ms_since(*since) < length_ms);
-        if let Some(slot) = self.granted.iter_mut().find(|(of, _)| *of == storage) {
+        if let Some(slot) = self.granted.iter_mut().find(|(owner, _)| *owner == storage) {
             slot.1 = now;
             return true;
         }
@@ -139,11 +139,11 @@ impl Admission {
     }
 
     pub(crate) fn has(&self, storage: u32) -> bool {
-        self.granted.iter().any(|(of, _)| *of == storage)
+        self.granted.iter().any(|(owner, _)| *owner == storage)
     }
 
     pub(crate) fn release(&mut self, storage: u32) {
-        self.granted.retain(|(of, _)| *of != storage);
+        self.granted.retain(|(owner, _)| *owner != storage);
     }
 }
 

@@ -74,7 +74,7 @@ pub(crate) struct Newer {
     /// The highest epoch recorded in the namespace.
     epoch: Epoch,
     /// The most recently discarded metadata.
-    last_given_up: GivenUpMetadata,
+    last_discarded: GivenUpMetadata,
     /// Discarded metadata whose replicas are still being kept.
     pub(crate) kept: Vec<GivenUpMetadata>,
 }
@@ -98,7 +98,7 @@ impl Newer {
         newest.epoch = newest.epoch.max(reported.epoch);
         raise_ids(newest, reported);
         // Txids from discarded metadata are not comparable with this namespace's txids.
-        if reported.txid_epoch > self.last_given_up.epoch && reported.txid > newest.txid {
+        if reported.txid_epoch > self.last_discarded.epoch && reported.txid > newest.txid {
             (newest.txid, newest.txid_epoch) = (reported.txid, reported.txid_epoch);
         }
     }
@@ -142,12 +142,12 @@ impl BlockManager {
         let newer = &mut self.newer;
         newer.epoch = epoch;
         let last = discarded.last().copied().unwrap_or_default();
-        if core::mem::replace(&mut newer.last_given_up, last) != last {
+        if core::mem::replace(&mut newer.last_discarded, last) != last {
             newer.kept = discarded.to_vec();
             newer.replicas.clear();
             self.upgrades.rolled_back = discarded.iter().filter_map(rolled_back).collect();
         }
-        if newer.newest.txid_epoch <= newer.last_given_up.epoch {
+        if newer.newest.txid_epoch <= newer.last_discarded.epoch {
             (newer.newest.txid, newer.newest.txid_epoch) = Default::default();
         }
         if let Some(newest) = stale_metadata {
@@ -188,7 +188,7 @@ impl BlockManager {
             && !Planted::IgnoreNewer.is_on()
             // After metadata is discarded, DataNodes keep acknowledging its epoch until the next
             // epoch begins.
-            && self.newer.last_given_up.epoch < self.epoch
+            && self.newer.last_discarded.epoch < self.epoch
             && (newest.epoch > self.newer.epoch
                 || newest.txid > self.txid
                 || self.has_newer_ids(newest))

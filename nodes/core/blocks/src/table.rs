@@ -139,14 +139,14 @@ impl BlockTable {
             remembered.make_room(inline.chain(more.iter().map(|(_, image_index)| *image_index)));
             let mut more = more.into_iter().peekable();
             for entry in buckets.iter().flatten() {
-                let mut here: SmallVec<[u32; 8]> = entry.image_indices().collect();
+                let mut entry_indices: SmallVec<[u32; 8]> = entry.image_indices().collect();
                 while let Some((_, image_index)) = more.next_if(|(key, _)| *key == entry.key) {
-                    here.push(image_index);
+                    entry_indices.push(image_index);
                 }
-                if !here.is_empty() {
+                if !entry_indices.is_empty() {
                     let closed = entry.is_complete();
                     let digest = closed.then(|| digests.hash(&entry.block()));
-                    remembered.fill(entry.key, &here, digest);
+                    remembered.fill(entry.key, &entry_indices, digest);
                 }
             }
         }

@@ -247,15 +247,17 @@ impl Partition {
         let corrupt = self.corrupt.get(&key);
         let is_obsolete = |it: &OpenReported| {
             let node = view.nodes.node_of(it.storage);
-            let here = it.block.generation_stamp;
+            let replica_stamp = it.block.generation_stamp;
             let mut corrupt = corrupt.into_iter().flatten();
-            if corrupt.any(|bad| bad.storage == it.storage && bad.block.generation_stamp >= here) {
+            if corrupt
+                .any(|bad| bad.storage == it.storage && bad.block.generation_stamp >= replica_stamp)
+            {
                 return false;
             }
             // A node that is still in the pipeline has the new generation stamp, and its report is
             // in flight. A node that restarted has lost the end of the block.
-            let is_old = here < stamp && !in_pipeline(node);
-            let is_truncated = here == stamp && it.state == ReplicaState::Rwr;
+            let is_old = replica_stamp < stamp && !in_pipeline(node);
+            let is_truncated = replica_stamp == stamp && it.state == ReplicaState::Rwr;
             (is_old || is_truncated) && !has_replica(node)
         };
         let others = open.reported.iter().chain(&open.outdated).copied();

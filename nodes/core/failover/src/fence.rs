@@ -262,9 +262,9 @@ impl Failover {
                 left_to_lease: self.left_to_lease,
             })),
             Err(reason) if self.fenced => {
-                let why = String::from("it was fenced");
+                let restore_error = String::from("it was fenced");
                 self.promotion_failed = reason;
-                self.failed(Some(why))
+                self.failed(Some(restore_error))
             }
             Err(reason) => {
                 self.promotion_failed = reason;
@@ -304,10 +304,10 @@ impl Failover {
             FenceOutcome::Fenced => Step::Restore,
             FenceOutcome::Failed { reason } => {
                 let to = &self.plan.to;
-                let why = alloc::format!(
+                let restore_error = alloc::format!(
                     "{to} did not become standby again and could not be fenced ({reason}): make sure that it is stopped, then use -transitionToActive"
                 );
-                self.failed(Some(why))
+                self.failed(Some(restore_error))
             }
         };
     }

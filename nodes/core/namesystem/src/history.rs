@@ -87,7 +87,7 @@ impl History {
     }
 
     /// Returns the most recently discarded epoch.
-    fn given_up_epoch(&self) -> Epoch {
+    fn discarded_epoch(&self) -> Epoch {
         self.given_up
             .last()
             .map(|last| last.epoch)
@@ -117,7 +117,7 @@ impl Namesystem {
     pub fn needs_higher_epoch(&self) -> bool {
         let history = &self.state.history;
         self.ha == HaState::Active
-            && (history.epoch > self.epoch || history.given_up_epoch() >= self.epoch)
+            && (history.epoch > self.epoch || history.discarded_epoch() >= self.epoch)
     }
 
     pub(crate) fn update_block_history(&mut self) {
@@ -142,11 +142,11 @@ impl Namesystem {
         // heartbeat. However, a DataNode forgets the txids when it restarts. A replica can
         // therefore be dismissed as made up only if it appeared after its storage registered with
         // this NameNode.
-        let may_be_invented = !self.config.block_tokens
+        let may_be_forged = !self.config.block_tokens
             && !self.blocks.datanodes_brought_newer()
             && newest.txid <= self.applied()
             && newest.epoch <= self.epoch;
-        if may_be_invented {
+        if may_be_forged {
             self.event(Event::InventedReplicas {
                 block: newest.block,
                 generation_stamp: newest.generation_stamp,

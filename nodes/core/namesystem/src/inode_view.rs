@@ -96,17 +96,18 @@ impl View {
     /// yet.
     pub fn inodes(&self) -> impl Iterator<Item = InodeView<'_>> {
         let entries = self.tree.entries();
-        let all_there = self.tree.detached().is_empty();
+        let none_detached = self.tree.detached().is_empty();
         entries
-            .filter(move |entry| all_there || self.tree.is_within(entry.id, InodeId::ROOT))
+            .filter(move |entry| none_detached || self.tree.is_within(entry.id, InodeId::ROOT))
             .map(move |entry| self.inode_view(entry))
     }
 
     /// Iterates over a directory's entries in name order. Yields nothing if the inode is not a
     /// directory.
     pub fn children(&self, directory: InodeId) -> impl Iterator<Item = InodeId> + '_ {
-        let here = self.tree.get(directory).into_iter();
-        here.flat_map(move |entry| self.tree.children(entry.inode))
+        let found = self.tree.get(directory).into_iter();
+        found
+            .flat_map(move |entry| self.tree.children(entry.inode))
             .map(|child| child.id)
     }
 

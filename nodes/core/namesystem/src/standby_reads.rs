@@ -189,9 +189,9 @@ impl Namesystem {
         self.barrier.send(ticket, Answer::Client(answer));
     }
 
-    fn redirect_to_active(&self, why: String) -> Fault {
+    fn redirect_to_active(&self, reason: String) -> Fault {
         let message = format!(
-            "{} is {}: {why}; use the active NameNode",
+            "{} is {}: {reason}; use the active NameNode",
             self.config.name, self.ha
         );
         Fault::new(FaultClass::Standby, message).with_hint(self.active_hint.clone())

@@ -83,11 +83,11 @@ pub enum ReadError {
 #[derive(Clone, Debug)]
 enum NodeStatus {
     /// The manifest request is in flight.
-    Asked,
+    Pending,
     /// The node returned this manifest.
-    Has(Manifest),
+    Responded(Manifest),
     /// The node rejected the request or was unreachable.
-    Out(String),
+    Unavailable(String),
 }
 
 /// One pass over the log.
@@ -138,7 +138,7 @@ impl Reader {
                 digest: digest.unwrap_or_default(),
             },
             digest_known: digest.is_some() || after == TxId(0),
-            nodes: vec![NodeStatus::Asked; count],
+            nodes: vec![NodeStatus::Pending; count],
             reading: None,
             skipped: vec![None; count],
             progressed: false,
@@ -175,11 +175,11 @@ impl Reader {
                 Ok(other) => self.skip(jn, other.name().to_string()),
                 Err(fault) => self.skip(jn, fault.message),
             }
-        } else if matches!(self.nodes[jn], NodeStatus::Asked) {
+        } else if matches!(self.nodes[jn], NodeStatus::Pending) {
             self.nodes[jn] = match outcome {
-                Ok(Response::Manifest { manifest }) => NodeStatus::Has(manifest),
-                Ok(other) => NodeStatus::Out(other.name().to_string()),
-                Err(fault) => NodeStatus::Out(fault.message),
+                Ok(Response::Manifest { manifest }) => NodeStatus::Responded(manifest),
+                Ok(other) => NodeStatus::Unavailable(other.name().to_string()),
+                Err(fault) => NodeStatus::Unavailable(fault.message),
             };
         }
         self.advance();
@@ -214,7 +214,7 @@ impl Reader {
             .iter()
             .enumerate()
             .filter_map(|(jn, node)| match node {
-                NodeStatus::Has(manifest) => Some((jn, manifest)),
+                NodeStatus::Responded(manifest) => Some((jn, manifest)),
                 _ => None,
             })
     }
@@ -240,13 +240,13 @@ impl Reader {
         let waiting = self
             .nodes
             .iter()
-            .any(|node| matches!(node, NodeStatus::Asked));
+            .any(|node| matches!(node, NodeStatus::Pending));
         let enough = match self.until {
             Until::End(_) => 0,
             Until::Committed | Until::Held => majority(self.nodes.len()),
         };
         if self.manifests().count() < enough {
-            let out = |node: &NodeStatus| matches!(node, NodeStatus::Out(_));
+            let out = |node: &NodeStatus| matches!(node, NodeStatus::Unavailable(_));
             if self.nodes.iter().filter(|node| out(node)).count() + enough > self.nodes.len() {
                 let reasons = self.reasons();
                 self.finish(Output::Failed(ReadError::NoMajority { reasons }));
@@ -365,8 +365,8 @@ impl Reader {
         self.outputs.push_back(Output::Edits(edits));
     }
 
-    fn skip(&mut self, jn: usize, why: String) {
-        self.skipped[jn] = Some(why);
+    fn skip(&mut self, jn: usize, reason: String) {
+        self.skipped[jn] = Some(reason);
     }
 
     fn reasons(&self) -> Vec<String> {
@@ -375,12 +375,12 @@ impl Reader {
             .iter()
             .zip(nodes)
             .map(|(name, (node, skipped))| {
-                let why = match (node, skipped) {
-                    (NodeStatus::Out(why), _) | (_, Some(why)) => why.as_str(),
-                    (NodeStatus::Asked, _) => "no response yet",
-                    (NodeStatus::Has(_), None) => "it does not have the edits",
+                let reason = match (node, skipped) {
+                    (NodeStatus::Unavailable(reason), _) | (_, Some(reason)) => reason.as_str(),
+                    (NodeStatus::Pending, _) => "no response yet",
+                    (NodeStatus::Responded(_), None) => "it does not have the edits",
                 };
-                alloc::format!("{name}: {why}")
+                alloc::format!("{name}: {reason}")
             })
             .collect()
     }

@@ -163,7 +163,7 @@ fn in_progress(
     answers: &[(usize, &Prepared)],
     learners: usize,
 ) -> Decision {
-    let all_asked = answers.len() + learners >= nodes;
+    let all_queried = answers.len() + learners >= nodes;
     let epoch_of = |prepared: &Prepared| {
         seen_epoch(prepared).map(|epoch| {
             if Planted::LongestWins.is_on() {
@@ -193,14 +193,14 @@ fn in_progress(
             .max_by_key(|segment| segment.last);
         let doubters = of_epoch()
             .filter(|(_, segment)| match best {
-                Some(best) if all_asked => is_in_doubt(segment, best),
+                Some(best) if all_queried => is_in_doubt(segment, best),
                 _ => segment.doubtful_from.is_some(),
             })
             .count();
         let end = best.map_or(TxId(first.0 - 1), |segment| segment.last);
         let absent = answers.len() - doubters;
-        let given_up = doubters == 0 || absent >= majority(nodes) || answers.len() == nodes;
-        if !given_up && !Planted::DropDoubtful.is_on() {
+        let doubt_resolved = doubters == 0 || absent >= majority(nodes) || answers.len() == nodes;
+        if !doubt_resolved && !Planted::DropDoubtful.is_on() {
             return Decision::Wait(Doubt::Doubtful(end.next()));
         }
         let Some(best) = best else { continue };
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn finalized_beats_newest_epoch_beats_longest() {
+    fn responses_are_ranked_by_finalized_then_epoch_then_length() {
         assert_eq!(end(&[answer(3, 1), answer(5, 1)]), 5, "the longer log wins");
         assert_eq!(
             end(&[finalized(3), answer(5, 1)]),

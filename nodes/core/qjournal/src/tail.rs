@@ -117,7 +117,7 @@ struct NodeState {
     /// Number of consecutive times the node was skipped.
     failures: u32,
     /// The reason the node was skipped. Cleared whenever the tail makes progress.
-    why: Option<String>,
+    skip_reason: Option<String>,
     /// Whether the node's log starts after the txid that the tail needs.
     begins_later: bool,
 }
@@ -187,8 +187,8 @@ impl Tail {
         match outcome {
             Ok(Response::Edits { edits }) => self.take(now, jn, edits),
             Ok(other) => {
-                let why = format!("unexpected response {}", other.name());
-                self.skip(now, jn, why);
+                let skip_reason = format!("unexpected response {}", other.name());
+                self.skip(now, jn, skip_reason);
             }
             Err(fault) => {
                 let oldest = TxId(fault.value);
@@ -198,7 +198,7 @@ impl Tail {
                 self.skip(now, jn, fault.message);
             }
         }
-        self.ask(now);
+        self.send_next_call(now);
     }
 
     /// Times out the call in flight if its deadline has passed, and sends the next call.
@@ -210,7 +210,7 @@ impl Tail {
             self.asked = None;
             self.skip(now, jn, "timed out".to_string());
         }
-        self.ask(now);
+        self.send_next_call(now);
     }
 
     /// Returns when [`Tail::handle_timeout`] must be called next.
@@ -271,16 +271,17 @@ impl Tail {
         let next = self.at.txid.next();
         self.committed = self.committed.max(edits.committed);
         if edits.first != next {
-            let why = format!(
+            let skip_reason = format!(
                 "returned edits starting at txid {}, expected {next}",
                 edits.first
             );
-            return self.skip(now, jn, why);
+            return self.skip(now, jn, skip_reason);
         }
         if edits.count == 0 {
             if edits.committed.txid < self.at.txid {
-                let why = format!("only knows of commits up to txid {}", edits.committed.txid);
-                return self.skip(now, jn, why);
+                let skip_reason =
+                    format!("only knows of commits up to txid {}", edits.committed.txid);
+                return self.skip(now, jn, skip_reason);
             }
             self.note_end(jn, edits.committed, edits.held);
             // This node has nothing new, but another one may.
@@ -291,8 +292,9 @@ impl Tail {
         let last = TxId(edits.first.0 + u64::from(edits.count) - 1);
         let found = (self.config.digest)(self.at.digest, next, &edits.records);
         if edits.digest_before != self.at.digest || found != Some((last, edits.digest_end)) {
-            let why = format!("has a different log or corrupt records starting at txid {next}");
-            return self.skip(now, jn, why);
+            let skip_reason =
+                format!("has a different log or corrupt records starting at txid {next}");
+            return self.skip(now, jn, skip_reason);
         }
         self.at = CommitMark {
             txid: last,
@@ -300,7 +302,7 @@ impl Tail {
         };
         self.missing_reported = false;
         for node in &mut self.nodes {
-            (node.why, node.begins_later) = (None, false);
+            (node.skip_reason, node.begins_later) = (None, false);
         }
         self.nodes[jn].failures = 0;
         self.turn = jn;
@@ -313,14 +315,14 @@ impl Tail {
         self.outputs.push_back(Output::Edits(edits));
     }
 
-    fn skip(&mut self, now: Tick, jn: usize, why: String) {
+    fn skip(&mut self, now: Tick, jn: usize, skip_reason: String) {
         let retry_ms = self.config.retry_ms;
         let node = &mut self.nodes[jn];
         node.not_before = Some(now.after_ms(retry_ms << node.failures.min(RETRY_DOUBLINGS)));
         node.failures = node.failures.saturating_add(1);
-        node.why = Some(why);
+        node.skip_reason = Some(skip_reason);
         self.turn = (jn + 1) % self.nodes.len();
-        if self.nodes.iter().any(|node| node.why.is_none()) {
+        if self.nodes.iter().any(|node| node.skip_reason.is_none()) {
             return;
         }
         // No node is serving. Retry all of them soon, to find the first one that comes back.
@@ -332,7 +334,12 @@ impl Tail {
             self.missing_reported = true;
             let asked = self.config.journalnodes.iter().zip(&self.nodes);
             let asked = asked
-                .map(|(name, node)| format!("{name}: {}", node.why.as_deref().unwrap_or_default()))
+                .map(|(name, node)| {
+                    format!(
+                        "{name}: {}",
+                        node.skip_reason.as_deref().unwrap_or_default()
+                    )
+                })
                 .collect();
             self.outputs.push_back(Output::Missing {
                 from: self.at.txid.next(),
@@ -342,7 +349,7 @@ impl Tail {
     }
 
     /// Sends a call to the next node, in round-robin order, that is not backing off.
-    fn ask(&mut self, now: Tick) {
+    fn send_next_call(&mut self, now: Tick) {
         if self.asked.is_some() {
             return;
         }

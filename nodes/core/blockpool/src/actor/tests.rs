@@ -342,9 +342,9 @@ fn failed_registration_is_retried() {
         actor.handle_version(Tick(0));
         assert_eq!(actor.poll_output(Tick(0)), Some(ActorOutput::SendRegister));
         actor.handle_fault(Tick(0), &Fault::new(class, "not now").with_value(500));
-        let again = actor.poll_timeout().unwrap();
-        assert!(again <= Tick::from_ms(10_000), "{class:?}");
-        assert_eq!(actor.poll_output(again), Some(ActorOutput::SendRegister));
+        let retry_at = actor.poll_timeout().unwrap();
+        assert!(retry_at <= Tick::from_ms(10_000), "{class:?}");
+        assert_eq!(actor.poll_output(retry_at), Some(ActorOutput::SendRegister));
     }
 }
 
@@ -359,22 +359,22 @@ fn rejected_datanode_retries() {
         actor.push_change(Tick(0), received(1));
         assert_eq!(actor.refusal(), None);
         actor.handle_fault(Tick(0), &Fault::new(class, "other cluster"));
-        let (reason, again) = actor.refusal().unwrap();
+        let (reason, retry_at) = actor.refusal().unwrap();
         assert_eq!(reason, "other cluster");
-        assert!((30_000..60_000).contains(&again.ms_since(Tick(0))));
+        assert!((30_000..60_000).contains(&retry_at.ms_since(Tick(0))));
         actor.handle_disconnected(Tick(1));
         actor.heartbeat_now(Tick(1));
         assert_eq!(actor.poll_output(Tick(1)), None, "the retry is delayed");
-        assert_eq!(actor.poll_timeout(), Some(again));
+        assert_eq!(actor.poll_timeout(), Some(retry_at));
         assert_eq!(
-            actor.poll_output(again),
+            actor.poll_output(retry_at),
             Some(ActorOutput::SendVersionRequest)
         );
         // The DataNode is rejected again, and then another NameNode accepts it.
-        actor.handle_refused(again, "other cluster");
-        actor.retry_refused(again);
+        actor.handle_refused(retry_at, "other cluster");
+        actor.retry_refused(retry_at);
         assert_eq!(
-            actor.poll_output(again),
+            actor.poll_output(retry_at),
             Some(ActorOutput::SendVersionRequest)
         );
     }

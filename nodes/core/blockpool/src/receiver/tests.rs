@@ -155,7 +155,7 @@ impl Pipeline {
     }
 
     /// Explores every ordering of events from this state and returns the number of orderings.
-    fn every_order(&self) -> usize {
+    fn explore_orderings(&self) -> usize {
         let all = [
             Event::FrameArrives,
             Event::FrameIsDone,
@@ -167,7 +167,7 @@ impl Pipeline {
         for event in all.into_iter().filter(|event| self.can_happen(*event)) {
             let mut after = self.clone();
             after.apply(event);
-            orders += after.every_order();
+            orders += after.explore_orderings();
         }
         if orders == 0 {
             assert!(
@@ -187,8 +187,8 @@ impl Pipeline {
 /// node has the data, and every frame is eventually acknowledged.
 #[test]
 fn every_event_ordering_is_safe_and_completes() {
-    assert_eq!(Pipeline::new(false).every_order(), 1);
-    let orders = Pipeline::new(true).every_order();
+    assert_eq!(Pipeline::new(false).explore_orderings(), 1);
+    let orders = Pipeline::new(true).explore_orderings();
     assert!(orders > 100, "{orders}");
 }
 

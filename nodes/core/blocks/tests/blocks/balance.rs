@@ -73,7 +73,7 @@ fn paging_always_makes_progress() {
 /// The balancer's new replica arrives with a deletion hint. The block is then over-replicated, so
 /// the hinted replica is deleted. If a block has only one replica, it may move to a different rack.
 #[test]
-fn a_balancer_copy_replaces_the_hinted_replica_and_none_is_lost() {
+fn balancer_move_deletes_only_the_hinted_replica() {
     let mut w = World::active(config(), &["/a", "/a", "/b"]);
     for (replication, from, to) in [(1, 0, 2), (1, 2, 0), (2, 0, 1)] {
         let dns: &[usize] = if replication == 1 { &[from] } else { &[0, 2] };

@@ -363,7 +363,7 @@ fn copied_identity_is_rejected_while_the_original_is_alive() {
 }
 
 #[test]
-fn standby_accepts_the_same_copy_as_the_active() {
+fn standby_follows_the_active_when_identities_conflict() {
     let mut w = World::active(config(), &[RACK, RACK]);
     w.m.become_standby(w.now, HaState::Standby);
     w.dns[1].uuid = w.dns[0].uuid;
@@ -412,7 +412,7 @@ fn clone_with_same_certificate_is_rejected_while_original_is_alive() {
 }
 
 #[test]
-fn moved_datanode_is_not_mistaken_for_a_long_stopped_clone() {
+fn old_clone_rejection_does_not_affect_a_moved_datanode() {
     let mut w = World::active(config(), &[RACK]);
     w.add_clone();
     w.assert_clone_rejected(0, 1);
@@ -424,7 +424,7 @@ fn moved_datanode_is_not_mistaken_for_a_long_stopped_clone() {
 }
 
 #[test]
-fn standby_drops_the_clone_that_the_active_rejected() {
+fn standby_drops_the_original_when_the_active_accepted_the_clone() {
     let mut w = World::active(config(), &[RACK]);
     let b = w.stored_on(1, &[0]);
     w.m.become_standby(w.now, HaState::Standby);

@@ -18,7 +18,7 @@ fn lists(include: &[&str], exclude: &[&str]) -> HostLists {
 /// The decommissioning DataNode can itself be the source of the transfers. Its replicas are kept
 /// and remain readable, but readers try them last.
 #[test]
-fn a_datanode_is_decommissioned_once_its_blocks_are_elsewhere() {
+fn decommissioning_finishes_once_all_blocks_are_re_replicated() {
     let mut w = World::active(config(), &[RACK; 5]);
     let blocks: Vec<_> = (0..20)
         .map(|at| w.stored_on(3, &[0, 1 + at % 2, 3]))

@@ -302,9 +302,9 @@ impl Twins {
                 }
             }
             (9, Some(it)) => {
-                if let Some((here, _)) = self.disks[dn].get_mut(&it.id.0) {
-                    here.generation_stamp.0 += 1;
-                    here.length += 1;
+                if let Some((on_disk, _)) = self.disks[dn].get_mut(&it.id.0) {
+                    on_disk.generation_stamp.0 += 1;
+                    on_disk.length += 1;
                 }
             }
             (10, Some(it)) => self.edit(Edit::Remove(it.id)),
@@ -366,10 +366,10 @@ impl Twins {
         let one = sorted(one);
         assert_eq!(one, sorted(two), "deletions");
         for it in one {
-            let here = self.disks[dn].get(&it.id.0).map(|(block, _)| *block);
-            if here.is_some_and(|here| here.generation_stamp <= it.generation_stamp) {
+            let on_disk = self.disks[dn].get(&it.id.0).map(|(block, _)| *block);
+            if on_disk.is_some_and(|on_disk| on_disk.generation_stamp <= it.generation_stamp) {
                 self.disks[dn].remove(&it.id.0);
-                self.maybe_report(dn, ChangeKind::Deleted, here.unwrap());
+                self.maybe_report(dn, ChangeKind::Deleted, on_disk.unwrap());
             }
         }
     }
@@ -436,7 +436,7 @@ fn an_unchanged_storage_costs_one_small_call() {
 }
 
 #[test]
-fn one_lost_replica_costs_one_leaf() {
+fn one_lost_replica_transfers_only_one_leaf() {
     let (mut w, mut disk) = active_with(20_000);
     while w.m.poll_event().is_some() {}
     let (lost, _) = disk.remove(&777).unwrap();
@@ -461,7 +461,7 @@ fn one_lost_replica_costs_one_leaf() {
 /// A digest report detects changes that were dropped from an overflowing queue, as well as a
 /// replica whose length has changed.
 #[test]
-fn lost_changes_are_found_by_leaf() {
+fn digest_report_detects_lost_changes() {
     let (mut w, mut disk) = active_with(2_000);
     let new = w.create(1, 9);
     disk.insert(new.id.0, (new, ReplicaState::Finalized));
@@ -480,7 +480,7 @@ fn lost_changes_are_found_by_leaf() {
 
 /// Replicas with a pending deletion do not cause a mismatch, but other orphaned replicas always do.
 #[test]
-fn pending_deletions_agree_and_unknown_replicas_do_not() {
+fn orphans_cause_a_mismatch_but_pending_deletions_do_not() {
     let (mut w, mut disk) = active_with(2_000);
     w.remove(&[BlockId(3), BlockId(4)]);
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);

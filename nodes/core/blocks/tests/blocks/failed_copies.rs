@@ -71,9 +71,9 @@ fn failed_source_is_tried_last() {
     let mut all = sources.clone();
     all.sort_unstable();
     assert_eq!(all, [1, 2, 3, 4], "each source is tried once");
-    let (again, _) = next_transfer(&mut w).expect("a transfer is scheduled");
+    let (retried, _) = next_transfer(&mut w).expect("a transfer is scheduled");
     assert_eq!(
-        again, sources[0],
+        retried, sources[0],
         "once all sources have failed, the oldest failure is retried"
     );
     w.received(5, b);
@@ -144,7 +144,7 @@ fn a_corrupt_replica_is_found_when_it_is_copied() {
 /// Every DataNode has a replica, so the corrupt one is deleted to let its DataNode receive a good
 /// one.
 #[test]
-fn a_corrupt_replica_makes_room_on_the_last_datanode() {
+fn corrupt_replica_is_deleted_when_no_other_target_exists() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(3, &[0, 1, 2]);
     let corrupt = bad(&w, b, 0);
@@ -160,7 +160,7 @@ fn a_corrupt_replica_makes_room_on_the_last_datanode() {
 /// The corrupt replica is also deleted if the only free DataNode dies before it receives its
 /// replica.
 #[test]
-fn a_corrupt_replica_makes_room_when_the_last_free_datanode_dies() {
+fn corrupt_replica_is_deleted_when_the_only_target_dies() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(3, &[0, 1, 2]);
     let corrupt = bad(&w, b, 0);

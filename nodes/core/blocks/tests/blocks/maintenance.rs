@@ -20,7 +20,7 @@ fn maintain(w: &mut World, names: &[(&str, Option<u64>)]) {
 }
 
 /// Sends heartbeats from only the given DataNodes until all others are declared dead.
-fn only(w: &mut World, alive: &[usize]) {
+fn kill_all_except(w: &mut World, alive: &[usize]) {
     for _ in 0..220 {
         w.advance(3_000);
         alive.iter().for_each(|dn| drop(w.heartbeat(*dn)));
@@ -62,7 +62,7 @@ fn stopping_a_datanode_in_maintenance_triggers_no_replication() {
         events
             .any(|event| matches!(event, BlockEvent::InMaintenance { name, .. } if name == "dn0"))
     );
-    only(&mut w, &[1, 2, 3]);
+    kill_all_except(&mut w, &[1, 2, 3]);
     assert_eq!(w.state(0), "dead in maintenance");
     assert_eq!(w.copies(5), 0);
     let stats = w.m.stats();
@@ -98,7 +98,7 @@ fn replicates_only_up_to_the_maintenance_minimum() {
     // The only in-service replica dies, so another is copied from a DataNode in maintenance.
     let staying = (2..5).find(|dn| on.contains(&format!("dn{dn}"))).unwrap();
     let rest: Vec<usize> = (0..5).filter(|dn| *dn != staying).collect();
-    only(&mut w, &rest);
+    kill_all_except(&mut w, &rest);
     assert_eq!(w.copies(10), 1);
     assert_eq!(w.m.stats().under_replicated, 0);
 }
@@ -124,12 +124,12 @@ fn maintenance_expires() {
         (w.state(0), w.state(1)),
         ("in maintenance".into(), "live".into())
     );
-    only(&mut w, &[1, 2, 3]);
+    kill_all_except(&mut w, &[1, 2, 3]);
     assert_eq!(
         (w.state(0), w.m.stats().under_replicated),
         ("dead in maintenance".into(), 0)
     );
-    only(&mut w, &[1, 2, 3]);
+    kill_all_except(&mut w, &[1, 2, 3]);
     assert_eq!(w.state(0), "dead");
     w.copies(5);
     let stats = w.m.stats();

@@ -150,7 +150,7 @@ fn dead_datanodes_are_not_asked_to_recover() {
 /// on restarted DataNodes may have lost flushed data, so recovery waits as long as a DataNode with
 /// all the data could still register.
 #[test]
-fn after_a_failover_restarted_replicas_wait_for_better_ones() {
+fn recovery_waits_if_only_restarted_replicas_are_known() {
     let replica = |open: Block, state, length| OpenReplica {
         block: block(open.id.0, open.generation_stamp.0, length),
         state,
@@ -235,8 +235,8 @@ fn new_active_rejects_recovery_started_by_the_old_active() {
         w.m.check_recovery(open.id, id),
         Err(RecoveryError::OtherRecovery { .. })
     ));
-    let again = start(&mut w, open.id).unwrap();
-    w.m.check_recovery(open.id, again).unwrap();
+    let new_id = start(&mut w, open.id).unwrap();
+    w.m.check_recovery(open.id, new_id).unwrap();
 }
 
 #[test]

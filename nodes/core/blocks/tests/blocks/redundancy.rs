@@ -123,7 +123,7 @@ fn blocks_with_one_replica_are_queued_first() {
 
 /// Gives two DataNodes far more blocks to replicate than they can send at once. Asserts that both
 /// are assigned exactly `each` transfers, and the same number again after those time out.
-fn transfers_are_limited(whole_copy_bytes: u64, blocks: usize, each: usize) {
+fn assert_transfer_limit(whole_copy_bytes: u64, blocks: usize, each: usize) {
     let mut w = World::active(
         BlockConfig {
             replication_work_multiplier: 10,
@@ -144,20 +144,20 @@ fn transfers_are_limited(whole_copy_bytes: u64, blocks: usize, each: usize) {
     for _ in 0..100 {
         w.round();
     }
-    let again = (w.transfers(0).len(), w.transfers(1).len());
-    assert_eq!(again, (each, each), "timed out");
+    let reassigned = (w.transfers(0).len(), w.transfers(1).len());
+    assert_eq!(reassigned, (each, each), "timed out");
 }
 
 #[test]
 fn transfers_per_datanode_are_limited_and_retried_on_timeout() {
-    transfers_are_limited(1, 10, 2);
+    assert_transfer_limit(1, 10, 2);
 }
 
 /// HDFS limits transfers by block count regardless of block length, so it would send only two small
 /// blocks per heartbeat.
 #[test]
 fn small_blocks_count_as_partial_transfers() {
-    transfers_are_limited(64 << 20, 80, 32);
+    assert_transfer_limit(64 << 20, 80, 32);
 }
 
 #[test]
@@ -422,7 +422,7 @@ fn deletion_is_dropped_if_the_replica_was_replaced() {
 }
 
 #[test]
-fn deletions_of_corrupt_replicas_wait_for_fresh_reports_too() {
+fn corrupt_replica_deletion_waits_for_reports_after_failover() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(2, &[0, 1]);
     w.report(2, &[block(b.id.0, b.generation_stamp.0 - 1, 100)]);

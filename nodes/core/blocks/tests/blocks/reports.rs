@@ -289,8 +289,8 @@ fn a_report_does_not_undo_changes_that_are_newer_than_it() {
     w.deleted(0, blocks[6]);
     w.call(0, second).unwrap();
     for (at, b) in blocks.iter().enumerate() {
-        let there = (at < 40 && at != 5 && at != 6) || at == 50;
-        assert_eq!(w.live(b.id), u16::from(there), "{at}");
+        let is_present = (at < 40 && at != 5 && at != 6) || at == 50;
+        assert_eq!(w.live(b.id), u16::from(is_present), "{at}");
     }
     // Without a report slot, the NameNode does not log incremental changes, so a report that
     // predates one must be regenerated.
@@ -357,7 +357,7 @@ fn standby_queues_reports_in_order_until_the_edit_arrives() {
 }
 
 #[test]
-fn an_append_reported_before_its_edits_corrupts_nothing() {
+fn append_reported_before_its_edits_is_not_marked_corrupt() {
     for promote in [false, true] {
         let mut w = standby(1);
         let b = w.create(1, 10);

@@ -185,14 +185,14 @@ fn incremental_reports_override_remembered_locations() {
     let (old, blocks, mut disks) = stored(3, 500, 3);
     let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
     w.register(0);
-    let (gone, again) = (blocks[5].0, blocks[6].0);
+    let (gone, re_received) = (blocks[5].0, blocks[6].0);
     w.deleted(0, gone);
-    w.received(0, again);
-    assert_eq!((w.live(gone.id), w.live(again.id)), (0, 1));
+    w.received(0, re_received);
+    assert_eq!((w.live(gone.id), w.live(re_received.id)), (0, 1));
     assert_eq!(w.m.unconfirmed(), 1_498);
     disks[0].remove(&gone.id.0);
     assert_eq!(digest(&mut w, 0, &disks[0]).rounds, ["Root"]);
-    assert_eq!((w.live(gone.id), w.live(again.id)), (0, 1));
+    assert_eq!((w.live(gone.id), w.live(re_received.id)), (0, 1));
     assert_eq!(w.safe().0, 499);
     assert!(w.m.digests_hold());
 }

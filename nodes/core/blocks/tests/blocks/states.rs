@@ -12,7 +12,7 @@ fn state(w: &World, id: BlockId) -> BlockState {
 }
 
 #[test]
-fn an_rbw_replica_of_a_closed_block_is_late_not_corrupt() {
+fn late_rbw_report_for_a_closed_block_is_not_corrupt() {
     let mut w = World::active(config(), &[RACK]);
     let b = w.create(1, 10);
     let rbw = |state| OpenReplica {

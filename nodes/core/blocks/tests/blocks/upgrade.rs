@@ -49,7 +49,7 @@ fn deleted_replicas_are_kept_until_the_end_of_the_upgrade_is_committed() {
 
 /// If excess replicas were kept during an upgrade, the balancer would fill up the disks.
 #[test]
-fn spare_replicas_are_not_kept() {
+fn excess_replicas_are_not_moved_to_the_trash() {
     let mut w = World::active(config(), &[RACK, RACK]);
     let block = w.stored_on(2, &[0, 1]);
     let upgrade = OpenUpgrade {
@@ -65,7 +65,7 @@ fn spare_replicas_are_not_kept() {
 }
 
 #[test]
-fn replicas_set_aside_for_an_unknown_upgrade_are_kept() {
+fn trash_of_an_unknown_upgrade_is_kept() {
     let mut w = World::active(config(), &[RACK]);
     w.committed = 100;
     w.dns[0].set_aside = vec![TxId(101)];

@@ -245,7 +245,7 @@ impl World {
     /// Runs rounds in which DataNodes carry out their transfers and deletions. Returns the number
     /// of new replicas.
     pub(crate) fn copies(&mut self, rounds: usize) -> usize {
-        let mut made = 0;
+        let mut created = 0;
         for _ in 0..rounds {
             self.round();
             for dn in 0..self.dns.len() {
@@ -256,7 +256,7 @@ impl World {
                                 for target in item.targets {
                                     let to: usize = target.name[2..].parse().unwrap();
                                     self.received(to, item.block);
-                                    made += 1;
+                                    created += 1;
                                 }
                             }
                         }
@@ -270,7 +270,7 @@ impl World {
                 }
             }
         }
-        made
+        created
     }
 
     /// Returns a DataNode's state as shown in the DataNode report.

@@ -79,7 +79,7 @@ fn hand_over(world: &mut World) {
     world.run_for(500);
 }
 
-fn within_the_lease(before: Before) {
+fn assert_failover_within_lease(before: Before) {
     let mut took: Vec<u64> = (0..SEEDS).map(|seed| outage_ms(seed, before)).collect();
     let worst = took.iter().max().copied();
     let seed = took.iter().position(|ms| Some(*ms) == worst);
@@ -99,24 +99,24 @@ fn within_the_lease(before: Before) {
 /// Covers the first failover in an otherwise undisturbed cluster.
 #[test]
 fn a_dead_active_is_replaced_when_its_lease_ends() {
-    within_the_lease(Before::Elected);
+    assert_failover_within_lease(Before::Elected);
 }
 
 /// Covers a failover that follows an earlier one.
 #[test]
-fn the_next_failover_takes_no_longer() {
-    within_the_lease(Before::TookOver);
+fn second_failover_is_not_delayed() {
+    assert_failover_within_lease(Before::TookOver);
 }
 
 /// A NameNode that has just handed over the role takes it back as quickly as any other standby.
 #[test]
-fn failover_soon_after_a_handover_takes_no_longer() {
-    within_the_lease(Before::HandedOver);
-    within_the_lease(Before::ThereAndBack);
+fn failover_soon_after_a_handover_is_not_delayed() {
+    assert_failover_within_lease(Before::HandedOver);
+    assert_failover_within_lease(Before::ThereAndBack);
 }
 
 /// A NameNode that was just told to become a standby also takes over without extra delay.
 #[test]
-fn failover_soon_after_a_transition_to_standby_takes_no_longer() {
-    within_the_lease(Before::Ceded);
+fn failover_soon_after_a_transition_to_standby_is_not_delayed() {
+    assert_failover_within_lease(Before::Ceded);
 }

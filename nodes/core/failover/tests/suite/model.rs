@@ -106,7 +106,7 @@ impl Harness {
 
 /// nn1's lease expires after a majority has promised it epoch 1. Then nn2 is elected, claims epoch
 /// 2, writes and dies. Returns whether nn1 goes on to serve based on its old promises.
-fn old_promises_serve() -> (bool, Harness) {
+fn serves_on_old_promises() -> (bool, Harness) {
     let mut harness = Harness::new();
     harness.elected(0);
     harness.claim(0, 1);
@@ -124,7 +124,7 @@ fn old_promises_serve() -> (bool, Harness) {
 
 #[test]
 fn claim_with_an_expired_lease_cannot_serve() {
-    let (serves, mut harness) = old_promises_serve();
+    let (serves, mut harness) = serves_on_old_promises();
     assert!(!serves);
     assert_eq!(harness.steps_down[0], 1);
     // nn1 starts over in a new epoch.
@@ -213,7 +213,7 @@ fn late_promises_do_not_undo_a_claim() {
 /// The lease is valid for 90% of its duration. Of the requests that the three JournalNodes last
 /// granted, the second newest determines the start, which is the time it was sent.
 #[test]
-fn the_lease_counts_from_the_second_newest_acknowledged_send() {
+fn lease_is_timed_from_the_oldest_grant_in_the_majority() {
     let mut harness = Harness::new();
     harness.elected(0);
     harness.claim(0, 1);
@@ -233,7 +233,7 @@ fn the_lease_counts_from_the_second_newest_acknowledged_send() {
 
 #[cfg(planted_faults)]
 mod planted {
-    use super::old_promises_serve;
+    use super::serves_on_old_promises;
     use hadal_types::{Planted, plant};
 
     /// Two rules prevent a NameNode from serving based on old promises, and either one is
@@ -242,7 +242,7 @@ mod planted {
     fn old_promises_are_used_only_if_both_rules_are_disabled() {
         let serves = |faults: &[Planted]| {
             let _planted = plant(faults);
-            old_promises_serve().0
+            serves_on_old_promises().0
         };
         let (resume, renew) = (Planted::ResumeAfterLapse, Planted::AcceptOldRenewals);
         assert!(!serves(&[resume]));

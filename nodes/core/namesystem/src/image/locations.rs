@@ -180,14 +180,14 @@ impl LocationSource {
                 let mut known = 0;
                 for block in file.blocks.iter() {
                     budget = budget.saturating_sub(1);
-                    let mut here: SmallVec<[u32; 4]> = SmallVec::new();
+                    let mut block_locations: SmallVec<[u32; 4]> = SmallVec::new();
                     namesystem.blocks().each_replica(block.id, |storage| {
                         let place = self.places.get(storage as usize).copied().flatten();
-                        here.extend(place);
+                        block_locations.extend(place);
                     });
-                    known += here.len();
-                    records::put(&mut record, here.len() as u64);
-                    for place in here {
+                    known += block_locations.len();
+                    records::put(&mut record, block_locations.len() as u64);
+                    for place in block_locations {
                         records::put(&mut record, u64::from(place));
                     }
                 }

@@ -172,8 +172,8 @@ impl Directories {
         let Some(first) = run.entries.first() else {
             return Ok(());
         };
-        let here = tree.get(InodeId(directory));
-        if !here.is_some_and(|entry| entry.inode.is_dir()) {
+        let directory_entry = tree.get(InodeId(directory));
+        if !directory_entry.is_some_and(|entry| entry.inode.is_dir()) {
             return Err(invalid_entry(directory, *first));
         }
         let mut before: &[u8] = &[];

@@ -135,7 +135,7 @@ fn page_matches_model_under_random_operations() {
                     blocks,
                 });
             }
-            let made = Model {
+            let expected = Model {
                 name: name.clone(),
                 parent: inode.parent,
                 times: (value, 0),
@@ -144,7 +144,7 @@ fn page_matches_model_under_random_operations() {
                 content,
             };
             page.insert(slot, inode, &name);
-            model.insert(slot, made);
+            model.insert(slot, expected);
             continue;
         };
         let mut inode = page.get_mut(slot).expect("the inode exists in the model");

@@ -45,8 +45,8 @@ impl Namesystem {
             let checker = self.checker(context.caller);
             let resolved = checker.resolve_for(path, Intent::Write, Access::OWNER)?;
             let target = resolved.require_or("Directory/File does not exist ")?;
-            if let Some(why) = change.violation(target.inode.is_dir()) {
-                let fault = invalid(format!("Invalid ACL: {why} Path: {resolved}"));
+            if let Some(reason) = change.violation(target.inode.is_dir()) {
+                let fault = invalid(format!("Invalid ACL: {reason} Path: {resolved}"));
                 return Err(fault.thrown_as(JavaException::Acl));
             }
             let (AclChange::Replace(entries) | AclChange::Merge(entries)) = change else {

@@ -120,9 +120,9 @@ impl Namesystem {
             return Ok(());
         };
         let is_own = holder == context.client();
-        let refuse = |class, why: &str| {
+        let refuse = |class, reason: &str| {
             let message = format!(
-                "Failed to {} {path} for {} because {why}",
+                "Failed to {} {path} for {} because {reason}",
                 opening.name(),
                 context.client()
             );

@@ -95,7 +95,7 @@ fn append_to_a_full_block_starts_a_new_one() {
 /// The HDFS NEW_BLOCK flag leaves a partial block in the middle of the file, and that block's
 /// length is final.
 #[test]
-fn append_to_a_new_block_leaves_the_partial_one() {
+fn new_block_append_leaves_the_partial_block_closed() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
     let (reopened, last, _) = appended(world.ok(append("/f", true)));
@@ -216,17 +216,17 @@ fn a_retried_append_runs_once() {
     let first = world.answer(ticket).unwrap().unwrap();
     let edits = world.ns.applied();
     let ticket = world.send(&root(), 9, 70, append("/f", false));
-    let again = world.answer(ticket).unwrap().unwrap();
-    assert_eq!(again.txid, first.txid);
+    let retried = world.answer(ticket).unwrap().unwrap();
+    assert_eq!(retried.txid, first.txid);
     assert_eq!(world.ns.applied(), edits);
-    let (one, two) = (appended(first.response), appended(again.response));
+    let (one, two) = (appended(first.response), appended(retried.response));
     assert_eq!((one.1, one.2), (two.1, two.2));
     assert_eq!(one.0.unwrap().block, two.0.unwrap().block);
 
     let mut next = World::standby(world.replayed());
     next.activate(2);
-    let mut there: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
-    received(&mut next, &mut there, blocks[0]);
+    let mut next_nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
+    received(&mut next, &mut next_nodes, blocks[0]);
     let ticket = next.send(&root(), 9, 70, append("/f", false));
     let (reopened, ..) = appended(next.answer(ticket).unwrap().unwrap().response);
     let reopened = reopened.unwrap();

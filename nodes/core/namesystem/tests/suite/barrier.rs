@@ -20,12 +20,12 @@ fn replies_wait_for_the_edits_they_could_have_seen() {
 
     world.auto_commit = false;
     let before = world.ns.applied();
-    let made = world.send(&root(), 1, 2, mkdirs("/a"));
+    let mkdir = world.send(&root(), 1, 2, mkdirs("/a"));
     let read = world.send(&root(), 2, 1, info("/"));
     let failed = world.send(&root(), 2, 2, create("/a"));
-    let again = world.send(&root(), 1, 2, mkdirs("/a"));
+    let retried_mkdir = world.send(&root(), 1, 2, mkdirs("/a"));
     let state = world.send(&root(), 3, 1, Request::GetServiceState);
-    for ticket in [made, read, failed, again] {
+    for ticket in [mkdir, read, failed, retried_mkdir] {
         assert!(
             world.answer(ticket).is_none(),
             "the reply to ticket {ticket} was sent too early"
@@ -42,12 +42,12 @@ fn replies_wait_for_the_edits_they_could_have_seen() {
 
     world.ns.handle_committed(before.next());
     world.pump();
-    let made = world.answer(made).unwrap().unwrap();
-    assert_eq!(made.txid, before.next());
+    let mkdir = world.answer(mkdir).unwrap().unwrap();
+    assert_eq!(mkdir.txid, before.next());
     assert_eq!(world.answer(read).unwrap().unwrap().txid, before.next());
     let fault = world.answer(failed).unwrap().unwrap_err();
     assert_eq!(fault.class, FaultClass::AlreadyExists);
-    assert_eq!(world.answer(again).unwrap().unwrap(), made);
+    assert_eq!(world.answer(retried_mkdir).unwrap().unwrap(), mkdir);
 }
 
 /// Under random load with random commit points, every reply carries a committed txid, and every

@@ -152,7 +152,7 @@ fn concat_sources_must_be_plain_paths_in_the_target_directory() {
 }
 
 #[test]
-fn a_listing_of_large_files_has_shorter_pages() {
+fn large_files_shorten_listing_pages() {
     let mut world = World::with(NamesystemConfig {
         max_blocks_per_file: 1,
         ..config()

@@ -83,7 +83,7 @@ fn concat_rejects_invalid_requests() {
     crate::datanode::received(&mut world, &mut nodes, block);
     world.ok(crate::datanode::complete("/d/large", inode, Some(block)));
     let edits = world.ns.applied();
-    for (target, sources, class, why) in [
+    for (target, sources, class, expected_message) in [
         (
             "",
             vec!["/d/b"],
@@ -140,7 +140,7 @@ fn concat_rejects_invalid_requests() {
     ] {
         let (got, message) = world.fails(concat(target, &sources));
         assert_eq!(got, class, "{target} {sources:?}: {message}");
-        assert!(message.contains(why), "{message}");
+        assert!(message.contains(expected_message), "{message}");
     }
     let alice = Caller::user("alice", &["staff"]);
     let refused = |world: &mut crate::support::World| {

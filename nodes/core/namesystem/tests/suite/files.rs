@@ -20,10 +20,10 @@ fn complete_waits_for_minimal_replication() {
     assert_eq!((found.offset, found.locations.len()), (0, 1));
     let block = of_length(found.block, 700);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), NO);
-    let by = found.locations[0].datanode.0 as usize - 1;
-    nodes[by].reports(&mut world, ChangeKind::Receiving, found.block);
+    let node_index = found.locations[0].datanode.0 as usize - 1;
+    nodes[node_index].reports(&mut world, ChangeKind::Receiving, found.block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), NO);
-    nodes[by].reports(&mut world, ChangeKind::Received, block);
+    nodes[node_index].reports(&mut world, ChangeKind::Received, block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
     let status = world.stat("/f").unwrap();
@@ -32,7 +32,7 @@ fn complete_waits_for_minimal_replication() {
     assert_eq!((located.file_length, located.blocks.len()), (700, 1));
     assert_eq!(
         located.blocks[0].locations[0].datanode,
-        DatanodeUuid(by as u128 + 1)
+        DatanodeUuid(node_index as u128 + 1)
     );
     assert!(locate(&mut world, "/f", 700, 10).blocks.is_empty());
     let closed = world.call(add("/f", inode, Some(block))).unwrap_err();
@@ -329,9 +329,9 @@ fn no_replica_is_deleted_before_the_delete_is_committed() {
     let (mut world, mut nodes) = cluster();
     let inode = world.open("/f");
     let found = added(world.ok(add("/f", inode, None)));
-    let by = found.locations[0].datanode.0 as usize - 1;
+    let node_index = found.locations[0].datanode.0 as usize - 1;
     let block = of_length(found.block, 9);
-    nodes[by].reports(&mut world, ChangeKind::Received, block);
+    nodes[node_index].reports(&mut world, ChangeKind::Received, block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
     world.auto_commit = false;
     world.send(&root(), 1, 900, delete("/f", false));
@@ -341,10 +341,10 @@ fn no_replica_is_deleted_before_the_delete_is_committed() {
             .iter()
             .any(|command| matches!(command.action, Action::Invalidate { .. }))
     };
-    assert!(!deletes(&nodes[by].beat(&mut world)));
+    assert!(!deletes(&nodes[node_index].beat(&mut world)));
     world.ns.handle_committed(world.ns.applied());
     world.pass(10_000);
-    assert!(deletes(&nodes[by].beat(&mut world)));
+    assert!(deletes(&nodes[node_index].beat(&mut world)));
 }
 
 /// Deleting or overwriting an open file releases its lease.

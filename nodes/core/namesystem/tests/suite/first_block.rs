@@ -147,7 +147,7 @@ fn empty_file_has_no_blocks_after_close() {
 
 /// Overwriting a file removes its blocks, whether or not they were written.
 #[test]
-fn overwriting_a_file_with_an_unwritten_block_removes_it() {
+fn overwrite_removes_an_unwritten_block() {
     let (mut world, _nodes) = cluster();
     let (_, first) = created(world.ok(create_with_block("/f")));
     let mut again = create_with_block("/f");

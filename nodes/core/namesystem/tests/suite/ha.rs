@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A NameNode creates files, deletes them recursively, steps down, and becomes active again. While
 /// it is standby, it applies the other NameNode's edits to its existing tree without reloading.
 #[test]
-fn a_namenode_becomes_active_again_on_the_same_tree() {
+fn namenode_becomes_active_again_without_reloading() {
     let mut one = World::new();
     one.mkdirs("/a/b");
     one.touch("/a/b/closed");
@@ -180,7 +180,7 @@ struct Caller {
     /// Blocks whose replicas have been finalized.
     finished: Vec<Block>,
     /// The kinds of calls made so far.
-    made: Vec<&'static str>,
+    kinds_called: Vec<&'static str>,
 }
 
 impl Caller {
@@ -194,7 +194,7 @@ impl Caller {
     /// became active.
     fn once(&mut self, kind: &'static str, request: Request) -> Response {
         assert!(request.is_mutation(), "{kind}");
-        self.made.push(kind);
+        self.kinds_called.push(kind);
         self.call += 1;
         let (world, call) = (&mut self.world, self.call);
         let before = world.ns.applied();
@@ -212,9 +212,9 @@ impl Caller {
         assert_eq!(caches[0], caches[1], "{kind}: the retry caches differ");
         let mut next = World::standby(replayed);
         next.activate(2);
-        let mut there: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
+        let mut next_nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
         for block in &self.finished {
-            received(&mut next, &mut there, *block);
+            received(&mut next, &mut next_nodes, *block);
         }
         let applied = next.ns.applied();
         let again = Self::retry(&mut next, call, &request);
@@ -249,7 +249,7 @@ fn every_mutating_call_runs_once() {
         nodes,
         call: 0,
         finished: Vec::new(),
-        made: Vec::new(),
+        kinds_called: Vec::new(),
     };
     client.once("mkdirs", mkdirs("/d/e"));
     let Response::Created { status, .. } = client.once("create", create("/d/f")) else {
@@ -350,11 +350,11 @@ fn every_mutating_call_runs_once() {
     client.once("rename", rename(path, "/d/g", false));
     client.once("rename over", rename("/d/g", "/c1", true));
     client.once("delete", delete("/c1", false));
-    client.made.sort_unstable();
-    client.made.dedup();
+    client.kinds_called.sort_unstable();
+    client.kinds_called.dedup();
     // RecoverLease is not covered, because clients repeat it with new call IDs until it returns
     // true. See `recovery.rs`.
-    assert_eq!(client.made.len(), 19, "{:?}", client.made);
+    assert_eq!(client.kinds_called.len(), 19, "{:?}", client.kinds_called);
 }
 
 fn restamped(block: Block, generation_stamp: GenerationStamp, length: u64) -> Block {

@@ -116,7 +116,7 @@ fn an_inode_number_does_not_reveal_names_in_a_private_directory() {
 }
 
 #[test]
-fn invalid_name_fails_on_create_and_is_missing_otherwise() {
+fn invalid_name_is_rejected_by_create_and_not_found_by_lookups() {
     let mut world = tree();
     let long = format!("/{}", "x".repeat(256));
     for (path, exception) in [
@@ -137,7 +137,7 @@ fn invalid_name_fails_on_create_and_is_missing_otherwise() {
 }
 
 #[test]
-fn a_path_through_a_file_fails_in_three_ways() {
+fn error_for_a_path_below_a_file_depends_on_caller_and_operation() {
     let mut world = tree();
     assert_eq!(
         world.stat("/g/x"),
@@ -313,7 +313,7 @@ fn located_listing_includes_blocks_of_unreadable_files() {
 }
 
 #[test]
-fn open_file_range_returns_only_overlapping_blocks() {
+fn locating_a_range_of_an_open_file_returns_only_overlapping_blocks() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK; 3]);
     world.ok(crate::datanode::append("/f", true));
@@ -398,7 +398,7 @@ fn a_batched_listing_pages_through_its_paths_and_reports_each_error() {
 }
 
 #[test]
-fn a_listed_file_differs_from_a_directory_with_one_file_of_that_name() {
+fn listing_distinguishes_a_file_from_a_directory_with_a_same_named_child() {
     let mut world = World::new();
     world.touch("/x/x");
     for (path, expected) in [("/x", false), ("/x/x", true)] {
@@ -480,7 +480,7 @@ fn an_acl_of_base_entries_sets_the_permission_bits() {
 }
 
 #[test]
-fn requesting_the_default_state_succeeds_after_the_usual_checks() {
+fn resetting_an_unsupported_feature_succeeds_after_the_usual_checks() {
     let requests: [fn(String) -> Request; 9] = [
         |path| Request::RemoveAcl { path },
         |path| Request::RemoveDefaultAcl { path },
@@ -517,7 +517,7 @@ fn requesting_the_default_state_succeeds_after_the_usual_checks() {
 }
 
 #[test]
-fn requesting_a_non_default_state_is_unsupported() {
+fn enabling_an_unsupported_feature_fails() {
     let mut world = tree();
     let path = || "/d".to_owned();
     for request in [
@@ -621,7 +621,7 @@ fn proxy_user_is_limited_to_the_configured_users_and_hosts() {
 }
 
 #[test]
-fn a_request_relayed_for_an_operator_is_audited_under_its_own_name() {
+fn relayed_admin_request_is_audited_under_the_admin_command_name() {
     let request = Some(Box::new(admin::Request::RefreshNodes));
     let audit = Request::CheckSuperuser { request }.audit();
     assert!(audit.logs_success());

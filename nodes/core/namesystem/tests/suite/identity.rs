@@ -114,9 +114,9 @@ fn discard_requires_delete_permissions() {
     };
     world.ok(chmod(0o777));
     let alice = Caller::user("alice", &[]);
-    let made = world.call_as(&alice, 5, create("/d/f")).unwrap();
-    let Response::Created { status, .. } = made else {
-        panic!("{made:?}");
+    let response = world.call_as(&alice, 5, create("/d/f")).unwrap();
+    let Response::Created { status, .. } = response else {
+        panic!("{response:?}");
     };
     world.ok(chmod(0o755));
     let refused = world.call_as(&alice, 5, discard("/d/f", status.inode, None));
@@ -221,9 +221,9 @@ fn retried_call_grants_no_access_to_other_blocks() {
         path: "/alice".into(),
         permission: 0o777,
     });
-    let made = world.call_as(&alice, 5, create("/alice/f")).unwrap();
-    let Response::Created { status, .. } = made else {
-        panic!("{made:?}");
+    let response = world.call_as(&alice, 5, create("/alice/f")).unwrap();
+    let Response::Created { status, .. } = response else {
+        panic!("{response:?}");
     };
     let mine = status.inode;
     let block =

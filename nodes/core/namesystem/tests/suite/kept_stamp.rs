@@ -43,7 +43,7 @@ fn confirm(world: &mut World, pipeline: &[Node], block: Block, new: Block) -> Re
 }
 
 #[test]
-fn writer_closes_the_file_with_its_kept_stamp() {
+fn writer_can_close_the_file_with_the_old_stamp() {
     let (mut world, mut nodes, inode, kept) = reopened();
     let new = begin(&mut world, &nodes[0], kept).unwrap();
     assert_replays(&world);
@@ -72,7 +72,7 @@ fn writer_closes_the_file_with_its_kept_stamp() {
 }
 
 #[test]
-fn the_kept_stamp_survives_a_failover_and_an_image() {
+fn old_stamp_stays_valid_after_failover_or_image_load() {
     let (mut world, nodes, inode, kept) = reopened();
     let new = begin(&mut world, &nodes[0], kept).unwrap();
     for ns in [world.replayed(), reload(&world.ns)] {
@@ -111,7 +111,7 @@ fn a_close_before_the_confirmation_starts_lease_recovery() {
 /// A writer still has its block token after closing the file or losing the lease, so the NameNode
 /// must check that the block is open.
 #[test]
-fn only_a_block_that_is_open_for_its_writer_gets_a_stamp() {
+fn new_stamp_is_issued_only_while_the_block_is_open() {
     let (mut world, nodes, inode, kept) = reopened();
     let refused = |world: &mut World, block| {
         let fault = begin(world, &nodes[0], block).unwrap_err();

@@ -19,9 +19,9 @@ use hadal_types::{Block, BlockState, GenerationStamp, InodeId};
 fn start_writing(world: &mut World, nodes: &mut [Node]) -> (InodeId, LocatedBlock, usize) {
     let inode = world.open("/f");
     let found = added(world.ok(add("/f", inode, None)));
-    let by = found.locations[0].datanode.0 as usize - 1;
-    nodes[by].reports(world, ChangeKind::Receiving, found.block);
-    (inode, found, by)
+    let node_index = found.locations[0].datanode.0 as usize - 1;
+    nodes[node_index].reports(world, ChangeKind::Receiving, found.block);
+    (inode, found, node_index)
 }
 
 /// Another client can take over a file only after the holder's lease passes the soft limit.
@@ -93,7 +93,7 @@ fn mass_expiry_yields_to_other_calls() {
         world.open(&format!("/f{file}"));
     }
     world.pass(3_599_000);
-    let mut most = 0;
+    let mut largest_batch = 0;
     while world.stat("/f1999").unwrap().under_construction {
         let due = world
             .ns
@@ -103,11 +103,11 @@ fn mass_expiry_yields_to_other_calls() {
         let edits = world.journal.len();
         world.ns.handle_timeout(world.now, world.wall_ms);
         world.pump();
-        most = most.max(world.journal.len() - edits);
+        largest_batch = largest_batch.max(world.journal.len() - edits);
     }
     assert!(
-        most < FILES / 10,
-        "{most} files were closed in a single run"
+        largest_batch < FILES / 10,
+        "{largest_batch} files were closed in a single run"
     );
     let closed = |file: usize| !world.stat(&format!("/f{file}")).unwrap().under_construction;
     assert!((0..FILES).all(closed));
@@ -194,8 +194,8 @@ fn replicas_on_dead_datanodes_are_remembered_across_a_failover() {
     let found = added(world.ok(add("/f", inode, None)));
     let mut next = World::standby(world.replayed());
     next.now = world.now;
-    let mut had = Node::register(1, &mut next);
-    had.reports(&mut next, ChangeKind::Receiving, found.block);
+    let mut replica_holder = Node::register(1, &mut next);
+    replica_holder.reports(&mut next, ChangeKind::Receiving, found.block);
     next.activate(2);
     next.pass(4_000_000);
     Node::register(4, &mut next);
@@ -372,7 +372,7 @@ fn readers_learn_whether_part_of_a_pipeline_is_down() {
 #[test]
 fn lease_recovery_goes_through_block_recovery() {
     let (mut world, mut nodes) = cluster();
-    let (inode, found, by) = start_writing(&mut world, &mut nodes);
+    let (inode, found, node_index) = start_writing(&mut world, &mut nodes);
 
     let recover = || Request::RecoverLease { path: "/f".into() };
     world.auto_commit = false;
@@ -390,13 +390,14 @@ fn lease_recovery_goes_through_block_recovery() {
             })
     };
     assert!(
-        work(nodes[by].beat(&mut world)).is_none(),
+        work(nodes[node_index].beat(&mut world)).is_none(),
         "recovery must not start before its edit is committed"
     );
     world.auto_commit = true;
     world.pump();
     assert_eq!(world.answer(ticket).unwrap().unwrap().response, NO);
-    let work = work(nodes[by].beat(&mut world)).expect("the DataNode received a recovery command");
+    let work =
+        work(nodes[node_index].beat(&mut world)).expect("the DataNode received a recovery command");
     assert_eq!(work[0].block.id, found.block.id);
     let recovery_id = work[0].recovery_id;
     assert!(recovery_id > found.block.generation_stamp);
@@ -426,16 +427,16 @@ fn lease_recovery_goes_through_block_recovery() {
         delete,
     };
     let mut standby = World::standby(world.replayed());
-    let refused = nodes[by].ask(&mut standby, commit(recovery_id, false));
+    let refused = nodes[node_index].ask(&mut standby, commit(recovery_id, false));
     assert_eq!(refused.unwrap_err().class, Standby);
-    let refused = nodes[by].ask(
+    let refused = nodes[node_index].ask(
         &mut world,
         commit(GenerationStamp(recovery_id.0 - 1), false),
     );
     assert_eq!(refused.unwrap_err().class, StaleReplica);
-    let done = nodes[by].ask(&mut world, commit(recovery_id, false));
+    let done = nodes[node_index].ask(&mut world, commit(recovery_id, false));
     assert_eq!(done, Ok(ToNode::Done));
-    let again = nodes[by].ask(&mut world, commit(recovery_id, false));
+    let again = nodes[node_index].ask(&mut world, commit(recovery_id, false));
     assert_eq!(again, Ok(ToNode::Done));
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (321, false));
@@ -450,11 +451,11 @@ fn lease_recovery_goes_through_block_recovery() {
 #[test]
 fn a_recovery_that_drops_the_block_is_journaled() {
     let (mut world, mut nodes) = cluster();
-    let (_, found, by) = start_writing(&mut world, &mut nodes);
+    let (_, found, node_index) = start_writing(&mut world, &mut nodes);
     assert_eq!(world.ok(Request::RecoverLease { path: "/f".into() }), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
-    assert_eq!(primary, by);
-    let done = nodes[by].ask(
+    assert_eq!(primary, node_index);
+    let done = nodes[node_index].ask(
         &mut world,
         FromNode::CommitBlockSynchronization {
             block: found.block.id,

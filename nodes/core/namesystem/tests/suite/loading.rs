@@ -27,9 +27,9 @@ fn load_on_threads(chunks: &Chunks) -> Result<Loaded, ImageError> {
     fn take_results(
         loader: &mut ImageLoader,
         all: &mut InFlight,
-        most: usize,
+        max_in_flight: usize,
     ) -> Result<(), ImageError> {
-        while all.len() > most {
+        while all.len() > max_in_flight {
             let done = all.pop_front().expect("a work item is in flight");
             loader.take(done.join().expect("the worker did not panic"))?;
         }
@@ -199,9 +199,10 @@ fn parallel_load_matches_sequential_load() {
         let of = chunks.iter().filter(|(of, _)| *of == section).count();
         assert!(of > 3, "{section:?} spans only {of} chunks");
     }
-    let made = |loaded: Loaded| Namesystem::load(config(), BlockConfig::default(), 1, loaded);
-    let mut one = made(load(&chunks).unwrap());
-    let mut many = made(load_on_threads(&chunks).unwrap());
+    let into_namesystem =
+        |loaded: Loaded| Namesystem::load(config(), BlockConfig::default(), 1, loaded);
+    let mut one = into_namesystem(load(&chunks).unwrap());
+    let mut many = into_namesystem(load_on_threads(&chunks).unwrap());
     sort_on_threads(&mut many);
     one.start(NOW);
     many.start(NOW);
@@ -237,12 +238,12 @@ fn parallel_load_matches_sequential_load() {
     for id in 1..=STORAGES {
         Node::register_silent(u128::from(id), &mut world);
         let all = known.values().flatten();
-        let here: Vec<Block> = all
+        let stored_blocks: Vec<Block> = all
             .filter(|(block, places)| places.contains(&(id - 1)) && is_closed(&world, block))
             .map(|(block, _)| *block)
             .collect();
-        assert!(here.len() > 10_000);
-        let root = root_of(u128::from(id), &world, &here);
+        assert!(stored_blocks.len() > 10_000);
+        let root = root_of(u128::from(id), &world, &stored_blocks);
         let answer = Node::silent(u128::from(id)).ask(&mut world, root);
         assert!(
             matches!(

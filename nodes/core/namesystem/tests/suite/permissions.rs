@@ -248,8 +248,8 @@ fn permissions_agree_with_the_reference() {
                 }
                 if node.dir {
                     let allowed = search && model.may(who, &path, 1) && model.may(who, &path, 2);
-                    let made = world.call_as(who, 3, crate::support::mkdirs(&free));
-                    check(seed, who, &path, "mkdirs", allowed, made.map(|_| ()));
+                    let created = world.call_as(who, 3, crate::support::mkdirs(&free));
+                    check(seed, who, &path, "mkdirs", allowed, created.map(|_| ()));
                     if allowed {
                         world.ok(delete(&free, false));
                     }
@@ -405,8 +405,8 @@ fn permissions_can_be_disabled() {
     config.permissions_enabled = false;
     let mut world = World::with(config);
     let nobody = Caller::user("nobody", &[]);
-    let made = world.call_as(&nobody, 2, crate::support::mkdirs("/x"));
-    assert_eq!(made, Ok(Response::Flag { value: true }));
+    let created = world.call_as(&nobody, 2, crate::support::mkdirs("/x"));
+    assert_eq!(created, Ok(Response::Flag { value: true }));
     assert_eq!(world.stat("/x").unwrap().owner, "nobody");
     let _ = root();
 }

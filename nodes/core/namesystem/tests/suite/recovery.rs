@@ -143,7 +143,7 @@ fn recovery_that_finds_no_data_leaves_an_empty_file() {
     let (mut world, mut nodes) = cluster();
     let block = in_flight(&mut world, &mut nodes);
     assert_eq!(world.ok(recover()), NO);
-    let (by, work) = recoveries(&mut world, &nodes).remove(0);
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     let nothing = || FromNode::CommitBlockSynchronization {
         block: block.id,
         recovery_id: work.recovery_id,
@@ -151,9 +151,9 @@ fn recovery_that_finds_no_data_leaves_an_empty_file() {
         nodes: Vec::new(),
         delete: true,
     };
-    assert!(nodes[by].ask(&mut world, nothing()).is_ok());
+    assert!(nodes[primary].ask(&mut world, nothing()).is_ok());
     assert!(
-        nodes[by].ask(&mut world, nothing()).is_ok(),
+        nodes[primary].ask(&mut world, nothing()).is_ok(),
         "a repeated result must be accepted"
     );
     let status = world.stat("/f").unwrap();
@@ -165,7 +165,7 @@ fn recovery_that_finds_no_data_leaves_an_empty_file() {
 /// If an hsync recorded data that no DataNode has anymore, the file is not silently truncated. It
 /// is closed, and its block is reported as missing.
 #[test]
-fn recorded_bytes_that_are_lost_show_as_missing() {
+fn lost_hsynced_data_is_reported_as_a_missing_block() {
     let (mut world, mut nodes) = cluster();
     let block = in_flight(&mut world, &mut nodes);
     world.ok(Request::Fsync {
@@ -174,7 +174,7 @@ fn recorded_bytes_that_are_lost_show_as_missing() {
         last_block_length: Some(200),
     });
     assert_eq!(world.ok(recover()), NO);
-    let (by, work) = recoveries(&mut world, &nodes).remove(0);
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     assert_eq!(work.block.length, 200);
     let nothing = FromNode::CommitBlockSynchronization {
         block: block.id,
@@ -183,7 +183,7 @@ fn recorded_bytes_that_are_lost_show_as_missing() {
         nodes: Vec::new(),
         delete: true,
     };
-    assert!(nodes[by].ask(&mut world, nothing).is_ok());
+    assert!(nodes[primary].ask(&mut world, nothing).is_ok());
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (200, false));
     assert_eq!(world.ns.blocks().stats().missing, 1);
@@ -203,8 +203,12 @@ fn lost_complete_blocks_do_not_block_lease_recovery() {
         node.reports(&mut world, ChangeKind::Deleted, first);
     }
     assert_eq!(world.ok(recover()), NO);
-    let (by, work) = recoveries(&mut world, &nodes).remove(0);
-    assert!(nodes[by].ask(&mut world, synchronized(&work, 3)).is_ok());
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
+    assert!(
+        nodes[primary]
+            .ask(&mut world, synchronized(&work, 3))
+            .is_ok()
+    );
     let recovered = Block {
         generation_stamp: work.recovery_id,
         length: 3,
@@ -315,8 +319,12 @@ fn recover_lease_leaves_other_files_alone() {
         in_flight(&mut world, &mut nodes);
         let other = open_replicated(&mut world, "/other");
         assert_eq!(world.call_as(&root(), client, recover()), Ok(NO));
-        let (by, work) = recoveries(&mut world, &nodes).remove(0);
-        assert!(nodes[by].ask(&mut world, synchronized(&work, 4)).is_ok());
+        let (primary, work) = recoveries(&mut world, &nodes).remove(0);
+        assert!(
+            nodes[primary]
+                .ask(&mut world, synchronized(&work, 4))
+                .is_ok()
+        );
         assert_eq!(world.call_as(&root(), client, recover()), Ok(YES));
         let block = of_length(added(world.ok(add("/other", other, None))).block, 6);
         received(&mut world, &mut nodes, block);
@@ -340,7 +348,7 @@ fn old_writer_is_rejected_once_recovery_starts() {
         );
     }
     let (_, commands) = next_commands(&mut world, &nodes);
-    let (by, work) = &commands[0];
+    let (primary, work) = &commands[0];
     let written = of_length(block, 50);
     let calls = |world: &mut World| {
         for request in [
@@ -362,7 +370,11 @@ fn old_writer_is_rejected_once_recovery_starts() {
         }
     };
     calls(&mut world);
-    assert!(nodes[*by].ask(&mut world, synchronized(work, 30)).is_ok());
+    assert!(
+        nodes[*primary]
+            .ask(&mut world, synchronized(work, 30))
+            .is_ok()
+    );
     calls(&mut world);
     assert_eq!(world.stat("/f").unwrap().length, 30);
 }
@@ -383,9 +395,13 @@ fn committed_block_without_finalized_replicas_is_recovered() {
     assert!(recoveries(&mut world, &nodes).is_empty());
     let (took, commands) = next_commands(&mut world, &nodes);
     assert!(took >= 10_000, "{took}");
-    let (by, work) = &commands[0];
+    let (primary, work) = &commands[0];
     assert_eq!(work.block, committed);
-    assert!(nodes[*by].ask(&mut world, synchronized(work, 70)).is_ok());
+    assert!(
+        nodes[*primary]
+            .ask(&mut world, synchronized(work, 70))
+            .is_ok()
+    );
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (70, false));
     assert_replays(&world);
@@ -398,9 +414,13 @@ fn the_result_of_a_recovery_is_one_edit() {
     let (mut world, mut nodes) = cluster();
     let block = in_flight(&mut world, &mut nodes);
     assert_eq!(world.ok(recover()), NO);
-    let (by, work) = recoveries(&mut world, &nodes).remove(0);
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     let before = world.journal.len();
-    assert!(nodes[by].ask(&mut world, synchronized(&work, 8)).is_ok());
+    assert!(
+        nodes[primary]
+            .ask(&mut world, synchronized(&work, 8))
+            .is_ok()
+    );
     let recovered = Block {
         generation_stamp: work.recovery_id,
         length: 8,
@@ -432,17 +452,17 @@ fn invalid_recovery_results_are_rejected() {
     let (mut world, mut nodes) = cluster();
     in_flight(&mut world, &mut nodes);
     assert_eq!(world.ok(recover()), NO);
-    let (by, work) = recoveries(&mut world, &nodes).remove(0);
-    let long = nodes[by].ask(&mut world, synchronized(&work, BLOCK + 1));
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
+    let long = nodes[primary].ask(&mut world, synchronized(&work, BLOCK + 1));
     assert_eq!(long.unwrap_err().class, InvalidArgument);
     let mut future = work.clone();
     future.recovery_id = GenerationStamp(work.recovery_id.0 + 9);
-    let refused = nodes[by].ask(&mut world, synchronized(&future, 1));
+    let refused = nodes[primary].ask(&mut world, synchronized(&future, 1));
     assert_eq!(refused.unwrap_err().class, StaleReplica);
     let (_, closed) = written(&mut world, &mut nodes, "/closed", &[7]);
     let mut other = work.clone();
     other.block = closed[0];
-    let refused = nodes[by].ask(&mut world, synchronized(&other, 7));
+    let refused = nodes[primary].ask(&mut world, synchronized(&other, 7));
     assert_eq!(refused.unwrap_err().class, StaleReplica);
     assert!(world.stat("/f").unwrap().under_construction);
 }
@@ -506,7 +526,7 @@ fn a_datanode_comes_back_during_a_write() {
 /// An hsync that updates the length records the number of bytes written. If no bytes were written,
 /// it records nothing.
 #[test]
-fn the_recorded_length_follows_hsync() {
+fn hsync_updates_the_recorded_length() {
     let (mut world, mut nodes) = cluster();
     in_flight(&mut world, &mut nodes);
     let fsync = |length| Request::Fsync {

@@ -139,8 +139,11 @@ fn large_directories_round_trip_through_an_image() {
         (Section::RetryCache, 2),
         (Section::Directories, 8),
     ] {
-        let of = chunks.iter().filter(|(s, _)| *s == section).count();
-        assert!(of >= least, "{section:?} spans only {of} chunks");
+        let chunk_count = chunks.iter().filter(|(s, _)| *s == section).count();
+        assert!(
+            chunk_count >= least,
+            "{section:?} spans only {chunk_count} chunks"
+        );
     }
     // Writing the sections one at a time produces the same bytes.
     let parts: Vec<_> = Section::ALL
@@ -152,9 +155,9 @@ fn large_directories_round_trip_through_an_image() {
     let mut source = ImageSource::new(world.ns.view());
     let mut pieces: Vec<_> = core::iter::from_fn(|| source.next_piece()).collect();
     assert!(pieces.len() > 10);
-    let mut made: Vec<Vec<_>> = pieces.drain(..).rev().map(Iterator::collect).collect();
-    made.reverse();
-    assert_eq!(made.concat(), chunks);
+    let mut piece_chunks: Vec<Vec<_>> = pieces.drain(..).rev().map(Iterator::collect).collect();
+    piece_chunks.reverse();
+    assert_eq!(piece_chunks.concat(), chunks);
     let other = reload(&world.ns);
     assert_eq!(other.view().digest(), world.ns.view().digest());
     let mut other = World::standby(other);
@@ -316,7 +319,7 @@ fn partially_journaled_mkdirs_runs_again_on_retry() {
 
 /// Retry cache entries expire after ten minutes by default, as measured by edit timestamps.
 #[test]
-fn outcomes_expire_after_ten_minutes() {
+fn retry_cache_entries_expire_after_ten_minutes() {
     let mut world = World::new();
     let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
     world.answer(ticket);
@@ -349,7 +352,7 @@ fn edits_for(world: &mut World, seconds: u64) {
 /// The wall clock jumps forward one day and then back two days. A retried call is still served from
 /// the retry cache on the active, on a standby that replayed the edits, and after loading an image.
 #[test]
-fn outcomes_survive_a_jumping_wall_clock() {
+fn retry_cache_survives_wall_clock_jumps() {
     let mut world = World::new();
     let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
     world.answer(ticket);

@@ -165,7 +165,7 @@ fn create_checks_block_size_and_replication() {
         writer_host: None,
         must_exist: false,
     };
-    for (replication, block_size, why) in [
+    for (replication, block_size, expected_message) in [
         (1, 1023, "less than configured minimum"),
         (1, u64::MAX, "more than the maximum"),
         (0, 4096, "less than the required minimum"),
@@ -173,7 +173,7 @@ fn create_checks_block_size_and_replication() {
     ] {
         let (class, message) = world.fails(with(replication, block_size));
         assert_eq!(class, InvalidArgument);
-        assert!(message.contains(why), "{message}");
+        assert!(message.contains(expected_message), "{message}");
     }
     assert!(world.stat("/f").is_none());
 }
@@ -452,10 +452,10 @@ fn defaults_and_memory_are_reported() {
     let Response::FsStats { stats } = world.ok(Request::GetFsStats) else {
         panic!("expected file system statistics");
     };
-    let about = stats.tree_bytes as f64 / memory.tree_bytes as f64;
+    let ratio = stats.tree_bytes as f64 / memory.tree_bytes as f64;
     assert!(
-        (0.9..1.1).contains(&about),
-        "the estimate is {about} times the exact size"
+        (0.9..1.1).contains(&ratio),
+        "the estimate is {ratio} times the exact size"
     );
     assert!(stats.blocks == 0 || stats.map_bytes / stats.blocks < 100);
 }

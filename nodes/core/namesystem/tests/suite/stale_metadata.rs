@@ -12,7 +12,7 @@ use hadal_types::{Block, BlockId, Epoch, GenerationStamp, TxId};
 
 /// One day longer than the one-week retention period for replicas that are newer than the
 /// namespace.
-const KEPT_MS: u64 = 8 * 24 * 3_600_000;
+const PAST_RETENTION_MS: u64 = 8 * 24 * 3_600_000;
 
 /// Writes a single-block file to a DataNode.
 fn write(world: &mut World, node: &mut Node, path: &str) -> Block {
@@ -123,17 +123,17 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
     });
     let mut node = Node::register(1, &mut world);
     let known = write(&mut world, &mut node, "/known");
-    let invented = Block {
+    let forged = Block {
         id: BlockId(known.id.0 + 5_000),
         generation_stamp: GenerationStamp(known.generation_stamp.0 + 5_000),
         length: 10,
     };
-    node.reports(&mut world, ChangeKind::Received, invented);
-    node.newest.set(newest(&world, invented));
+    node.reports(&mut world, ChangeKind::Received, forged);
+    node.newest.set(newest(&world, forged));
     node.beat(&mut world);
     assert!(!world.ns.has_stale_metadata() && !world.ns.needs_higher_epoch());
     let next = write(&mut world, &mut node, "/next");
-    assert!(next.id > invented.id && next.generation_stamp > invented.generation_stamp);
+    assert!(next.id > forged.id && next.generation_stamp > forged.generation_stamp);
     world.pass(60_000);
     node.beat(&mut world);
     assert!(
@@ -178,7 +178,7 @@ fn restore_without_block_tokens_deletes_nothing_after_datanodes_restart() {
     };
     let mut world = restored(&world, backup, 2);
     // Check immediately, and again after the replica retention period.
-    for wait_ms in [0, KEPT_MS, 10_000] {
+    for wait_ms in [0, PAST_RETENTION_MS, 10_000] {
         world.pass(wait_ms);
         let mut node = Node::register_knowing(1, &mut world, known);
         node.beat(&mut world);
@@ -219,7 +219,7 @@ fn force_exit_accepts_stale_metadata_and_keeps_newer_replicas_for_a_while() {
         node.deleted.borrow().is_empty(),
         "the newer replica must be kept during the retention period"
     );
-    next.pass(KEPT_MS);
+    next.pass(PAST_RETENTION_MS);
     next.pass(10_000);
     let mut node = Node::register_silent(1, &mut next);
     node.beat(&mut next);
@@ -289,7 +289,7 @@ fn restoring_the_newest_metadata_only_needs_a_higher_epoch() {
 }
 
 #[test]
-fn an_ordinary_failover_finds_nothing_newer() {
+fn ordinary_failover_is_not_mistaken_for_stale_metadata() {
     let mut world = World::new();
     let mut node = Node::register(1, &mut world);
     let block = write(&mut world, &mut node, "/a");
@@ -340,7 +340,7 @@ fn safe_mode_counts_blocks_only_after_catching_up() {
 /// The retry cache is restored along with the tree, so no client is told that a lost call
 /// succeeded.
 #[test]
-fn a_repeated_call_runs_again_if_the_backup_is_older() {
+fn retried_call_runs_again_if_the_backup_predates_it() {
     let mut world = World::new();
     let backup = world.ns.applied();
     world.send(&root(), 9, 1, mkdirs("/lost"));

@@ -159,7 +159,7 @@ fn client_with_no_seen_txid_reads_immediately() {
 fn msync_returns_a_txid_covering_all_acknowledged_edits() {
     let mut world = World::new();
     world.auto_commit = false;
-    let made = world.send(&root(), 1, 1, mkdirs("/by-another"));
+    let created = world.send(&root(), 1, 1, mkdirs("/by-another"));
     let synced = world.send(&root(), 2, 1, Request::Msync);
     assert!(
         world.answer(synced).is_none(),
@@ -167,15 +167,15 @@ fn msync_returns_a_txid_covering_all_acknowledged_edits() {
     );
     world.ns.handle_committed(world.ns.applied());
     world.pump();
-    let made = world
-        .answer(made)
+    let created = world
+        .answer(created)
         .expect("the mkdirs should get a reply after the commit")
         .expect("the mkdirs should succeed");
     let synced = world
         .answer(synced)
         .expect("the msync should get a reply after the commit")
         .expect("the msync should succeed");
-    assert!(synced.txid >= made.txid);
+    assert!(synced.txid >= created.txid);
     let mut pair = Pair::new(world, config());
     assert!(pair.read(synced.txid, info("/by-another")).is_none());
     pair.tail_all();
@@ -184,7 +184,7 @@ fn msync_returns_a_txid_covering_all_acknowledged_edits() {
 /// Clients that did not opt in to standby reads are redirected to the active NameNode immediately,
 /// as are all calls other than reads.
 #[test]
-fn other_clients_and_calls_are_redirected_immediately() {
+fn non_reads_and_clients_without_opt_in_are_redirected() {
     let mut world = World::new();
     world.mkdirs("/a");
     let mut pair = Pair::new(world, config());
@@ -213,11 +213,11 @@ fn read_that_times_out_is_redirected_to_the_active() {
     let mut world = World::new();
     world.mkdirs("/a");
     let seen = world.ns.applied();
-    let few = NamesystemConfig {
+    let limited_config = NamesystemConfig {
         standby_reads_max: 1,
         ..config()
     };
-    let mut pair = Pair::new(world, few);
+    let mut pair = Pair::new(world, limited_config);
     let ticket = pair.send(&root(), seen, true, info("/a"));
     let full = pair
         .read(seen, info("/a"))
@@ -319,8 +319,8 @@ fn blocks_without_a_known_replica_are_located_by_the_active() {
             .read(TxId(0), info("/f"))
             .expect("the reply is immediate")
     ));
-    let mut here = Node::register(1, &mut pair.follower);
-    here.reports(&mut pair.follower, ChangeKind::Received, block);
+    let mut follower_node = Node::register(1, &mut pair.follower);
+    follower_node.reports(&mut pair.follower, ChangeKind::Received, block);
     let answer = pair
         .read(TxId(0), locations("/f"))
         .expect("the reply is immediate");

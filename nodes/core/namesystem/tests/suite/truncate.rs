@@ -27,11 +27,16 @@ fn recover(world: &mut World, nodes: &mut [Node]) -> Block {
     finish_recovery(world, nodes, work[0].0, &work[0].1)
 }
 
-fn finish_recovery(world: &mut World, nodes: &mut [Node], by: usize, work: &RecoveryWork) -> Block {
+fn finish_recovery(
+    world: &mut World,
+    nodes: &mut [Node],
+    primary: usize,
+    work: &RecoveryWork,
+) -> Block {
     let length = work
         .truncate_to
         .expect("a truncate recovery specifies the length");
-    let done = nodes[by].ask(world, synchronized(work, length));
+    let done = nodes[primary].ask(world, synchronized(work, length));
     assert!(done.is_ok(), "{done:?}");
     let block = Block {
         generation_stamp: work.recovery_id,
@@ -227,13 +232,13 @@ fn a_replica_that_missed_the_truncate_is_stale() {
     let (mut world, mut nodes) = cluster();
     let (_, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
     assert_eq!(world.ok(truncate("/f", 40)), NO);
-    let (by, work) = recoveries(&mut world, &nodes).remove(0);
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     let mut result = synchronized(&work, 40);
-    let down = (by + 1) % 3;
+    let down = (primary + 1) % 3;
     if let FromNode::CommitBlockSynchronization { nodes, .. } = &mut result {
         nodes.retain(|node| node.datanode.0 != down as u128 + 1);
     }
-    nodes[by].ask(&mut world, result).unwrap();
+    nodes[primary].ask(&mut world, result).unwrap();
     let cut = Block {
         generation_stamp: work.recovery_id,
         length: 40,
@@ -289,17 +294,17 @@ fn truncate_completes_only_with_the_requested_length() {
     let (mut world, mut nodes) = cluster();
     written(&mut world, &mut nodes, "/f", &[100]);
     assert_eq!(world.ok(truncate("/f", 40)), NO);
-    let (by, work) = recoveries(&mut world, &nodes).remove(0);
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     for length in [39, 41, 100] {
-        let refused = nodes[by].ask(&mut world, synchronized(&work, length));
+        let refused = nodes[primary].ask(&mut world, synchronized(&work, length));
         assert_eq!(refused.unwrap_err().class, InvalidArgument);
     }
     let mut other = work.clone();
     other.recovery_id = GenerationStamp(work.recovery_id.0 - 1);
-    let refused = nodes[by].ask(&mut world, synchronized(&other, 40));
+    let refused = nodes[primary].ask(&mut world, synchronized(&other, 40));
     assert_eq!(refused.unwrap_err().class, StaleReplica);
     assert!(!closed(&mut world, "/f"));
-    let done = nodes[by].ask(&mut world, synchronized(&work, 40));
+    let done = nodes[primary].ask(&mut world, synchronized(&work, 40));
     assert!(done.is_ok());
     assert!(closed(&mut world, "/f"));
 }
@@ -310,9 +315,9 @@ fn a_deleted_file_is_not_recovered() {
     let (mut world, mut nodes) = cluster();
     written(&mut world, &mut nodes, "/f", &[100]);
     assert_eq!(world.ok(truncate("/f", 40)), NO);
-    let (by, work) = recoveries(&mut world, &nodes).remove(0);
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     world.ok(delete("/f", false));
-    let late = nodes[by].ask(&mut world, synchronized(&work, 40));
+    let late = nodes[primary].ask(&mut world, synchronized(&work, 40));
     assert_eq!(late.unwrap_err().class, NotFound);
     world.pass(100_000);
     assert_replays(&world);

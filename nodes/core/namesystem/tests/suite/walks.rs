@@ -104,7 +104,7 @@ fn an_owner_deletes_a_large_directory_while_others_write() {
 /// permission when the walk started.
 #[test]
 fn delete_respects_permissions_changed_during_its_walk() {
-    let taken_away: [fn(&mut World); 4] = [
+    let permission_changes: [fn(&mut World); 4] = [
         |world| own(world, "/big/7", "eve"),
         |world| {
             world.ok(Request::SetPermission {
@@ -126,7 +126,7 @@ fn delete_respects_permissions_changed_during_its_walk() {
             world.mkdirs("/big/7/below/new");
         },
     ];
-    for change in taken_away {
+    for change in permission_changes {
         let mut world = world();
         world.walks = Some(Vec::new());
         let deleted = world.send(&ann(), 2, 1_000, delete("/big", true));
@@ -168,11 +168,11 @@ fn deleted_directory_is_reclaimed_in_identical_batches_everywhere() {
     world.mkdirs("/big/3");
     assert_eq!(world.names("/big/3"), [""; 0]);
 
-    let most = world.ns.config().inodes_at_once;
+    let batch_limit = world.ns.config().inodes_at_once;
     let mut last = inodes(&world);
     while world.ns.namenode_stats().open_files > 0 {
         world.pass(1);
-        assert!(last - inodes(&world) <= most);
+        assert!(last - inodes(&world) <= batch_limit);
         last = inodes(&world);
     }
     let digest = world.ns.view().digest();
@@ -190,7 +190,7 @@ fn deleted_directory_is_reclaimed_in_identical_batches_everywhere() {
     );
     let kinds = world.journal.iter().map(|(_, edit)| &edit.op);
     let pieces = kinds.filter(|op| matches!(op, EditOp::Reclaim { .. }));
-    assert!(pieces.count() as u64 >= DIRECTORIES / most);
+    assert!(pieces.count() as u64 >= DIRECTORIES / batch_limit);
 }
 
 #[test]

@@ -153,8 +153,8 @@ impl Acceptor {
         let spare = nodes - crate::majority(nodes);
         let answers = &self.confirmation.answers;
         let confirmed = answers.values().filter(|confirmed| **confirmed).count();
-        let all_asked = answers.len() == self.config.peers.len();
-        if self.standing() == Standing::Unconfirmed && all_asked && confirmed >= spare {
+        let all_queried = answers.len() == self.config.peers.len();
+        if self.standing() == Standing::Unconfirmed && all_queried && confirmed >= spare {
             self.confirm();
         }
     }

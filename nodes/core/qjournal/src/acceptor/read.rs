@@ -32,7 +32,7 @@ impl Acceptor {
 
     pub(super) fn read_edits(&mut self, ticket: Ticket, from: TxId, max_bytes: u32, durable: bool) {
         let Some((segment, limit)) = self.segments.holding(from) else {
-            let fault = self.not_here(from);
+            let fault = self.edits_unavailable(from);
             self.reply(ticket, Err(fault));
             return;
         };
@@ -56,7 +56,7 @@ impl Acceptor {
         // Otherwise, the reader would keep waiting here for edits that other nodes already have.
         let behind = self.record.mark.txid >= from;
         if (from > state.last.next() && !durable) || !newest || behind {
-            let fault = self.not_here(from);
+            let fault = self.edits_unavailable(from);
             self.reply(ticket, Err(fault));
             return;
         }
@@ -92,7 +92,7 @@ impl Acceptor {
                 self.reply(ticket, Err(fault));
             }
             None => {
-                let fault = self.not_here(from);
+                let fault = self.edits_unavailable(from);
                 self.reply(ticket, Err(fault));
             }
         }
@@ -120,7 +120,7 @@ impl Acceptor {
 
     /// Builds the fault for edits that this node cannot serve. The message describes the available
     /// range, and the fault's value is the oldest local txid.
-    pub(super) fn not_here(&self, from: TxId) -> Fault {
+    pub(super) fn edits_unavailable(&self, from: TxId) -> Fault {
         let oldest = self.segments.iter().next().map(|s| s.state.first);
         let message = match oldest {
             None => format!(

@@ -165,7 +165,7 @@ impl Acceptor {
             let state = &own.state;
             if state.finalized {
                 return if state.doubtful_from.is_some() || own.damaged {
-                    self.need_of_chained(target)
+                    self.copy_if_chained(target)
                 } else {
                     Need::Nothing
                 };
@@ -178,11 +178,11 @@ impl Acceptor {
                 return Need::Finalize;
             }
         }
-        self.need_of_chained(target)
+        self.copy_if_chained(target)
     }
 
     /// Allows a copy only if the segment's digests chain with the adjacent finalized segments.
-    fn need_of_chained(&self, target: &SegmentState) -> Need {
+    fn copy_if_chained(&self, target: &SegmentState) -> Need {
         if self.segments.overlaps_finalized(target) {
             return Need::Nothing;
         }

@@ -112,7 +112,7 @@ impl Acceptor {
                     self.reply(ticket, Ok(Response::Edits { edits }));
                 }
                 Servable::NotYet { behind: true } | Servable::Elsewhere => {
-                    let fault = self.not_here(from);
+                    let fault = self.edits_unavailable(from);
                     self.reply(ticket, Err(fault));
                 }
             }

@@ -133,8 +133,8 @@ fn count<T>(answers: &[Option<T>]) -> usize {
 impl Writer {
     pub(super) fn drive_claim(&mut self) {
         loop {
-            if let Some(why) = self.majority_lost() {
-                let error = self.claim_error(why);
+            if let Some(reason) = self.majority_lost() {
+                let error = self.claim_error(reason);
                 self.claim_failed(error);
                 return;
             }
@@ -149,12 +149,12 @@ impl Writer {
         }
         if matches!(self.phase, Phase::Claiming(_)) {
             for jn in 0..self.links.len() {
-                self.ask_claim(jn);
+                self.send_claim_request(jn);
             }
         }
     }
 
-    fn claim_error(&self, why: NoMajority) -> ClaimError {
+    fn claim_error(&self, reason: NoMajority) -> ClaimError {
         for (name, link) in self.config.journalnodes.iter().zip(&self.links) {
             if let Some(trouble) = link.trouble.as_ref().filter(|trouble| trouble.foreign) {
                 return ClaimError::IdentityMismatch {
@@ -163,7 +163,7 @@ impl Writer {
                 };
             }
         }
-        match why {
+        match reason {
             NoMajority::Fenced { by } => ClaimError::Fenced { by },
             NoMajority::InTrouble => ClaimError::NoMajority {
                 reasons: self.reasons("no response yet"),
@@ -276,7 +276,7 @@ impl Writer {
             Decision::Wait(_) => {
                 // The remaining nodes will not respond to this claim, so fail it. A new claim with
                 // a higher epoch may get responses from all of them.
-                Err(self.claim_error(self.why_no_majority()))
+                Err(self.claim_error(self.no_majority_reason()))
             }
             Decision::Contradiction(message) => Err(ClaimError::Contradiction {
                 first: claim.first,
@@ -294,18 +294,18 @@ impl Writer {
     }
 
     /// Asks a JournalNode to promise the claimed epoch.
-    pub(super) fn ask_promise(&mut self, jn: Jn) {
+    pub(super) fn request_promise(&mut self, jn: Jn) {
         let call = Call::NewEpoch {
             info: self.info.clone(),
             epoch: self.epoch,
             claim: self.claim_id,
         };
-        self.ask(jn, CallKind::NewEpoch, call);
+        self.send_call(jn, CallKind::NewEpoch, call);
     }
 
     /// Sends a JournalNode the next request that it has not answered yet.
-    fn ask_claim(&mut self, jn: Jn) {
-        if !self.links[jn].may_ask() {
+    fn send_claim_request(&mut self, jn: Jn) {
+        if !self.links[jn].can_send_call() {
             return;
         }
         let epoch = self.epoch;
@@ -314,18 +314,18 @@ impl Writer {
         };
         if claim.step == Step::States {
             if claim.states[jn].is_none() {
-                self.ask(jn, CallKind::GetState, Call::GetState);
+                self.send_call(jn, CallKind::GetState, Call::GetState);
             }
             return;
         }
         if claim.promises[jn].is_none() {
-            self.ask_promise(jn);
+            self.request_promise(jn);
             return;
         }
         let first = claim.first;
         match (claim.step, &claim.target) {
             (Step::Prepare, _) if claim.prepared[jn].is_none() => {
-                self.ask(
+                self.send_call(
                     jn,
                     CallKind::Prepare,
                     Call::PrepareRecovery { epoch, first },
@@ -344,7 +344,7 @@ impl Writer {
                     segment: *segment,
                     source: self.config.journalnodes[source].clone(),
                 };
-                self.ask(jn, CallKind::Accept, call);
+                self.send_call(jn, CallKind::Accept, call);
             }
             (Step::Finalize, Some((segment, _))) if !claim.finalized[jn] => {
                 let call = Call::FinalizeSegment {
@@ -353,18 +353,18 @@ impl Writer {
                     last: segment.last,
                     digest: segment.digest_end,
                 };
-                self.ask(jn, CallKind::Finalize, call);
+                self.send_call(jn, CallKind::Finalize, call);
             }
             _ => {}
         }
     }
 
-    pub(super) fn claim_answered(&mut self, jn: Jn, asked: CallKind, response: Response) {
+    pub(super) fn claim_answered(&mut self, jn: Jn, pending_call: CallKind, response: Response) {
         let Phase::Claiming(claim) = &mut self.phase else {
             return;
         };
         let name = &self.config.journalnodes[jn];
-        match (asked, response) {
+        match (pending_call, response) {
             (CallKind::GetState, Response::State { state }) => {
                 if let Some(message) = ineligible_reason(&state, self.info.namespace_id) {
                     let is_learner = state.info.is_none() || state.standing == Standing::Learner;
@@ -392,8 +392,11 @@ impl Writer {
             }
             (CallKind::Accept, Response::Done) => claim.accepted[jn] = true,
             (CallKind::Finalize, Response::Done) => claim.finalized[jn] = true,
-            (asked, response) => {
-                let message = format!("unexpected response to {asked:?}: {}", response.name());
+            (pending_call, response) => {
+                let message = format!(
+                    "unexpected response to {pending_call:?}: {}",
+                    response.name()
+                );
                 self.links[jn].trouble = Some(super::Trouble::new(message));
             }
         }

@@ -25,14 +25,14 @@ impl Writer {
         &mut self,
         now: Tick,
         jn: Jn,
-        asked: CallKind,
+        pending_call: CallKind,
         fault: &Fault,
     ) -> bool {
         if !matches!(self.phase, Phase::Writing(_)) {
             return false;
         }
         let link = &mut self.links[jn];
-        match (asked, fault.class) {
+        match (pending_call, fault.class) {
             (CallKind::EndLearning, FaultClass::Learner) => {
                 link.announced = true;
                 link.ask_to_vote_at = Some(now.after_ms(LEARNER_RETRY_MS));
@@ -90,7 +90,7 @@ impl Writer {
             segment: segment.first(),
             upto,
         };
-        self.ask(jn, CallKind::EndLearning, call);
+        self.send_call(jn, CallKind::EndLearning, call);
         true
     }
 

@@ -83,7 +83,7 @@ pub(super) struct Link {
     pub(super) connected: bool,
     /// The call in flight. There is at most one claim or log call at a time, so the node sees them
     /// in order.
-    pub(super) asked: Option<(RequestId, CallKind)>,
+    pub(super) pending_call: Option<(RequestId, CallKind)>,
     /// The earliest time at which anything may be sent to the node.
     pub(super) retry_at: Option<Tick>,
     pub(super) trouble: Option<Trouble>,
@@ -123,7 +123,7 @@ impl Link {
     /// Clears all per-connection state.
     pub(super) fn disconnect(&mut self) {
         self.connected = false;
-        self.asked = None;
+        self.pending_call = None;
         self.retry_at = None;
         self.close_stream();
     }
@@ -175,9 +175,9 @@ impl Link {
         if self.learner { TxId(0) } else { self.acked }
     }
 
-    pub(super) fn may_ask(&self) -> bool {
+    pub(super) fn can_send_call(&self) -> bool {
         self.connected
-            && self.asked.is_none()
+            && self.pending_call.is_none()
             && self.trouble.is_none()
             && self.retry_at.is_none()
             && !self.out_of_sync

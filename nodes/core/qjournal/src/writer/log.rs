@@ -247,10 +247,10 @@ impl Writer {
     }
 
     fn stop_without_majority(&mut self) -> bool {
-        let Some(why) = self.majority_lost() else {
+        let Some(reason) = self.majority_lost() else {
             return false;
         };
-        let event = match why {
+        let event = match reason {
             NoMajority::Fenced { by } => Event::Fenced { by },
             NoMajority::InTrouble => Event::QuorumFailed {
                 reasons: self.reasons("no response yet"),
@@ -338,12 +338,12 @@ impl Writer {
     /// Sends a JournalNode as much as it can accept.
     fn pump(&mut self, now: Tick, jn: Jn) {
         loop {
-            if !self.links[jn].may_ask() {
+            if !self.links[jn].can_send_call() {
                 return;
             }
             let epoch = self.epoch;
             if !self.links[jn].promised {
-                self.ask_promise(jn);
+                self.request_promise(jn);
                 return;
             }
             let Phase::Writing(log) = &self.phase else {
@@ -376,7 +376,7 @@ impl Writer {
                     first: segment.first(),
                     digest_before: segment.before.digest,
                 };
-                self.ask(jn, CallKind::StartSegment(number), call);
+                self.send_call(jn, CallKind::StartSegment(number), call);
                 return;
             }
             let position = link.sent.max(segment.before.txid);
@@ -392,7 +392,7 @@ impl Writer {
                         last: end.txid,
                         digest: end.digest,
                     };
-                    self.ask(jn, CallKind::FinalizeSegment(number), call);
+                    self.send_call(jn, CallKind::FinalizeSegment(number), call);
                 }
                 return;
             }
@@ -503,8 +503,8 @@ impl Writer {
             let Some(segment) = log.segment(link.segment).copied() else {
                 continue;
             };
-            let takes = link.connected && link.trouble.is_none() && !link.out_of_sync;
-            if !takes || link.marked >= committed.txid || link.stage != Stage::Open {
+            let is_reachable = link.connected && link.trouble.is_none() && !link.out_of_sync;
+            if !is_reachable || link.marked >= committed.txid || link.stage != Stage::Open {
                 continue;
             }
             if link.retry_at.is_some() {
@@ -553,9 +553,15 @@ impl Writer {
             .push_back(Output::Event(Event::QuorumSlow { silent }));
     }
 
-    pub(super) fn log_answered(&mut self, now: Tick, jn: Jn, asked: CallKind, response: Response) {
+    pub(super) fn log_answered(
+        &mut self,
+        now: Tick,
+        jn: Jn,
+        pending_call: CallKind,
+        response: Response,
+    ) {
         let link = &mut self.links[jn];
-        match (asked, response) {
+        match (pending_call, response) {
             (CallKind::NewEpoch, Response::Promised { .. }) => link.promised = true,
             (CallKind::StartSegment(number), Response::Done) => {
                 if link.segment == number {
@@ -572,10 +578,10 @@ impl Writer {
             (CallKind::EndLearning, Response::Done) => {
                 (link.learner, link.goal, link.announced) = (false, None, false);
             }
-            (asked, _) if asked.is_part_of_claim() => {}
-            (asked, response) => {
+            (pending_call, _) if pending_call.is_part_of_claim() => {}
+            (pending_call, response) => {
                 link.trouble = Some(Trouble::new(format!(
-                    "unexpected response to {asked:?}: {}",
+                    "unexpected response to {pending_call:?}: {}",
                     response.name()
                 )));
             }

@@ -298,16 +298,16 @@ impl Writer {
         if self.purges.remove(&id).is_some() {
             return;
         }
-        let Some((expected, asked)) = self.links[jn].asked else {
+        let Some((expected, pending_call)) = self.links[jn].pending_call else {
             return;
         };
         if expected != id {
             return;
         }
-        self.links[jn].asked = None;
+        self.links[jn].pending_call = None;
         match outcome {
-            Ok(response) => self.answered(now, jn, asked, response),
-            Err(fault) => self.refused(now, jn, asked, &fault),
+            Ok(response) => self.answered(now, jn, pending_call, response),
+            Err(fault) => self.refused(now, jn, pending_call, &fault),
         }
         self.drive(now);
     }
@@ -464,9 +464,9 @@ impl Writer {
         id
     }
 
-    fn ask(&mut self, jn: Jn, asked: CallKind, call: Call) {
+    fn send_call(&mut self, jn: Jn, pending_call: CallKind, call: Call) {
         let id = self.call(jn, call);
-        self.links[jn].asked = Some((id, asked));
+        self.links[jn].pending_call = Some((id, pending_call));
     }
 
     /// Switches to a new phase, closing all streams and clearing the old phase's state.
@@ -490,13 +490,13 @@ impl Writer {
         }
     }
 
-    fn answered(&mut self, now: Tick, jn: Jn, asked: CallKind, response: Response) {
+    fn answered(&mut self, now: Tick, jn: Jn, pending_call: CallKind, response: Response) {
         match self.phase {
-            Phase::Claiming(_) => self.claim_answered(jn, asked, response),
-            Phase::Writing(_) => self.log_answered(now, jn, asked, response),
+            Phase::Claiming(_) => self.claim_answered(jn, pending_call, response),
+            Phase::Writing(_) => self.log_answered(now, jn, pending_call, response),
             Phase::Recovered(_) => {
                 if matches!(
-                    (asked, response),
+                    (pending_call, response),
                     (CallKind::NewEpoch, Response::Promised { .. })
                 ) {
                     self.links[jn].promised = true;
@@ -506,15 +506,16 @@ impl Writer {
         }
     }
 
-    fn refused(&mut self, now: Tick, jn: Jn, asked: CallKind, fault: &Fault) {
+    fn refused(&mut self, now: Tick, jn: Jn, pending_call: CallKind, fault: &Fault) {
         if fault.class == FaultClass::Fenced {
             self.highest = self.highest.max(Epoch(fault.value));
         }
-        let left_over = asked.is_part_of_claim() && !matches!(self.phase, Phase::Claiming(_));
-        if left_over && asked != CallKind::NewEpoch {
+        let left_over =
+            pending_call.is_part_of_claim() && !matches!(self.phase, Phase::Claiming(_));
+        if left_over && pending_call != CallKind::NewEpoch {
             return;
         }
-        if self.handle_learner_rejection(now, jn, asked, fault) {
+        if self.handle_learner_rejection(now, jn, pending_call, fault) {
             return;
         }
         if fault.is_retriable() {
@@ -546,10 +547,10 @@ impl Writer {
             .iter()
             .filter(|link| link.trouble.is_some() || link.out_of_sync || link.learner)
             .count();
-        (self.links.len() - troubled < self.majority()).then(|| self.why_no_majority())
+        (self.links.len() - troubled < self.majority()).then(|| self.no_majority_reason())
     }
 
-    fn why_no_majority(&self) -> NoMajority {
+    fn no_majority_reason(&self) -> NoMajority {
         let troubles = self.links.iter().filter_map(|link| link.trouble.as_ref());
         match troubles.filter_map(|trouble| trouble.fenced_by).max() {
             Some(by) => NoMajority::Fenced { by },

@@ -10,7 +10,7 @@ pub(super) struct Window {
     batches: VecDeque<RetainedBatch>,
     /// Total bytes ever pushed, and total bytes ever removed.
     pushed: u64,
-    forgotten: u64,
+    evicted: u64,
 }
 
 #[derive(Clone, Hash, Debug)]
@@ -52,7 +52,7 @@ impl Window {
             .partition_point(|kept| last_of(&kept.batch) <= txid);
         let before = match behind.checked_sub(1) {
             Some(index) => self.batches[index].end,
-            None => self.forgotten,
+            None => self.evicted,
         };
         usize::try_from(self.pushed - before).expect("the window is bounded")
     }
@@ -63,11 +63,11 @@ impl Window {
     pub(super) fn trim(&mut self, acked_by_all: TxId, committed: TxId, cap: usize) {
         while let Some(oldest) = self.batches.front() {
             let last = last_of(&oldest.batch);
-            let held = self.pushed - self.forgotten;
+            let held = self.pushed - self.evicted;
             if last > acked_by_all && (last > committed || held <= cap as u64) {
                 return;
             }
-            self.forgotten = oldest.end;
+            self.evicted = oldest.end;
             self.batches.pop_front();
         }
     }

@@ -17,7 +17,7 @@ fn workload(world: &mut World) -> bool {
 
 /// Checks that a run lost no acknowledged edits and that the next writer can continue, regardless
 /// of which faults occurred.
-fn aftermath(world: &mut World) {
+fn assert_recoverable(world: &mut World) {
     world.delivery = None;
     for node in &mut world.nodes {
         node.cut = None;
@@ -77,14 +77,14 @@ fn nothing_is_lost_with_any_pair_of_message_faults() {
                         && ((message.jn, index) == (0, a) || (message.jn, index) == (1, b));
                     if hit { delivery } else { Delivery::Deliver }
                 }));
-                let through = workload(&mut world);
+                let succeeded = workload(&mut world);
                 if catch_up && delivery == Delivery::Break {
                     assert!(
-                        through,
+                        succeeded,
                         "the writer did not recover from lost messages: {requests} {a} {b}"
                     );
                 }
-                aftermath(&mut world);
+                assert_recoverable(&mut world);
                 runs += 1;
             }
         }
@@ -120,7 +120,7 @@ fn nothing_is_lost_with_a_power_cut_at_any_disk_operation() {
                         "losing one node must not stop the writer"
                     );
                     hit += usize::from(world.nodes[jn].cut.is_none());
-                    aftermath(&mut world);
+                    assert_recoverable(&mut world);
                 }
             }
         }
@@ -157,7 +157,7 @@ fn nothing_is_lost_with_any_pair_of_crashes() {
                     }
                 }));
                 workload(&mut world);
-                aftermath(&mut world);
+                assert_recoverable(&mut world);
             }
             for other in first..end {
                 for cut_other in [Cut::Before, Cut::Torn, Cut::After] {
@@ -165,7 +165,7 @@ fn nothing_is_lost_with_any_pair_of_crashes() {
                     world.nodes[0].cut = Some((at, cut));
                     world.nodes[1].cut = Some((other, cut_other));
                     workload(&mut world);
-                    aftermath(&mut world);
+                    assert_recoverable(&mut world);
                 }
             }
         }
@@ -194,7 +194,7 @@ pub fn randomized(seed: u64, writers: u64, mut world: World) -> u64 {
         3 => Delivery::Refuse,
         _ => Delivery::Deliver,
     }));
-    let (mut trace, mut through) = (0u64, 0);
+    let (mut trace, mut succeeded) = (0u64, 0);
     for turn in 0..writers {
         for jn in 0..3 {
             match random.below(10) {
@@ -215,7 +215,7 @@ pub fn randomized(seed: u64, writers: u64, mut world: World) -> u64 {
             && world.roll(w)
             && world.write(w, 4)
             && (random.below(2) == 0 || world.roll(w));
-        through += u64::from(done);
+        succeeded += u64::from(done);
         if done && turn % 10 == 9 {
             let _ = world.writers[w].purge(hadal_types::TxId(1));
             world.drain_writer(w);
@@ -230,9 +230,9 @@ pub fn randomized(seed: u64, writers: u64, mut world: World) -> u64 {
             .wrapping_mul(31)
             .wrapping_add(world.ends().iter().sum::<u64>() + u64::from(done));
     }
-    assert!(through > 0, "{through} of {writers} writers succeeded");
+    assert!(succeeded > 0, "{succeeded} of {writers} writers succeeded");
     world.only(&[0, 1, 2]);
-    aftermath(&mut world);
+    assert_recoverable(&mut world);
     trace
 }
 

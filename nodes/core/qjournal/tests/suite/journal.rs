@@ -84,7 +84,7 @@ fn finalize(world: &mut World, epoch: u64, first: u64, last: u64) -> Result<(), 
     world.call(0, call).map(|_| ())
 }
 
-fn none() -> CommitMark {
+fn no_mark() -> CommitMark {
     CommitMark::default()
 }
 
@@ -128,12 +128,12 @@ fn a_lower_epoch_writes_nothing() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
-    send(&mut world, 1, 1, 1, 1, none()).unwrap();
+    send(&mut world, 1, 1, 1, 1, no_mark()).unwrap();
     new_epoch(&mut world, 3).unwrap();
     let before = world.nodes[0].disk.clone();
     for fault in [
         start(&mut world, 1, 2).unwrap_err(),
-        send(&mut world, 1, 1, 2, 1, none()).unwrap_err(),
+        send(&mut world, 1, 1, 2, 1, no_mark()).unwrap_err(),
         finalize(&mut world, 1, 1, 1).unwrap_err(),
     ] {
         assert_eq!((fault.class, fault.value), (FaultClass::Fenced, 3));
@@ -151,7 +151,7 @@ fn commit_mark_is_adopted_only_if_its_digest_matches() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
-    send(&mut world, 1, 1, 1, 3, none()).unwrap();
+    send(&mut world, 1, 1, 1, 3, no_mark()).unwrap();
     assert_eq!(world.acceptor(0).committed().txid, TxId(0));
     let digest = world.acceptor(0).segments().next().unwrap().digest_end;
     let mark = CommitMark {
@@ -187,7 +187,7 @@ fn a_restart_keeps_promises() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
-    send(&mut world, 1, 1, 1, 2, none()).unwrap();
+    send(&mut world, 1, 1, 1, 2, no_mark()).unwrap();
     let uuid = world.acceptor(0).record().uuid;
     let count = world.acceptor(0).record().count;
     world.restart(0);
@@ -230,7 +230,7 @@ fn promise_skips_an_empty_last_segment() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
-    send(&mut world, 1, 1, 1, 2, none()).unwrap();
+    send(&mut world, 1, 1, 1, 2, no_mark()).unwrap();
     finalize(&mut world, 1, 1, 2).unwrap();
     start(&mut world, 1, 3).unwrap();
     let promise = new_epoch(&mut world, 2).unwrap();
@@ -240,11 +240,11 @@ fn promise_skips_an_empty_last_segment() {
 /// A segment can be finalized only at its last txid, and a nonexistent segment cannot be finalized
 /// at all.
 #[test]
-fn a_segment_is_finalized_only_where_it_ends() {
+fn segment_can_be_finalized_only_at_its_last_txid() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
-    send(&mut world, 1, 1, 1, 3, none()).unwrap();
+    send(&mut world, 1, 1, 1, 3, no_mark()).unwrap();
     for _ in 0..2 {
         let fault = finalize(&mut world, 1, 1, 6).unwrap_err();
         assert_eq!((fault.class, fault.value), (FaultClass::OutOfSync, 4));
@@ -263,11 +263,11 @@ fn a_segment_may_start_while_older_ones_are_unfinished() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
-    send(&mut world, 1, 1, 1, 3, none()).unwrap();
-    let fault = send(&mut world, 1, 1, 6, 1, none()).unwrap_err();
+    send(&mut world, 1, 1, 1, 3, no_mark()).unwrap();
+    let fault = send(&mut world, 1, 1, 6, 1, no_mark()).unwrap_err();
     assert_eq!((fault.class, fault.value), (FaultClass::OutOfSync, 4));
     start(&mut world, 1, 6).unwrap();
-    assert_eq!(send(&mut world, 1, 6, 6, 3, none()).unwrap(), 8);
+    assert_eq!(send(&mut world, 1, 6, 6, 3, no_mark()).unwrap(), 8);
     let disk = &world.nodes[0].disk;
     let segments: Vec<_> = disk
         .segments
@@ -293,13 +293,13 @@ fn only_a_newer_epoch_restarts_a_segment_with_edits() {
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
     start(&mut world, 1, 1).expect("an empty segment can be restarted");
-    send(&mut world, 1, 1, 1, 2, none()).unwrap();
+    send(&mut world, 1, 1, 1, 2, no_mark()).unwrap();
     let fault = start(&mut world, 1, 1).unwrap_err();
     assert_eq!(fault.class, FaultClass::AlreadyExists);
     new_epoch(&mut world, 2).unwrap();
     start(&mut world, 2, 1).expect("a newer writer can discard the edits");
     assert_eq!(world.ends(), [0]);
-    send(&mut world, 2, 1, 1, 2, none()).unwrap();
+    send(&mut world, 2, 1, 1, 2, no_mark()).unwrap();
     finalize(&mut world, 2, 1, 2).unwrap();
     new_epoch(&mut world, 3).unwrap();
     start(&mut world, 3, 1).unwrap_err();
@@ -312,7 +312,7 @@ fn the_newest_segment_is_never_purged() {
     new_epoch(&mut world, 1).unwrap();
     for first in [1, 3, 5] {
         start(&mut world, 1, first).unwrap();
-        send(&mut world, 1, first, first, 2, none()).unwrap();
+        send(&mut world, 1, first, first, 2, no_mark()).unwrap();
         finalize(&mut world, 1, first, first + 1).unwrap();
     }
     let (epoch, below) = (Epoch(1), TxId(u64::MAX));
@@ -359,7 +359,7 @@ fn only_a_namenode_changes_the_journal() {
         Call::PrepareRecovery { epoch, first },
         Call::CommitMark {
             epoch,
-            mark: none(),
+            mark: no_mark(),
         },
         Call::Purge {
             epoch,
@@ -431,7 +431,7 @@ fn unknown_operations_are_stored_and_finalized() {
         segment: TxId(1),
         first: TxId(1),
         count: 1,
-        committed: none(),
+        committed: no_mark(),
         digest_end,
     };
     assert_eq!(world.frame(0, StreamKey(1), &head, records).unwrap(), 1);
@@ -454,7 +454,7 @@ fn corrupt_batches_are_rejected() {
         segment: TxId(1),
         first: TxId(1),
         count: 1,
-        committed: none(),
+        committed: no_mark(),
         digest_end,
     };
     for at in 0..records.len() {
@@ -496,7 +496,7 @@ fn acks_wait_for_the_disk_and_are_fenced_by_a_newer_promise() {
         segment: TxId(1),
         first: TxId(1),
         count: 1,
-        committed: none(),
+        committed: no_mark(),
         digest_end,
     };
     let now = world.now;

@@ -136,7 +136,7 @@ fn rot_is_repaired_from_a_peer() {
 /// again. The cluster then keeps working with one of the other nodes down, and no acknowledged edit
 /// is lost.
 #[test]
-fn a_wiped_node_votes_again_once_it_has_everything() {
+fn wiped_node_votes_again_after_catching_up() {
     for jn in 0..3 {
         for other in (0..3).filter(|other| *other != jn) {
             let (mut world, w) = written();
@@ -167,7 +167,7 @@ fn a_wiped_node_votes_again_once_it_has_everything() {
 
 /// A node restored from an old disk image catches up and votes again.
 #[test]
-fn a_node_on_an_old_disk_image_votes_again_once_it_has_everything() {
+fn node_restored_from_an_old_image_votes_again_after_catching_up() {
     for edits_behind in [0, 1, 4] {
         let mut world = World::with(3, true);
         let w = world.active();
@@ -225,7 +225,7 @@ fn claims_without_enough_voters_name_the_learners() {
     };
     let learners: Vec<&str> = reasons
         .iter()
-        .filter(|(_, why)| why.contains("learner"))
+        .filter(|(_, reason)| reason.contains("learner"))
         .map(|(name, _)| name.as_str())
         .collect();
     assert_eq!(learners, ["jn0", "jn1"]);

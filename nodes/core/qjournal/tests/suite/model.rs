@@ -146,7 +146,7 @@ fn torn_tails_do_not_block_recovery() {
 
 /// Doubt about edit 1 extends to edit 2.
 #[test]
-fn doubt_covers_what_follows_a_bad_edit() {
+fn edits_after_an_unreadable_edit_are_also_doubtful() {
     // JN0 and JN1 acked edits 1 and 2, and JN2 has only edit 1. Edit 1 is corrupt on JN1.
     let mut world = rotted([2, 2, 1], [None, Some(1), None]);
     world.only(&[1, 2]);
@@ -230,7 +230,7 @@ fn doubt_bound_never_drops_an_acknowledged_edit() {
 
 /// An unreadable edit stays doubtful until its replacement is on disk.
 #[test]
-fn doubt_outlives_an_interrupted_repair() {
+fn edit_stays_doubtful_after_an_interrupted_repair() {
     let mut world = rotted([2, 2, 2], [None, None, Some(1)]);
     let doubtful = |world: &World| {
         let segment = world
@@ -529,7 +529,7 @@ mod planted {
             ),
             (
                 Planted::DropDoubtful,
-                super::doubt_covers_what_follows_a_bad_edit,
+                super::edits_after_an_unreadable_edit_are_also_doubtful,
             ),
             (
                 Planted::CompareLengths,

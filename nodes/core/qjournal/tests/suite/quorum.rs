@@ -143,7 +143,7 @@ fn empty_segment_is_restarted() {
 /// edit was never committed, so it survives only if the node that has it takes part in recovery.
 /// Otherwise, its txid is reused.
 #[test]
-fn an_uncommitted_edit_survives_if_its_holder_answers() {
+fn uncommitted_edit_survives_only_if_its_node_joins_recovery() {
     for (up, expected) in [([0, 1], 4), ([0, 2], 4), ([1, 2], 3)] {
         let mut world = World::new(3);
         let w = world.active();
@@ -179,7 +179,7 @@ fn recovery_keeps_the_longest_reachable_log() {
 /// Without catch-up, a node that missed edits is left out of the segment, as in HDFS. With
 /// catch-up, it receives the missing edits.
 #[test]
-fn a_node_that_missed_edits_catches_up_or_stays_out() {
+fn lagging_node_rejoins_the_segment_only_with_catch_up() {
     for catch_up in [false, true] {
         let mut world = World::new(3);
         world.catch_up = catch_up;
@@ -267,7 +267,7 @@ fn a_newer_writer_wins_over_an_accepted_recovery() {
 /// Like the previous test, but the node that accepted the older recovery also takes part in the new
 /// segment.
 #[test]
-fn a_newer_writer_wins_on_the_node_that_accepted() {
+fn newer_writer_supersedes_an_accepted_recovery_on_the_same_node() {
     let mut world = accepted_on_one();
     world.only(&[1, 2]);
     let w = world.writer();
@@ -468,7 +468,7 @@ fn one_silent_node_delays_nothing() {
 
 /// The nodes hold 1, 2 and 3 edits respectively, so a majority has the first two.
 #[test]
-fn committed_is_what_a_majority_holds() {
+fn only_edits_held_by_a_majority_are_committed() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 1));
@@ -530,18 +530,18 @@ fn each_claim_gets_a_higher_epoch() {
             _ => Delivery::Deliver,
         }
     }));
-    let (mut last, mut through) = (Epoch(5), 0);
+    let (mut last, mut succeeded) = (Epoch(5), 0);
     for _ in 0..20 {
         let w = world.writer();
         if world.claim(w).is_ok() {
             assert!(world.writers[w].epoch() > last);
             last = world.writers[w].epoch();
-            through += 1;
+            succeeded += 1;
         }
     }
     assert!(
-        (3..20).contains(&through),
-        "{through} of 20 claims succeeded"
+        (3..20).contains(&succeeded),
+        "{succeeded} of 20 claims succeeded"
     );
 }
 
@@ -723,7 +723,7 @@ fn a_writer_that_finishes_leaves_nothing_to_recover() {
 /// Finishing completes immediately if no edits have been written since the start or since the last
 /// roll. If edits are pending, it does not complete until a majority is available.
 #[test]
-fn finishing_without_edits_and_without_a_majority() {
+fn finish_waits_for_a_majority_only_if_edits_are_pending() {
     let mut world = World::new(3);
     let w = world.active();
     world.writers[w]

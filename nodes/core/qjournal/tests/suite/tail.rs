@@ -110,7 +110,7 @@ fn commit_mark_is_resent_to_restarted_nodes() {
 /// committed, but not whether the later edits are. A standby must therefore not mistake the end of
 /// that segment for the end of the log.
 #[test]
-fn a_standby_catches_up_only_once_a_writer_says_what_is_committed() {
+fn standby_is_not_caught_up_until_a_writer_confirms_the_commit_mark() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 3) && world.roll(w) && world.write(w, 2));

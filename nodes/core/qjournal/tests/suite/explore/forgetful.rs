@@ -39,7 +39,7 @@ pub(super) enum Action {
     Heal,
 }
 
-fn forgetting(state: &State, jn: u8) -> bool {
+fn has_lost_state(state: &State, jn: u8) -> bool {
     let standing = state.nodes[usize::from(jn)].acceptor.standing();
     matches!(standing, Standing::Unformatted | Standing::Learner)
 }
@@ -50,11 +50,11 @@ impl Explorer {
         let mut add = |action| actions.push(super::Action::Forget(action));
         for jn in 0..3 {
             // Only one of the three disks may be lost at a time.
-            let may_forget = (0..3).all(|other| other == jn || !forgetting(state, other));
+            let may_forget = (0..3).all(|other| other == jn || !has_lost_state(state, other));
             if budget.wipes > 0 && may_forget {
                 add(Action::Wipe(jn));
             }
-            if budget.images > 0 && state.image.is_none() && !forgetting(state, jn) {
+            if budget.images > 0 && state.image.is_none() && !has_lost_state(state, jn) {
                 add(Action::Image(jn));
             }
             if let Some((of, image)) = &state.image
@@ -341,7 +341,7 @@ fn run_timers(state: &mut State, jn: u8) -> Result<(), String> {
 /// Like `no_order_of_events_breaks_the_log`, but adds wipes, old disk images, partitions between
 /// JournalNodes, and power failures on learners.
 #[test]
-fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
+fn no_order_of_events_breaks_the_log_with_wiped_or_restored_nodes() {
     let limit = std::env::var("HADAL_EXPLORE_STATES").map_or(8_000, |n| {
         n.parse().expect("HADAL_EXPLORE_STATES is a number")
     });
@@ -468,7 +468,7 @@ mod planted {
     use hadal_types::Planted;
 
     #[test]
-    fn the_exploration_finds_every_fault_with_nodes_that_forget() {
+    fn exploration_finds_planted_faults_with_wiped_or_restored_nodes() {
         let base = Budget {
             writers: 1,
             ..Budget::default()
