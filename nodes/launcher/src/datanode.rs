@@ -31,10 +31,11 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
         let mut empty = Vec::new();
         for known in known {
             for name in names.iter().map(|view| &view.nameservice) {
-                let of_one = config.cluster.dir_of(name, known);
-                let is_it = |known: &Path| std::path::absolute(known).is_ok_and(|it| it == dir);
-                if is_it(known) || is_it(&of_one) {
-                    empty.push(of_one);
+                let nameservice_dir = config.cluster.dir_of(name, known);
+                let matches_dir =
+                    |known: &Path| std::path::absolute(known).is_ok_and(|it| it == dir);
+                if matches_dir(known) || matches_dir(&nameservice_dir) {
+                    empty.push(nameservice_dir);
                 }
             }
         }

@@ -80,7 +80,8 @@ async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixList
         let (reads, clock, limit) = (reads.clone(), env.clone(), Rc::clone(&refusal_limit));
         env.spawn("local reader", async move {
             let handed =
-                tokio::time::timeout(TICKET_TIMEOUT, hand_out(&clock, &reads, stream)).await;
+                tokio::time::timeout(TICKET_TIMEOUT, send_descriptors(&clock, &reads, stream))
+                    .await;
             if let Ok(Err(error)) = handed
                 && let Some(left_out) = limit.admit(clock.now())
             {
@@ -92,7 +93,11 @@ async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixList
     }
 }
 
-async fn hand_out(clock: &impl Clock, reads: &LocalReads, mut stream: UnixStream) -> Result<()> {
+async fn send_descriptors(
+    clock: &impl Clock,
+    reads: &LocalReads,
+    mut stream: UnixStream,
+) -> Result<()> {
     let ticket = stream.read_u128_le().await?;
     let path = reads
         .redeem(clock.now(), ticket)
@@ -164,7 +169,7 @@ mod tests {
         ] {
             let (mut reader, stream) = UnixStream::pair().unwrap();
             reader.write_u128_le(ticket).await.unwrap();
-            let handed = hand_out(&At(Tick::from_ms(ms)), &reads, stream).await;
+            let handed = send_descriptors(&At(Tick::from_ms(ms)), &reads, stream).await;
             assert_eq!(handed.is_ok(), is_good, "{case}");
             // Read the byte that accompanies the descriptors.
             let mut got = Vec::new();

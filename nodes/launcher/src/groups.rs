@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 /// How long to cache a lookup from the operating system (`hadoop.security.groups.cache.secs` in
 /// HDFS, 300 s by default).
-const CACHE: Duration = Duration::from_secs(300);
+const CACHE_TTL: Duration = Duration::from_secs(300);
 /// How long to cache a lookup that found no groups (`hadoop.security.groups.negative-cache.secs` in
 /// HDFS, 30 s by default).
-const CACHE_NONE: Duration = Duration::from_secs(30);
+const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(30);
 /// Maximum number of cached users. The cache is cleared when it fills up.
 const CACHE_MAX: usize = 10_000;
 
@@ -41,7 +41,7 @@ pub fn lookup(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
         };
         match groups.refresh() {
             Ok(()) => tracing::info!("cluster.groups has changed and was reloaded"),
-            Err(why) => tracing::error!("{why}; keeping the previously loaded groups"),
+            Err(reason) => tracing::error!("{reason}; keeping the previously loaded groups"),
         }
         true
     });
@@ -133,7 +133,11 @@ fn from_os() -> (GroupLookup, GroupRefresh) {
     let lookup = Arc::new(move |user: &str| {
         let known = |cache: &Cache| {
             let (at, groups) = cache.get(user)?;
-            let keep = if groups.is_empty() { CACHE_NONE } else { CACHE };
+            let keep = if groups.is_empty() {
+                NEGATIVE_CACHE_TTL
+            } else {
+                CACHE_TTL
+            };
             (at.elapsed() < keep).then(|| groups.clone())
         };
         let locked = || cache.lock().unwrap_or_else(PoisonError::into_inner);
@@ -199,10 +203,10 @@ mod tests {
         refresh().unwrap();
         assert_eq!(groups("bob"), ["staff"]);
         std::fs::write(&file, "staff ada\n").unwrap();
-        let why = refresh().unwrap_err();
+        let reason = refresh().unwrap_err();
         assert!(
-            why.contains("cluster.groups") && why.contains("line 1"),
-            "{why}"
+            reason.contains("cluster.groups") && reason.contains("line 1"),
+            "{reason}"
         );
         assert_eq!(groups("bob"), ["staff"], "the previous groups must be kept");
     }

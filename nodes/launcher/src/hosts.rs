@@ -37,7 +37,7 @@ pub(crate) fn lookup(include: &Path, exclude: &Path, maintenance: &Path) -> Resu
             )?,
         })
     };
-    lookup().map_err(|why: String| anyhow::anyhow!(why))?;
+    lookup().map_err(|reason: String| anyhow::anyhow!(reason))?;
     Ok(Arc::new(lookup))
 }
 
@@ -160,8 +160,8 @@ mod tests {
         std::fs::write(&file, "").unwrap();
         assert!(lookup().unwrap().exclude.is_empty());
         std::fs::remove_file(&file).unwrap();
-        let why = lookup().unwrap_err();
-        assert!(why.contains("namenode.hosts_exclude"), "{why}");
+        let reason = lookup().unwrap_err();
+        assert!(reason.contains("namenode.hosts_exclude"), "{reason}");
     }
 
     #[test]
@@ -175,8 +175,8 @@ mod tests {
         ];
         assert_eq!(list, expected.map(|(name, left)| (name.to_owned(), left)));
         for bad in ["dn1 tomorrow", "dn1 5 6"] {
-            let why = parse_maintenance(bad, 0).unwrap_err();
-            assert!(why.contains(bad), "{why}");
+            let reason = parse_maintenance(bad, 0).unwrap_err();
+            assert!(reason.contains(bad), "{reason}");
         }
     }
 }

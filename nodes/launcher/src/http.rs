@@ -31,7 +31,7 @@ pub(crate) fn start_for_namenode(
         namenodes: members(&config.cluster.namenodes),
         journalnodes: members(&config.cluster.journalnodes),
     };
-    let own = of_console(member);
+    let own = console_member(member);
     let web = web(config, identity, access)?;
     let namenode = NamenodeAddress {
         name: member.id.clone(),
@@ -66,7 +66,7 @@ pub(crate) fn start_for_datanode(config: &Config, id: &str, identity: &Identity)
     let section = &config.datanode;
     let access = access(&config.hadoop);
     let page = console_options(config, identity, &access)?;
-    let namenodes = config.cluster.all_namenodes().map(of_console).collect();
+    let namenodes = config.cluster.all_namenodes().map(console_member).collect();
     let own = hadal_console::Member {
         name: id.to_owned(),
         address: section.address,
@@ -101,7 +101,7 @@ pub(crate) fn start_for_journalnode(
         return Ok(());
     };
     let page = console_options(config, identity, &access(&config.hadoop))?;
-    let (own, namenodes) = (of_console(member), members(&config.cluster.namenodes));
+    let (own, namenodes) = (console_member(member), members(&config.cluster.namenodes));
     let nameservice = config.cluster.nameservice.clone();
     let address = SocketAddr::new(config.hadoop.listen, http.port());
     start(&member.id, address, move || {
@@ -114,7 +114,7 @@ pub(crate) fn start_for_journalnode(
     })
 }
 
-fn of_console(member: &Member) -> hadal_console::Member {
+fn console_member(member: &Member) -> hadal_console::Member {
     hadal_console::Member {
         name: member.id.clone(),
         address: member.address,
@@ -123,7 +123,7 @@ fn of_console(member: &Member) -> hadal_console::Member {
 }
 
 fn members(members: &[Member]) -> Vec<hadal_console::Member> {
-    members.iter().map(of_console).collect()
+    members.iter().map(console_member).collect()
 }
 
 fn console_options(

@@ -280,11 +280,11 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         0 => Cores.parallelism().clamp(1, DEFAULT_SHARDS_MAX) as u16,
         shards => shards,
     };
-    let further = u8::try_from(shards.saturating_sub(1))
+    let extra_shards = u8::try_from(shards.saturating_sub(1))
         .unwrap_or(u8::MAX)
         .min(NETWORK_SHARDS_MAX);
-    let mut front_ends = hadoop::of_namenode(&config, member, groups, further.max(1).into())?;
-    let (network, arrivals) = match NonZeroU8::new(further) {
+    let mut front_ends = hadoop::of_namenode(&config, member, groups, extra_shards.max(1).into())?;
+    let (network, arrivals) = match NonZeroU8::new(extra_shards) {
         None => (Vec::new(), None),
         Some(network_shards) => {
             settings.helpers = Some(helpers::start(&member.id, usize::from(shards))?);

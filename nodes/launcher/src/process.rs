@@ -39,10 +39,10 @@ pub(crate) fn load_for_namenode(args: &NodeArgs) -> Result<Config> {
 
 /// Warns about data in a node's directory that belongs to no configured nameservice.
 pub(crate) fn warn_about_unknown_nameservices(cluster: &Cluster, dir: &Path) {
-    for stranger in cluster.unknown_nameservice_dirs(dir) {
+    for unknown_dir in cluster.unknown_nameservice_dirs(dir) {
         tracing::warn!(
             "{} belongs to a nameservice that is not listed in cluster.nameservices; if the nameservice was renamed, stop this node and rename the directory to match",
-            stranger.display()
+            unknown_dir.display()
         );
     }
 }
@@ -213,7 +213,7 @@ fn warn_about_small_buffers(bound: &udp::Bound) {
 
 /// Raises the open file limit to the hard limit. Every client connection uses a descriptor, and a
 /// shell's default limit is far too low.
-fn allow_open_files() {
+fn raise_open_file_limit() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
         .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     if let Err(error) = raised {
@@ -247,7 +247,7 @@ pub(crate) fn spawn_side_shard<F>(
 where
     F: Future<Output = ()> + 'static,
 {
-    allow_open_files();
+    raise_open_file_limit();
     let (tx, outcome) = mpsc::sync_channel(1);
     let (stop, mut stopped) = watch::channel(());
     let shard = Shard::spawn(shard, move |shard| async move {
@@ -316,7 +316,7 @@ pub(crate) fn run_daemon<F>(
 where
     F: Future<Output = Result<()>>,
 {
-    allow_open_files();
+    raise_open_file_limit();
     let outcome = run_on_this_thread(shard, |shard| async move {
         let name = shard.name().to_owned();
         let net = endpoint()?;

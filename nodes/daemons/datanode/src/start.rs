@@ -74,7 +74,7 @@ pub fn federated_shards<E: Env>(
     for config in configs {
         let common = match parts.first() {
             None => Common::new(&config),
-            Some(first) => first.common.for_another(&config),
+            Some(first) => first.common.for_other_nameservice(&config),
         };
         let (notice_sender, notices) = notices();
         let mut senders = Vec::new();

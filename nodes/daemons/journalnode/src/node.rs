@@ -179,8 +179,8 @@ impl<E: Env> Node<E> {
                     self.env.spawn("journalnode fetch", task);
                 }
                 Output::Ask { ask, peer, request } => {
-                    let question = peers::ask(Rc::clone(self), ask, peer, request);
-                    self.env.spawn("journalnode question", question);
+                    let peer_call = peers::ask(Rc::clone(self), ask, peer, request);
+                    self.env.spawn("journalnode question", peer_call);
                 }
                 Output::Exchange { peer, request } => {
                     if let Some(peer) = self.peers.iter().find(|known| known.name == peer) {

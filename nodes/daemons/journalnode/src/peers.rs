@@ -96,8 +96,8 @@ pub(crate) async fn ask<E: Env>(node: Rc<Node<E>>, id: AskId, name: String, requ
     node.pump();
 }
 
-fn unanswered(name: &str, why: impl std::fmt::Display) -> Fault {
-    Fault::new(FaultClass::Retry, format!("JournalNode {name}: {why}"))
+fn unanswered(name: &str, reason: impl std::fmt::Display) -> Fault {
+    Fault::new(FaultClass::Retry, format!("JournalNode {name}: {reason}"))
 }
 
 async fn call<E: Env>(

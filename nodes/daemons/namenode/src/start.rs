@@ -115,7 +115,7 @@ async fn watch_hosts<E: Env>(node: Rc<Node<E>>, changed: Arc<dyn Fn() -> bool + 
         if changed() {
             match node.refresh_nodes() {
                 Ok(_) => tracing::info!("the include and exclude lists changed and were reloaded"),
-                Err(why) => tracing::error!("{why}; keeping the previous lists"),
+                Err(error) => tracing::error!("{error}; keeping the previous lists"),
             }
         }
     }

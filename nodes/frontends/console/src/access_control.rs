@@ -47,7 +47,7 @@ impl AccessControl {
 
     /// Returns whether `origin` belongs to one of this cluster's NameNodes, for a browser running
     /// on `client`.
-    async fn knows(&self, origin: &str, client: Origin) -> bool {
+    async fn is_namenode_origin(&self, origin: &str, client: Origin) -> bool {
         let Some(site) = origin.strip_prefix("http://") else {
             return false;
         };
@@ -104,7 +104,7 @@ pub(crate) async fn guard(
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     if let Some(page) = page
-        && access_control.knows(&page, client).await
+        && access_control.is_namenode_origin(&page, client).await
         && let Ok(page) = HeaderValue::try_from(page)
     {
         let headers = response.headers_mut();
@@ -130,16 +130,27 @@ mod tests {
             http: Some(([127, 0, 0, 1], 9870).into()),
         };
         let access_control = AccessControl::new(Access::default(), Hosts::default(), &[member]);
-        let here = Origin::of([127, 0, 0, 1].into(), [127, 0, 0, 1].into());
-        assert!(access_control.knows("http://127.0.0.1:9870", here).await);
-        assert!(access_control.knows("http://localhost:9870", here).await);
+        let local = Origin::of([127, 0, 0, 1].into(), [127, 0, 0, 1].into());
+        assert!(
+            access_control
+                .is_namenode_origin("http://127.0.0.1:9870", local)
+                .await
+        );
+        assert!(
+            access_control
+                .is_namenode_origin("http://localhost:9870", local)
+                .await
+        );
         for other in [
             "http://127.0.0.1:9871",
             "http://127.0.0.1",
             "https://127.0.0.1:9870",
             "null",
         ] {
-            assert!(!access_control.knows(other, here).await, "{other}");
+            assert!(
+                !access_control.is_namenode_origin(other, local).await,
+                "{other}"
+            );
         }
     }
 }

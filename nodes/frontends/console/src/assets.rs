@@ -102,14 +102,14 @@ mod tests {
     #[test]
     fn scripts_never_insert_raw_html() {
         for (name, _, content) in ASSETS {
-            for way in [
+            for sink in [
                 "innerHTML",
                 "outerHTML",
                 "insertAdjacentHTML",
                 "document.write",
                 "eval(",
             ] {
-                assert!(!content.contains(way), "{name} uses {way}");
+                assert!(!content.contains(sink), "{name} uses {sink}");
             }
         }
     }

@@ -33,7 +33,7 @@ pub fn datanode(
     let routes = Router::new()
         .route("/", get(assets::datanode))
         .route("/api/datanode", get(overview))
-        .route("/metrics", get(numbers))
+        .route("/metrics", get(serve_metrics))
         .route("/jmx", get(beans))
         .route("/healthz", get(is_healthy));
     Ok(complete(routes, options, node))
@@ -93,7 +93,7 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
     })
 }
 
-async fn numbers(State(node): State<Arc<Node>>) -> Response {
+async fn serve_metrics(State(node): State<Arc<Node>>) -> Response {
     metrics::answer(
         DatanodeMetrics(fetch_info(&node).await.ok()),
         metrics::TransportMetrics::of(&node.identity),

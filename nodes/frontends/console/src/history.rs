@@ -274,16 +274,16 @@ pub(crate) fn quantile(buckets: &[u64], share: f64) -> Option<f64> {
     let rank = share * count as f64;
     let mut below = 0.0;
     for (at, bucket) in buckets.iter().enumerate() {
-        let here = *bucket as f64;
-        if here > 0.0 && below + here >= rank {
+        let in_bucket = *bucket as f64;
+        if in_bucket > 0.0 && below + in_bucket >= rank {
             let from = match at {
                 0 => 0.0,
                 _ => CallTimes::bound_us(at - 1) as f64,
             };
             let to = CallTimes::bound_us(at) as f64;
-            return Some(from + (to - from) * (rank - below) / here);
+            return Some(from + (to - from) * (rank - below) / in_bucket);
         }
-        below += here;
+        below += in_bucket;
     }
     None
 }

@@ -30,7 +30,7 @@ impl QueryParams {
     pub(crate) fn answer(&self, beans: Vec<Value>) -> Response {
         let found = match (&self.get, &self.qry) {
             (Some(get), _) => match get.split_once("::") {
-                Some((bean, attribute)) => only(&beans, bean, attribute),
+                Some((bean, attribute)) => single_attribute(&beans, bean, attribute),
                 None => Err(StatusCode::BAD_REQUEST),
             },
             (None, pattern) => {
@@ -53,7 +53,11 @@ fn name(bean: &Value) -> &str {
     bean["name"].as_str().unwrap_or_default()
 }
 
-fn only(beans: &[Value], wanted: &str, attribute: &str) -> Result<Vec<Value>, StatusCode> {
+fn single_attribute(
+    beans: &[Value],
+    wanted: &str,
+    attribute: &str,
+) -> Result<Vec<Value>, StatusCode> {
     let bean = beans.iter().find(|bean| name(bean) == wanted);
     let value = bean.and_then(|bean| bean.get(attribute));
     let value = value.ok_or(StatusCode::NOT_FOUND)?;

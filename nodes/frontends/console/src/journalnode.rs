@@ -46,7 +46,7 @@ pub fn journalnode(
     let routes = Router::new()
         .route("/", get(assets::journalnode))
         .route("/api/journalnode", get(overview))
-        .route("/metrics", get(numbers))
+        .route("/metrics", get(serve_metrics))
         .route("/jmx", get(beans))
         .route("/healthz", get(is_healthy));
     Ok(complete(routes, options, console))
@@ -79,7 +79,7 @@ fn of(state: &JournalState) -> Value {
     })
 }
 
-async fn numbers(State(console): State<Arc<Console>>) -> Response {
+async fn serve_metrics(State(console): State<Arc<Console>>) -> Response {
     metrics::answer(
         JournalnodeMetrics(console.fetch_state().await.ok()),
         metrics::TransportMetrics::of(&console.node.identity),

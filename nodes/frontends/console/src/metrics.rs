@@ -148,7 +148,7 @@ impl Collector for NamenodeMetrics {
         ];
         let states = states.map(|known| (known.to_string(), flag(known == state)));
         let help = "1 for this NameNode's current state";
-        let rows = states.iter().map(|(name, is)| (name.as_str(), *is));
+        let rows = states.iter().map(|(name, is_set)| (name.as_str(), *is_set));
         out.family("namenode_state", None, help, "state", rows)?;
         let no_problems = snapshot
             .own
@@ -160,7 +160,7 @@ impl Collector for NamenodeMetrics {
             return Ok(());
         };
         out.build(&own.status.software)?;
-        numbers(out, snapshot, &own.stats)?;
+        namespace_metrics(out, snapshot, &own.stats)?;
         journal(out, snapshot, &own.stats)?;
         out.one(
             MetricType::Counter,
@@ -173,11 +173,15 @@ impl Collector for NamenodeMetrics {
     }
 }
 
-fn flag(is: bool) -> f64 {
-    f64::from(u8::from(is))
+fn flag(is_set: bool) -> f64 {
+    f64::from(u8::from(is_set))
 }
 
-fn numbers(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Result<(), Error> {
+fn namespace_metrics(
+    out: &mut Out<'_>,
+    snapshot: &Snapshot,
+    stats: &NamenodeStats,
+) -> Result<(), Error> {
     let (fs, nodes) = (&snapshot.report.stats, &snapshot.report.nodes);
     out.gauge(
         "namenode_safe_mode",

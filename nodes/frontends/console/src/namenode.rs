@@ -61,7 +61,7 @@ fn routes<S: Source>(console: Console<S>) -> Router {
         .route("/api/log", get(log::answer))
         .route("/api/open-files", get(open_files::<S>))
         .route("/api/broken-files", get(broken_files::<S>))
-        .route("/metrics", get(numbers::<S>))
+        .route("/metrics", get(serve_metrics::<S>))
         .route("/jmx", get(beans::<S>))
         .route("/isActive", get(is_active::<S>))
         .route("/healthz", get(is_healthy::<S>))
@@ -188,7 +188,7 @@ async fn broken_files<S: Source>(State(console): Shared<S>, request: Request) ->
     }
 }
 
-async fn numbers<S: Source>(State(console): Shared<S>) -> Response {
+async fn serve_metrics<S: Source>(State(console): Shared<S>) -> Response {
     let snapshot = console.source.snapshot().await;
     metrics::answer(NamenodeMetrics(snapshot), console.source.transport())
 }

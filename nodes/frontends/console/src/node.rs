@@ -9,7 +9,7 @@ use hadal_client::{ClientError, ClientOptions, Dfs, Identity, connect};
 use std::sync::Arc;
 
 /// The timeout for querying the node's state.
-const WINDOW_MS: u64 = 1_000;
+const QUERY_TIMEOUT_MS: u64 = 1_000;
 
 /// The node that a console reports on.
 pub(crate) struct Node {
@@ -28,7 +28,7 @@ impl Node {
         namenodes: Vec<Member>,
     ) -> Result<Self, ClientError> {
         let mut client: ClientOptions = options.client.clone();
-        client.failover.window_ms = WINDOW_MS;
+        client.failover.window_ms = QUERY_TIMEOUT_MS;
         Ok(Self {
             dfs: connect(client, &options.identity)?,
             identity: options.identity.clone(),

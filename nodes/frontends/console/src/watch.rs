@@ -20,12 +20,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// accurately.
 const QUICK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that takes longer than this to respond is considered unreachable.
-const WINDOW_MS: u64 = 1_000;
+const QUERY_TIMEOUT_MS: u64 = 1_000;
 /// How long the DataNode report is cached. The report is big in a large cluster, so it is fetched
 /// only on demand and at most once per interval.
 const REPORT_TTL: Duration = Duration::from_secs(2);
 /// The user for queries that need no privileges.
-const NOBODY: &str = "dr.who";
+const UNPRIVILEGED_USER: &str = "dr.who";
 
 /// The data source for a NameNode's console. Tests provide their own implementation.
 pub(crate) trait Source: Send + Sync + 'static {
@@ -114,13 +114,13 @@ impl Watch {
                 address: member.address,
             }],
             proxied: Some(ProxiedUser {
-                name: NOBODY.into(),
+                name: UNPRIVILEGED_USER.into(),
                 may_be_superuser: false,
                 client: None,
             }),
             ..options.client.clone()
         };
-        client.failover.window_ms = WINDOW_MS;
+        client.failover.window_ms = QUERY_TIMEOUT_MS;
         let others = cluster.namenodes.into_iter();
         let others = others.filter(|other| other.name != member.name);
         let peers = others.map(Watched::new).collect();
@@ -215,18 +215,18 @@ impl Watch {
             }
             other => Absent::Silent(other.to_string()),
         };
-        let strange = |response| Absent::Silent(unexpected(Ok(response)));
+        let unexpected_response = |response| Absent::Silent(unexpected(Ok(response)));
         let status = match self.own(&Request::GetStatus).await.map_err(absent)? {
             Response::Status { status } => status,
-            other => return Err(strange(other)),
+            other => return Err(unexpected_response(other)),
         };
         let stats = match self.own(&Request::NamenodeStats).await.map_err(absent)? {
             Response::NamenodeStats { stats } => *stats,
-            other => return Err(strange(other)),
+            other => return Err(unexpected_response(other)),
         };
         let trouble = match self.own(&Request::CheckHealth).await.map_err(absent)? {
             Response::Health { reason, .. } => reason,
-            other => return Err(strange(other)),
+            other => return Err(unexpected_response(other)),
         };
         let safe_mode = if stats.safe_mode {
             let request = Request::SafeMode {
@@ -234,7 +234,7 @@ impl Watch {
             };
             match self.own(&request).await.map_err(absent)? {
                 Response::SafeMode { message, .. } => message,
-                other => return Err(strange(other)),
+                other => return Err(unexpected_response(other)),
             }
         } else {
             String::new()

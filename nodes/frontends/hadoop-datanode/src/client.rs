@@ -29,7 +29,7 @@ pub(crate) enum ClientError {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("the client disconnected")]
-    Left,
+    Disconnected,
     #[error(transparent)]
     Format(#[from] TransferError),
     #[error(transparent)]
@@ -100,7 +100,7 @@ impl Input {
     /// Reads at least one byte. This method is cancel safe.
     async fn fill(&mut self, stream: &impl TcpStream) -> Result<(), ClientError> {
         match stream.read(&mut self.buffer).await? {
-            0 => Err(ClientError::Left),
+            0 => Err(ClientError::Disconnected),
             _ => Ok(()),
         }
     }
@@ -125,7 +125,7 @@ impl Input {
                     self.buffer.reserve(SMALL_READ);
                 }
                 match self.fill(&client.stream).await {
-                    Err(ClientError::Left) if self.buffer.is_empty() => return Ok(None),
+                    Err(ClientError::Disconnected) if self.buffer.is_empty() => return Ok(None),
                     other => other?,
                 }
                 if let Some(message) = take(&mut self.buffer)? {

@@ -43,11 +43,11 @@ impl Framer {
         }
     }
 
-    /// Processes a packet. `is_followed` is true if the next packet has already arrived.
+    /// Processes a packet. `has_next_packet` is true if the next packet has already arrived.
     pub(crate) fn handle_packet(
         &mut self,
         packet: &Packet,
-        is_followed: bool,
+        has_next_packet: bool,
     ) -> Result<(), Fault> {
         let header = packet.header;
         self.book.handle_sent(Sent::Packet(header.seqno));
@@ -74,7 +74,7 @@ impl Framer {
             self.flush(sync);
         } else if sync != 0
             || self.unflushed >= PACKETS_PER_FLUSH_MAX
-            || !(is_followed || expects_more)
+            || !(has_next_packet || expects_more)
         {
             self.flush(sync);
         }

@@ -109,7 +109,7 @@ async fn perform<E: Sockets>(
             .await_pool(&header.block.pool())
             .await;
     }
-    let not_here = "short-circuit reads require the Unix socket at dfs.domain.socket.path";
+    let needs_unix_socket = "short-circuit reads require the Unix socket at dfs.domain.socket.path";
     // Box the larger futures, because a reader's connection gets a new task every time it moves to
     // another shard.
     match operation {
@@ -122,12 +122,12 @@ async fn perform<E: Sockets>(
         Operation::BlockChecksum(request) => Box::pin(block_checksum(client, &request)).await?,
         Operation::TransferBlock(request) => Box::pin(transfer_block(client, &request)).await?,
         Operation::RequestShortCircuitFds(_) => {
-            let response = BlockOpResponseProto::new(Status::ErrorUnsupported, not_here);
+            let response = BlockOpResponseProto::new(Status::ErrorUnsupported, needs_unix_socket);
             client.send_message(&response).await?;
         }
         Operation::ReleaseShortCircuitFds(_) | Operation::RequestShortCircuitShm => {
             let response =
-                ShortCircuitShmResponseProto::refused(Status::ErrorUnsupported, not_here);
+                ShortCircuitShmResponseProto::refused(Status::ErrorUnsupported, needs_unix_socket);
             client.send_message(&response).await?;
         }
         Operation::Unsupported(name) => {

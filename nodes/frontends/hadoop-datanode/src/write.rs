@@ -178,7 +178,7 @@ impl<E: Sockets> Pipeline<'_, E> {
         }
         let mut out = BytesMut::new();
         match (self.phase.get(), ack.sequence) {
-            (Phase::Failed, _) => return Err(ClientError::Left),
+            (Phase::Failed, _) => return Err(ClientError::Disconnected),
             (Phase::Setup, _) => {
                 self.phase.set(Phase::Streaming);
                 put_message(&mut out, &BlockOpResponseProto::new(Status::Success, ""));
@@ -225,7 +225,7 @@ impl<E: Sockets> FrameSource for Packets<'_, E> {
         } = self.pipeline;
         loop {
             if phase.get() == Phase::Failed {
-                return Err(lost(ClientError::Left));
+                return Err(lost(ClientError::Disconnected));
             }
             if let Some(frame) = framer.borrow_mut().poll_frame() {
                 return Ok(frame);

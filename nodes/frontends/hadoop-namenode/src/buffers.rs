@@ -53,7 +53,8 @@ impl<'a, D> Buffers<'a, D> {
     /// backpressure.
     pub(crate) fn has_room(&mut self) -> bool {
         self.count((self.input.len() + self.output.len()) / STEP * STEP);
-        self.output.len() < OUTPUT_MAX && (self.counted == 0 || !self.shared.is_short_of_memory())
+        self.output.len() < OUTPUT_MAX
+            && (self.counted == 0 || !self.shared.is_over_memory_budget())
     }
 
     pub(crate) fn note_progress(&mut self) {
@@ -76,7 +77,7 @@ impl<'a, D> Buffers<'a, D> {
             self.counted_ms += elapsed_ms;
         }
         self.stalled_ms > self.shared.options.client_timeout_ms
-            || (held_a_whole_tick && self.shared.is_short_of_memory())
+            || (held_a_whole_tick && self.shared.is_over_memory_budget())
     }
 
     fn count(&mut self, bytes: usize) {

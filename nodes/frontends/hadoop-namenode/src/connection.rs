@@ -45,7 +45,7 @@ pub(crate) enum ClientError {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("the client disconnected")]
-    Left,
+    Disconnected,
     #[error("the client is too slow")]
     Slow,
     #[error(transparent)]
@@ -78,13 +78,13 @@ pub(crate) async fn serve<E: Sockets>(
     };
     let output = &mut buffers.output;
     match &error {
-        ClientError::Io(_) | ClientError::Left | ClientError::Slow => return Err(error),
+        ClientError::Io(_) | ClientError::Disconnected | ClientError::Slow => return Err(error),
         ClientError::Format(error) => output.extend_from_slice(&error.final_response()),
-        ClientError::Refused(why) => put_fatal(
+        ClientError::Refused(reason) => put_fatal(
             output,
             RpcErrorCode::FatalUnauthorized,
             exception::AUTHORIZATION,
-            why,
+            reason,
         ),
         ClientError::SecondContext => {
             put_fatal(
@@ -150,7 +150,7 @@ async fn receive<D, T>(
         }
         buffers.reserve_input();
         if stream.read(&mut buffers.input).await? == 0 {
-            return Err(ClientError::Left);
+            return Err(ClientError::Disconnected);
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Counts a connection against the limits until it is dropped.
 pub(crate) struct Admission {
     pub(crate) _permit: OwnedSemaphorePermit,
-    pub(crate) _of_host: CountedConnection<IpAddr>,
+    pub(crate) _host_slot: CountedConnection<IpAddr>,
 }
 
 /// Settings and limits that apply to the whole NameNode. `D` is a detached connection.
@@ -63,7 +63,7 @@ impl<D> ServerContext<D> {
         }
     }
 
-    pub(crate) fn is_short_of_memory(&self) -> bool {
+    pub(crate) fn is_over_memory_budget(&self) -> bool {
         self.buffered.load(Ordering::Relaxed) > self.options.buffered_max
     }
 }

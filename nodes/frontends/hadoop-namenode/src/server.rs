@@ -84,12 +84,12 @@ impl<E: Sockets> FrontEnd<E> {
             let stream = next_connection(&self.env, listener).await;
             let (peer, limit) = (stream.peer_addr(), shared.connections_per_host_max());
             match shared.hosts.admit(peer.ip(), limit) {
-                Some(of_host) => {
+                Some(host_slot) => {
                     return (
                         stream,
                         Admission {
                             _permit: permit,
-                            _of_host: of_host,
+                            _host_slot: host_slot,
                         },
                     );
                 }

@@ -112,8 +112,8 @@ impl<E: Sockets> RpcCall<'_, E> {
     }
 
     /// Returns the writer's host, or `None` if the writer does not want a local replica.
-    fn writer_host(&self, is_anywhere: bool) -> Option<IpAddr> {
-        (!is_anywhere).then_some(self.session.host)
+    fn writer_host(&self, no_local_write: bool) -> Option<IpAddr> {
+        (!no_local_write).then_some(self.session.host)
     }
 
     pub(crate) async fn create(&self) -> CallResult {

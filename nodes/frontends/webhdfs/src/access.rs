@@ -7,7 +7,7 @@ use hadal_client::ProxiedUser;
 use hadal_hadoop::access::{Access, HadoopProtocol, Origin};
 
 /// The default user for clients that do not specify one (HDFS: `hadoop.http.staticuser.user`).
-pub(crate) const NOBODY: &str = "dr.who";
+pub(crate) const STATIC_USER: &str = "dr.who";
 
 /// The origin of a request. [`serve`](crate::serve) adds it to each request's extensions, and any
 /// other server that uses these routes must do the same. If it is missing, the client is treated as
@@ -25,12 +25,12 @@ pub(crate) fn admit(
         let message = "delegation tokens are not supported";
         return Err(RemoteException::new(UNSUPPORTED, message));
     }
-    let name = parameters.text("user.name").unwrap_or(NOBODY);
+    let name = parameters.text("user.name").unwrap_or(STATIC_USER);
     let proxied = parameters.text("doas").filter(|proxied| *proxied != name);
     for (parameter, name) in [("user.name", Some(name)), ("doas", proxied)] {
         if let Some(name) = name.filter(|name| !is_user_name(name)) {
-            let why = format!("\"{name}\" does not belong to the domain {USER_NAMES}");
-            return Err(RemoteException::parameter(parameter, why));
+            let reason = format!("\"{name}\" does not belong to the domain {USER_NAMES}");
+            return Err(RemoteException::parameter(parameter, reason));
         }
     }
     let (user, real_user) = proxied.map_or((name, None), |proxied| (proxied, Some(name)));
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn default_user_is_dr_who_and_invalid_names_are_rejected() {
         let access = Access::default();
-        assert_eq!(admit(&access, "10.0.0.1", "").unwrap().name, NOBODY);
+        assert_eq!(admit(&access, "10.0.0.1", "").unwrap().name, STATIC_USER);
         for query in [
             "user.name=-x",
             "user.name=a/b",

@@ -48,10 +48,10 @@ fn nameservice_of<'a>(
     let mut all = nameservices.iter();
     let found = all.find(|nameservice| nameservice.authority.eq_ignore_ascii_case(named));
     found.ok_or_else(|| {
-        let why = format!(
+        let reason = format!(
             "this DataNode does not serve nameservice `{named}'; send the request to a NameNode"
         );
-        RemoteException::parameter(NAMESERVICE, why)
+        RemoteException::parameter(NAMESERVICE, reason)
     })
 }
 

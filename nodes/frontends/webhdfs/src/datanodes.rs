@@ -135,9 +135,9 @@ impl Datanodes {
             let nodes = nodes.iter().filter(|node| !excluded.has(node));
             nodes.filter(|node| is_wanted(node)).collect()
         };
-        let is_here = |node: &Datanode| Some(node.data.ip()) == client;
+        let is_local = |node: &Datanode| Some(node.data.ip()) == client;
         let choices = [
-            usable(&|node| node.is_live && is_here(node)),
+            usable(&|node| node.is_live && is_local(node)),
             usable(&|node| node.is_live),
             usable(&|_| true),
         ];

@@ -32,8 +32,8 @@ impl RemoteException {
     }
 
     /// Creates the error for an invalid parameter, using HDFS's wording.
-    pub(crate) fn parameter(name: &str, why: impl std::fmt::Display) -> Self {
-        let message = format!("Invalid value for webhdfs parameter \"{name}\": {why}");
+    pub(crate) fn parameter(name: &str, reason: impl std::fmt::Display) -> Self {
+        let message = format!("Invalid value for webhdfs parameter \"{name}\": {reason}");
         Self::new(ILLEGAL_ARGUMENT, message)
     }
 

@@ -96,11 +96,11 @@ mod tests {
         Hosts::new(["NN1".to_owned(), "files.example.org".to_owned()])
     }
 
-    fn here() -> Origin {
+    fn local_client() -> Origin {
         Origin::of([127, 0, 0, 1].into(), [127, 0, 0, 1].into())
     }
 
-    fn elsewhere() -> Origin {
+    fn remote_client() -> Origin {
         Origin::of([10, 0, 0, 9].into(), [10, 0, 0, 1].into())
     }
 
@@ -145,13 +145,13 @@ mod tests {
             "http://nn1:9864",
         ] {
             let headers = [(HOST, "nn1:9870"), (ORIGIN, origin)];
-            for client in [here(), elsewhere()] {
+            for client in [local_client(), remote_client()] {
                 assert!(!is_allowed(&Method::PUT, &headers, client), "{origin}");
                 assert!(is_allowed(&Method::GET, &headers, client), "{origin}");
             }
         }
         let own = [(HOST, "nn1:9870"), (ORIGIN, "http://nn1:9870")];
-        assert!(is_allowed(&Method::DELETE, &own, elsewhere()));
+        assert!(is_allowed(&Method::DELETE, &own, remote_client()));
     }
 
     /// From the browser's point of view, the site's pages have the same origin as this server.
@@ -161,18 +161,18 @@ mod tests {
             (HOST, "example.org:9870"),
             (ORIGIN, "http://example.org:9870"),
         ];
-        assert!(!is_allowed(&Method::POST, &site, here()));
-        assert!(!is_allowed(&Method::POST, &site, elsewhere()));
+        assert!(!is_allowed(&Method::POST, &site, local_client()));
+        assert!(!is_allowed(&Method::POST, &site, remote_client()));
         let page = [(HOST, "example.org:9870"), (ACCEPT_LANGUAGE, "en")];
-        assert!(!is_allowed(&Method::GET, &page, here()));
+        assert!(!is_allowed(&Method::GET, &page, local_client()));
     }
 
     #[test]
     fn remote_non_browser_clients_may_use_any_host_name() {
         let named = [(HOST, "namenode.example.org:9870")];
-        assert!(is_allowed(&Method::PUT, &named, elsewhere()));
-        assert!(is_allowed(&Method::GET, &named, here()));
-        assert!(!is_allowed(&Method::PUT, &named, here()));
-        assert!(is_allowed(&Method::PUT, &[], here()), "HTTP 1.0");
+        assert!(is_allowed(&Method::PUT, &named, remote_client()));
+        assert!(is_allowed(&Method::GET, &named, local_client()));
+        assert!(!is_allowed(&Method::PUT, &named, local_client()));
+        assert!(is_allowed(&Method::PUT, &[], local_client()), "HTTP 1.0");
     }
 }

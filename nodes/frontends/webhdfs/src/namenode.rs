@@ -1,6 +1,6 @@
 //! WebHDFS on a NameNode: handles metadata operations and redirects clients for file data.
 
-use crate::access::NOBODY;
+use crate::access::STATIC_USER;
 use crate::datanodes::{Datanodes, Excluded, holder};
 use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException, SECURITY, STANDBY};
 use crate::json;
@@ -27,7 +27,7 @@ use hadal_types::HaState;
 use std::sync::Arc;
 
 /// Timeout for checking whether the local NameNode is active.
-const OWN_WINDOW_MS: u64 = 1_000;
+const ACTIVE_CHECK_TIMEOUT_MS: u64 = 1_000;
 
 /// The query parameter that marks a request whose data passes through this server. HttpFS sets it
 /// on the second step of a two-step write, and the web UI sets it on every request.
@@ -55,13 +55,13 @@ pub fn namenode(
     let mut local = ClientOptions {
         namenodes: vec![own.clone()],
         proxied: Some(ProxiedUser {
-            name: NOBODY.into(),
+            name: STATIC_USER.into(),
             may_be_superuser: false,
             client: None,
         }),
         ..options.client.clone()
     };
-    local.failover.window_ms = OWN_WINDOW_MS;
+    local.failover.window_ms = ACTIVE_CHECK_TIMEOUT_MS;
     let local = connect(local, &options.identity)?;
     let node = Namenode {
         nameservice: Nameservice::new(options),
@@ -140,8 +140,8 @@ impl Namenode {
     /// on its own, but Hadoop clients expect this error and use it to remember which NameNode is
     /// active.
     async fn check_active(&self) -> Result<(), RemoteException> {
-        let standby = |why: String| {
-            let message = format!("Operation category READ is not supported in state {why}");
+        let standby = |reason: String| {
+            let message = format!("Operation category READ is not supported in state {reason}");
             Err(RemoteException::new(STANDBY, message))
         };
         match self.own.service_state().await {
@@ -221,11 +221,11 @@ impl Namenode {
         upload: &mut Option<Upload>,
     ) -> Result<Response, RemoteException> {
         let (path, parameters) = (&*admitted.path, &admitted.parameters);
-        let is_second = match admitted.operation {
+        let is_second_step = match admitted.operation {
             Operation::Open => !parameters.flag("noredirect", false)?,
             _ => parameters.flag(DATA, false)?,
         };
-        if !is_second {
+        if !is_second_step {
             let host = admitted.host.as_deref().ok_or_else(|| {
                 let message = "cannot build the data URL because the request has no Host header";
                 RemoteException::new(ILLEGAL_ARGUMENT, message)

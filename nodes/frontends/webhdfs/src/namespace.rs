@@ -171,8 +171,8 @@ impl PathRequest<'_> {
                 "TO_TRASH" => to_trash = true,
                 "NONE" => {}
                 _ => {
-                    let why = format!("{option} is not a valid rename option");
-                    return Err(RemoteException::parameter("renameoptions", why));
+                    let reason = format!("{option} is not a valid rename option");
+                    return Err(RemoteException::parameter("renameoptions", reason));
                 }
             }
         }
@@ -189,8 +189,8 @@ impl PathRequest<'_> {
     async fn check_access(&self) -> Result<Response, RemoteException> {
         let action = self.parameters.required("fsaction")?;
         let access = access_bits(action).ok_or_else(|| {
-            let why = format!("\"{action}\" does not belong to the domain [r-][w-][x-]");
-            RemoteException::parameter("fsaction", why)
+            let reason = format!("\"{action}\" does not belong to the domain [r-][w-][x-]");
+            RemoteException::parameter("fsaction", reason)
         })?;
         self.dfs.check_access(self.path, access).await?;
         done()

@@ -61,7 +61,7 @@ pub(crate) enum Feature {
 }
 
 /// HDFS operations that Hadal does not support, grouped by HTTP method.
-const OTHERS: [(&str, &[&str]); 4] = [
+const UNSUPPORTED_OPERATIONS: [(&str, &[&str]); 4] = [
     (
         "GET",
         &[
@@ -148,12 +148,14 @@ impl Operation {
             ("PUT", "DISALLOWSNAPSHOT") => Self::Feature(Feature::DisallowSnapshot),
             ("GET", "GETDELEGATIONTOKEN") => Self::Feature(Feature::GetDelegationToken),
             (method, name) => {
-                let mut others = OTHERS.iter().filter(|(known, _)| *known == method);
+                let mut others = UNSUPPORTED_OPERATIONS
+                    .iter()
+                    .filter(|(known, _)| *known == method);
                 return Err(if others.any(|(_, names)| names.contains(&name)) {
                     unsupported(name)
                 } else {
-                    let why = format!("{name} is not a valid {method} operation.");
-                    RemoteException::parameter("op", why)
+                    let reason = format!("{name} is not a valid {method} operation.");
+                    RemoteException::parameter("op", reason)
                 });
             }
         })

@@ -93,8 +93,8 @@ impl Parameters {
             Some(value) if value.eq_ignore_ascii_case("true") => Ok(true),
             Some(value) if value.eq_ignore_ascii_case("false") => Ok(false),
             Some(value) => {
-                let why = format!("Failed to parse \"{value}\" to Boolean.");
-                Err(RemoteException::parameter(name, why))
+                let reason = format!("Failed to parse \"{value}\" to Boolean.");
+                Err(RemoteException::parameter(name, reason))
             }
         }
     }
@@ -112,16 +112,16 @@ impl Parameters {
         match value.parse::<i64>().map(u64::try_from) {
             Ok(Ok(number)) if number <= most => Ok(Some(number)),
             Ok(Ok(_)) => {
-                let why = format!("Invalid parameter range: {name} = {value} > {most}");
-                Err(RemoteException::parameter(name, why))
+                let reason = format!("Invalid parameter range: {name} = {value} > {most}");
+                Err(RemoteException::parameter(name, reason))
             }
             Ok(Err(_)) => {
-                let why = format!("Invalid parameter range: {name} = {value} < 0");
-                Err(RemoteException::parameter(name, why))
+                let reason = format!("Invalid parameter range: {name} = {value} < 0");
+                Err(RemoteException::parameter(name, reason))
             }
             Err(_) => {
-                let why = format!("Failed to parse \"{value}\" as a radix-10 long integer.");
-                Err(RemoteException::parameter(name, why))
+                let reason = format!("Failed to parse \"{value}\" as a radix-10 long integer.");
+                Err(RemoteException::parameter(name, reason))
             }
         }
     }
@@ -145,12 +145,12 @@ impl Parameters {
             return Ok(None);
         };
         let bits = u16::from_str_radix(value, 8).map_err(|_| {
-            let why = format!("Failed to parse \"{value}\" as a radix-8 short integer.");
-            RemoteException::parameter(name, why)
+            let reason = format!("Failed to parse \"{value}\" as a radix-8 short integer.");
+            RemoteException::parameter(name, reason)
         })?;
         if bits > 0o1777 {
-            let why = format!("Invalid parameter range: {name} = {value} > 1777");
-            return Err(RemoteException::parameter(name, why));
+            let reason = format!("Invalid parameter range: {name} = {value} > 1777");
+            return Err(RemoteException::parameter(name, reason));
         }
         Ok(Some(bits))
     }
@@ -186,8 +186,8 @@ fn absolute(name: &str, path: &str) -> Result<String, RemoteException> {
     if path.starts_with('/') {
         return Ok(path.to_owned());
     }
-    let why = format!("{name} = \"{path}\" is not an absolute path.");
-    Err(RemoteException::parameter(name, why))
+    let reason = format!("{name} = \"{path}\" is not an absolute path.");
+    Err(RemoteException::parameter(name, reason))
 }
 
 #[cfg(test)]
@@ -231,12 +231,12 @@ mod tests {
         assert_eq!(found.number("b", 100).unwrap(), None);
         assert_eq!(found.replication().unwrap(), Some(3));
         assert_eq!(found.time("modificationtime").unwrap(), None);
-        for (name, why) in [("c", "c = -1 < 0"), ("d", "radix-10"), ("e", "> 100")] {
+        for (name, reason) in [("c", "c = -1 < 0"), ("d", "radix-10"), ("e", "> 100")] {
             let error = found.number(name, 100).unwrap_err();
             assert_eq!(error.class, ILLEGAL_ARGUMENT);
             let begin = format!("Invalid value for webhdfs parameter \"{name}\": ");
             assert!(error.message.starts_with(&begin), "{}", error.message);
-            assert!(error.message.contains(why), "{}", error.message);
+            assert!(error.message.contains(reason), "{}", error.message);
         }
     }
 

@@ -120,12 +120,12 @@ pub(crate) async fn finish(
     // it.
     let binary = HeaderValue::from_static("application/octet-stream");
     response.headers_mut().entry(CONTENT_TYPE).or_insert(binary);
-    let is_read = match upload {
+    let is_drained = match upload {
         Some(upload) => upload.discard().await,
         // The handler took the body to store it, so it was fully read unless the write failed.
         None => response.status().is_success(),
     };
-    if !is_read {
+    if !is_drained {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(CONNECTION, close);
     }

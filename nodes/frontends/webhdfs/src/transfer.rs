@@ -42,9 +42,9 @@ pub(crate) async fn open(
     path: &str,
     parameters: &Parameters,
 ) -> Result<Response, RemoteException> {
-    let most = i64::MAX as u64;
-    let offset = parameters.number("offset", most)?.unwrap_or(0);
-    let length = parameters.number("length", most)?.unwrap_or(most);
+    let max = i64::MAX as u64;
+    let offset = parameters.number("offset", max)?.unwrap_or(0);
+    let length = parameters.number("length", max)?.unwrap_or(max);
     let mut input = dfs.open(path).await?;
     let Some(rest) = input.length().checked_sub(offset) else {
         return Err(RemoteException::new(END_OF_FILE, "Cannot seek after EOF"));
@@ -180,8 +180,8 @@ fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteExcept
             | "should_replicate"
             | "ignore_client_locality" => {}
             _ => {
-                let why = format!("{flag} is not a valid create flag");
-                return Err(RemoteException::parameter("createflag", why));
+                let reason = format!("{flag} is not a valid create flag");
+                return Err(RemoteException::parameter("createflag", reason));
             }
         }
     }

@@ -88,9 +88,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_body_times_out() {
         let none = HeaderMap::new();
-        let never = || Body::from_stream(stream::pending::<Result<Bytes, std::io::Error>>());
-        assert!(!Upload::new(&none, never()).discard().await);
-        let silent = Upload::new(&none, never()).next().await;
+        let stalled_body = || Body::from_stream(stream::pending::<Result<Bytes, std::io::Error>>());
+        assert!(!Upload::new(&none, stalled_body()).discard().await);
+        let silent = Upload::new(&none, stalled_body()).next().await;
         assert!(silent.is_some_and(|bytes| bytes.is_err()));
     }
 
@@ -98,7 +98,7 @@ mod tests {
     async fn discarding_a_body_does_not_send_100_continue() {
         let mut headers = HeaderMap::new();
         headers.insert(EXPECT, "100-continue".parse().unwrap());
-        let never = Body::from_stream(stream::pending::<Result<Bytes, std::io::Error>>());
-        assert!(!Upload::new(&headers, never).discard().await);
+        let stalled_body = Body::from_stream(stream::pending::<Result<Bytes, std::io::Error>>());
+        assert!(!Upload::new(&headers, stalled_body).discard().await);
     }
 }

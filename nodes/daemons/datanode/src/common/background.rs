@@ -101,10 +101,10 @@ impl BackgroundTask<'_> {
                 let now = clock.now();
                 disk.time.poll_read(self.id, now, clients_until)
             };
-            let Some(again) = self.with_disk(poll).flatten() else {
+            let Some(retry_at) = self.with_disk(poll).flatten() else {
                 return;
             };
-            until(clock, again, self.wake.changed(mark)).await;
+            until(clock, retry_at, self.wake.changed(mark)).await;
         }
     }
 

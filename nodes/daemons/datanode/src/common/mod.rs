@@ -51,7 +51,7 @@ impl Common {
 
     /// Creates the state for another nameservice, sharing everything except the keys. Tokens do not
     /// identify the block pool, so one nameservice's key must not grant access to another's blocks.
-    pub(crate) fn for_another(&self, config: &DatanodeConfig) -> Arc<Self> {
+    pub(crate) fn for_other_nameservice(&self, config: &DatanodeConfig) -> Arc<Self> {
         Arc::new(Self {
             streams: self.streams.clone(),
             writers: self.writers.clone(),
@@ -89,8 +89,8 @@ impl Counter {
 
     /// Increments the count if it is below `limit`.
     pub(crate) fn count_below(&self, limit: u32) -> Option<Counted> {
-        let more = |count: u32| (count < limit).then(|| count + 1);
-        let counted = self.0.fetch_update(Relaxed, Relaxed, more);
+        let increment = |count: u32| (count < limit).then(|| count + 1);
+        let counted = self.0.fetch_update(Relaxed, Relaxed, increment);
         counted.is_ok().then(|| Counted(self.clone()))
     }
 

@@ -168,7 +168,7 @@ impl<E: Env> LocalShard<E> {
     /// Returns the fault if the request fails.
     pub async fn operate(&self, request: admin::Request) -> Result<admin::Response, Fault> {
         let request = Box::new(request);
-        calls::ask_service(self.pools.first(), |answer| Notice::Operate {
+        calls::call_service(self.pools.first(), |answer| Notice::Operate {
             request,
             answer,
         })

@@ -115,11 +115,11 @@ async fn answer<E: Env>(
         }),
         admin::Request::Replicas { pool, after, limit } => {
             let limit = (limit as usize).clamp(1, REPLICAS_PAGE);
-            let of = match pool {
+            let pool_service = match pool {
                 None => Rc::clone(service),
                 Some(pool) => service_of(service, &pool)?,
             };
-            let parts = of.ask_each(move |shard| replicas(shard, after, limit));
+            let parts = pool_service.query_each_shard(move |shard| replicas(shard, after, limit));
             // Shards own ascending key ranges, so concatenating the parts keeps them sorted.
             let mut all = Vec::new();
             for part in parts.await {

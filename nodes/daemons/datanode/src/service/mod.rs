@@ -221,7 +221,10 @@ impl<E: Env> BlockPoolService<E> {
 
     /// Like [`Self::on_each`], but resolves to the results in shard order. The jobs are sent before
     /// this function returns, not when its future is first polled.
-    pub(crate) fn ask_each<R, J>(&self, job: J) -> impl Future<Output = Vec<R>> + use<E, R, J>
+    pub(crate) fn query_each_shard<R, J>(
+        &self,
+        job: J,
+    ) -> impl Future<Output = Vec<R>> + use<E, R, J>
     where
         R: Send + 'static,
         J: Fn(&Rc<Shard<E>>) -> R + Clone + Send + 'static,

@@ -75,8 +75,9 @@ pub(crate) fn round<E: Env>(
     match ask {
         Some(DigestRequest::Full) => async { Ok(Round::Full) }.boxed_local(),
         Some(DigestRequest::Replicas { leaves }) => {
-            let asked = leaves.clone();
-            let parts = service.ask_each(move |shard| list_leaves(shard, storage, &asked));
+            let requested = leaves.clone();
+            let parts =
+                service.query_each_shard(move |shard| list_leaves(shard, storage, &requested));
             async move {
                 let parts: Result<Vec<LeafLists>, Fault> = parts.await.into_iter().collect();
                 Ok(join_leaves(leaves, parts?).map_or(Round::Full, report))
@@ -85,7 +86,7 @@ pub(crate) fn round<E: Env>(
         }
         ask => {
             let with_open = ask.is_none();
-            let parts = service.ask_each(move |shard| digest(shard, storage, with_open));
+            let parts = service.query_each_shard(move |shard| digest(shard, storage, with_open));
             async move {
                 let mut parts = parts.await.into_iter();
                 let (mut tree, mut open) = parts.next().expect("there is at least one shard")?;
@@ -109,7 +110,7 @@ fn hashes(tree: &DigestTree, ask: Option<DigestRequest>) -> DigestRound {
         Some(DigestRequest::Leaves { of }) => DigestRound::Leaves {
             digests: of
                 .iter()
-                .flat_map(|asked| tree.leaves(usize::from(*asked)))
+                .flat_map(|requested| tree.leaves(usize::from(*requested)))
                 .collect(),
             of,
         },
@@ -158,14 +159,15 @@ fn list_leaves<E: Env>(
         if shard_of(unmix(first), shard.config.shards) != shard.index {
             continue;
         }
-        let mut here = store.finalized_in(storage, first..=last);
-        here.retain(|block| !shard.is_being_deleted(block));
-        entries += here.len();
+        let mut leaf_blocks = store.finalized_in(storage, first..=last);
+        leaf_blocks.retain(|block| !shard.is_being_deleted(block));
+        entries += leaf_blocks.len();
         if entries > REPORT_PART_MAX {
             return Ok((lists, Vec::new()));
         }
-        let mut packed = Vec::with_capacity(here.len() * ReportEntries::ENTRY_LEN);
-        here.iter()
+        let mut packed = Vec::with_capacity(leaf_blocks.len() * ReportEntries::ENTRY_LEN);
+        leaf_blocks
+            .iter()
             .for_each(|block| ReportEntries::push(&mut packed, block));
         lists.push((*leaf, packed));
     }
@@ -250,14 +252,14 @@ pub(crate) async fn full<E: Env>(
     // responding.
     let acknowledged = service.offer_service.borrow().acknowledged();
     let (mut finalized, mut open) = (Vec::new(), Vec::new());
-    let parts = service.ask_each(move |shard| all_replicas(shard, storage));
+    let parts = service.query_each_shard(move |shard| all_replicas(shard, storage));
     for part in parts.await {
         let (more, more_open) = part.map_err(CallError::Fault)?;
         finalized.extend(more);
         open.extend(more_open);
     }
     let parts = finalized.len().div_ceil(REPORT_PART_MAX).max(1);
-    let made = service.env.now();
+    let generated = service.env.now();
     let mut rest = finalized.as_slice();
     for part in 0..parts {
         let (now, later) = rest.split_at(rest.len().min(REPORT_PART_MAX));
@@ -285,8 +287,8 @@ pub(crate) async fn full<E: Env>(
     tracing::info!(
         "full block report for {storage}: {} replicas in {parts} parts, {} ms to generate, {} ms to send and process",
         finalized.len(),
-        made.ms_since(begun),
-        service.env.now().ms_since(made)
+        generated.ms_since(begun),
+        service.env.now().ms_since(generated)
     );
     Ok(())
 }

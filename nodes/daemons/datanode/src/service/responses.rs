@@ -37,11 +37,11 @@ pub(crate) async fn handle_outcome<E: Env>(
 ) {
     let was_refused = slot.actor.borrow().refusal().is_some();
     handle_response(service, slot, outcome).await;
-    if let Some((reason, again)) = slot.actor.borrow().refusal()
+    if let Some((reason, retry_at)) = slot.actor.borrow().refusal()
         && !was_refused
     {
         let name = &slot.peer.name;
-        let wait_s = again.ms_since(service.env.now()) / 1_000;
+        let wait_s = retry_at.ms_since(service.env.now()) / 1_000;
         tracing::error!("NameNode {name} rejected this DataNode; retrying in {wait_s} s: {reason}");
         service
             .offer_service

@@ -58,7 +58,7 @@ fn open_writes<E: Env>(shard: &Rc<Shard<E>>) -> Vec<(PathBuf, Vec<Block>)> {
     let Ok(store) = shard.store() else {
         return Vec::new();
     };
-    let of = |volume: VolumeStatus| {
+    let open_on_volume = |volume: VolumeStatus| {
         let open = store.open_replicas(volume.storage).into_iter();
         let open = open.filter(|replica| replica.state == ReplicaState::Rbw);
         let open = open.map(|replica| Block {
@@ -69,14 +69,19 @@ fn open_writes<E: Env>(shard: &Rc<Shard<E>>) -> Vec<(PathBuf, Vec<Block>)> {
         let dir = volume.dir.parent().unwrap_or(&volume.dir).to_owned();
         (dir, open.take(restart_meta::REPLICAS_MAX).collect())
     };
-    store.volumes().into_iter().map(of).collect()
+    store.volumes().into_iter().map(open_on_volume).collect()
 }
 
 /// Saves the list of a nameservice's open replicas.
 async fn save_open_replicas<E: Env>(service: &BlockPoolService<E>) {
     let expires_ms = service.env.wall_ms() + service.config.restart_replica_expiration_ms;
     let mut open: BTreeMap<PathBuf, Vec<Block>> = BTreeMap::new();
-    for (dir, more) in service.ask_each(open_writes).await.into_iter().flatten() {
+    for (dir, more) in service
+        .query_each_shard(open_writes)
+        .await
+        .into_iter()
+        .flatten()
+    {
         open.entry(dir).or_default().extend(more);
     }
     for (dir, open) in open.into_iter().filter(|(_, open)| !open.is_empty()) {
@@ -90,8 +95,8 @@ async fn save_open_replicas<E: Env>(service: &BlockPoolService<E>) {
 }
 
 async fn finish_shutdown<E: Env>(service: Rc<BlockPoolService<E>>, for_upgrade: bool) {
-    let over = service.env.now().after_ms(WRITERS_WAIT_MS);
-    while service.common.writers.get() > 0 && service.env.now() < over {
+    let deadline = service.env.now().after_ms(WRITERS_WAIT_MS);
+    while service.common.writers.get() > 0 && service.env.now() < deadline {
         let next = service.env.now().after_ms(POLL_MS);
         service.env.sleep_until(next).await;
     }

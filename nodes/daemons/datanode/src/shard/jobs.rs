@@ -36,7 +36,7 @@ impl<T: 'static> JobSender<T> {
         J: FnOnce(&Rc<T>) -> R + Send + 'static,
     {
         let (reply, answer) = async_channel::bounded(1);
-        self.send(move |there| drop(reply.try_send(job(there))));
+        self.send(move |remote_state| drop(reply.try_send(job(remote_state))));
         async move {
             match answer.recv().await {
                 Ok(answer) => answer,

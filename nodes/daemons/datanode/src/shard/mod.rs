@@ -193,8 +193,9 @@ impl<E: Env> Shard<E> {
         access: Access,
     ) -> Result<(), Fault> {
         let (keys, name) = (&self.common.keys, &self.config.name);
-        let asked = (token, block);
-        keys.check(&self.env, name, caller, asked, access).await
+        let token_and_block = (token, block);
+        keys.check(&self.env, name, caller, token_and_block, access)
+            .await
     }
 
     /// Rejects the creation of a replica if the token is old, has already been used, or was issued
@@ -322,11 +323,11 @@ impl<E: Env> Shard<E> {
         if self.eviction.is_shutting_down() {
             return Err(self.eviction.fault(&self.config.name));
         }
-        let (streams, most) = (&self.common.streams, self.config.streams_max);
-        streams.count_below(most).ok_or_else(|| {
+        let (streams, limit) = (&self.common.streams, self.config.streams_max);
+        streams.count_below(limit).ok_or_else(|| {
             let (name, open) = (&self.config.name, streams.get());
             let message = format!(
-                "{name} has {open} open block streams, and the limit is {most} (datanode.streams_max)"
+                "{name} has {open} open block streams, and the limit is {limit} (datanode.streams_max)"
             );
             Fault::new(FaultClass::Busy, message).with_value(100)
         })
@@ -334,10 +335,10 @@ impl<E: Env> Shard<E> {
 
     /// Counts a balancer move until the returned guard is dropped.
     pub(crate) fn begin_move(&self) -> Result<Counted, Fault> {
-        let most = self.config.balance_moves_max;
-        self.common.moves.count_below(most).ok_or_else(|| {
+        let limit = self.config.balance_moves_max;
+        self.common.moves.count_below(limit).ok_or_else(|| {
             let message = format!(
-                "{} is already running the maximum of {most} balancer moves (datanode.balance_moves_max)",
+                "{} is already running the maximum of {limit} balancer moves (datanode.balance_moves_max)",
                 self.config.name
             );
             Fault::new(FaultClass::Busy, message).with_value(1_000)

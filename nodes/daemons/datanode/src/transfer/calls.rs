@@ -68,14 +68,14 @@ pub(crate) fn visible_length<E: Env>(shard: &Shard<E>, block: Block) -> Result<u
 }
 
 /// Sends a notice to the service on the first shard and waits for the reply.
-pub(crate) async fn ask_service<E: Env, T>(
+pub(crate) async fn call_service<E: Env, T>(
     shard: &Shard<E>,
     notice: impl FnOnce(async_channel::Sender<Result<T, Fault>>) -> Notice,
 ) -> Result<T, Fault> {
     let (tx, rx) = async_channel::bounded(1);
     shard.notices.send(notice(tx));
-    let ends = |_| Fault::new(FaultClass::Retry, "this DataNode is shutting down");
-    rx.recv().await.map_err(ends)?
+    let shutting_down = |_| Fault::new(FaultClass::Retry, "this DataNode is shutting down");
+    rx.recv().await.map_err(shutting_down)?
 }
 
 pub(crate) async fn transfer<E: Env>(
@@ -140,7 +140,7 @@ pub(crate) async fn transfer<E: Env>(
             Ok(Response::Local { local })
         }
         Request::GetDatanodeInfo => {
-            let info = ask_service(shard, |answer| Notice::Describe { answer }).await?;
+            let info = call_service(shard, |answer| Notice::Describe { answer }).await?;
             Ok(Response::DatanodeInfo { info })
         }
         Request::TransferReplica {

@@ -35,7 +35,7 @@ enum CopyFailure {
     /// which target failed.
     Target(Option<usize>, Fault),
     /// This node failed, but its replica is not suspect.
-    Here(Fault),
+    Local(Fault),
 }
 
 impl CopyFailure {
@@ -113,19 +113,19 @@ pub(crate) async fn copy_block<E: Env>(
     let info = store
         .get(id)
         .ok_or_else(|| fault_of(&StoreError::NotFound { id }))?;
-    let here = info.block.generation_stamp;
-    if here < stamp || here > stamp && stage != WriteStage::TransferRbw {
+    let local_stamp = info.block.generation_stamp;
+    if local_stamp < stamp || local_stamp > stamp && stage != WriteStage::TransferRbw {
         let message = format!(
             "the local replica is {}, but generation stamp {stamp} was requested",
             info.block
         );
         return Err(Fault::new(FaultClass::StaleReplica, message).into());
     }
-    let fits = match stage {
+    let is_transferable = match stage {
         WriteStage::Copy | WriteStage::Replace { .. } => info.state == ReplicaState::Finalized,
         _ => matches!(info.state, ReplicaState::Finalized | ReplicaState::Rbw),
     };
-    if !fits {
+    if !is_transferable {
         let error = StoreError::NotReadable {
             id,
             state: info.state,
@@ -164,7 +164,7 @@ pub(crate) async fn copy_block<E: Env>(
             Ok(())
         }
         Err(CopyFailure::Target(target, fault)) => Err(CopyError { fault, target }),
-        Err(CopyFailure::Here(fault)) => Err(fault.into()),
+        Err(CopyFailure::Local(fault)) => Err(fault.into()),
     }
 }
 
@@ -205,7 +205,7 @@ async fn open_targets<E: Env>(
         CopyFailure::Target(Some(0), Fault::new(FaultClass::BadRequest, message))
     })?;
     let header = WriteBlock {
-        pool: shard.identity().map_err(CopyFailure::Here)?.pool,
+        pool: shard.identity().map_err(CopyFailure::Local)?.pool,
         block: Block { length: 0, ..block },
         stage,
         storage: first.storage,
@@ -238,7 +238,7 @@ async fn send_once<E: Env>(
     targets: &[ReplicaTarget],
 ) -> Result<(), CopyFailure> {
     let (first, others) = targets.split_first().ok_or_else(|| {
-        CopyFailure::Here(Fault::new(
+        CopyFailure::Local(Fault::new(
             FaultClass::BadRequest,
             "a transfer needs at least one target",
         ))
@@ -247,7 +247,7 @@ async fn send_once<E: Env>(
     let (mut sender, mut acks) = opened.await?;
     let reader = shard
         .store()
-        .map_err(CopyFailure::Here)?
+        .map_err(CopyFailure::Local)?
         .open_reader(block.id, block.generation_stamp, 0, block.length)
         .await
         .map_err(CopyFailure::Source)?;
@@ -315,7 +315,7 @@ async fn stream<E: Env, C: Conn>(
         if let Some(reads) = reads {
             reads.end_turn(shard.env.now());
         }
-        let part = part.ok_or_else(|| CopyFailure::Here(shard.busy("a transfer")))?;
+        let part = part.ok_or_else(|| CopyFailure::Local(shard.busy("a transfer")))?;
         let Some(part) = part.map_err(CopyFailure::Source)? else {
             break;
         };

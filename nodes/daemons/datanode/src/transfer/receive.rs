@@ -82,19 +82,19 @@ pub(crate) async fn receive_from<E: Env>(
     let outcome = receive_block(shard, caller, header, frames, acks)
         .inspect(|outcome| match outcome {
             Ok(()) => tracing::debug!("finished"),
-            Err(broken) => tracing::debug!("{}", broken.fault),
+            Err(failure) => tracing::debug!("{}", failure.fault),
         })
         .instrument(span);
-    let Err(broken) = outcome.await else { return };
-    traced.record("otel.status_description", &broken.fault.message);
-    match broken.fault.class {
+    let Err(failure) = outcome.await else { return };
+    traced.record("otel.status_description", &failure.fault.message);
+    match failure.fault.class {
         // Drop the connection only for a `Retry` fault. A rejection by this node does not indicate
         // a problem with the connection.
         FaultClass::Retry => forget_downstream(shard, header),
         FaultClass::DiskFailed => shard.suspect_volumes(),
         _ => {}
     }
-    report(acks, broken).await;
+    report(acks, failure).await;
 }
 
 async fn report(acks: &mut impl AckSink, PipelineError { bad_node, fault }: PipelineError) {
@@ -151,17 +151,17 @@ async fn receive_block<E: Env>(
         let evicted = pin!(evicted(shard, header, mark));
         match select(select(frame_loop, ack_loop), evicted).await {
             Either::Left((Either::Left((outcome, _)), _)) => outcome,
-            Either::Left((Either::Right((broken, _)), _)) | Either::Right((broken, _)) => {
-                Err(broken)
+            Either::Left((Either::Right((failure, _)), _)) | Either::Right((failure, _)) => {
+                Err(failure)
             }
         }
     };
-    if let Err(broken) = streamed {
+    if let Err(failure) = streamed {
         if let Some(sender) = &mut sender {
             sender.reset(0);
         }
         keep_for_recovery(shard, header, writer).await;
-        return Err(broken);
+        return Err(failure);
     }
     // All downstream nodes have the data, and they finalize their replicas in parallel with this
     // one.
@@ -177,7 +177,7 @@ async fn receive_block<E: Env>(
         let ack_loop = pin!(ack_loop(shard, header, &mut next_acks, &progress));
         match select(pin!(progress.changed.changed(mark)), ack_loop).await {
             Either::Left(_) => {}
-            Either::Right((broken, _)) => return Err(broken),
+            Either::Right((failure, _)) => return Err(failure),
         }
     }
 }
@@ -247,9 +247,9 @@ async fn set_up<E: Env>(
     };
     let downstream = match downstream {
         Ok(downstream) => downstream,
-        Err(broken) => {
+        Err(failure) => {
             keep_for_recovery(shard, header, writer).await;
-            return Err(broken);
+            return Err(failure);
         }
     };
     if !is_copy(header) {
@@ -407,7 +407,7 @@ async fn frame_loop<E: Env>(
                 }
                 continue;
             }
-            Work::Fail(broken) => return Err(broken),
+            Work::Fail(failure) => return Err(failure),
         };
         let kept = match durability {
             Durability::Received => Ok(()),
@@ -497,8 +497,8 @@ async fn ack_loop<E: Env>(
             Ok(None) => progress.receiver.borrow().handle_end_of_acks(),
             Err(error) => Err(PipelineError::next(error.to_string())),
         };
-        if let Err(broken) = handled {
-            return broken;
+        if let Err(failure) = handled {
+            return failure;
         }
         if let Ok(None) = ack {
             return std::future::pending().await;

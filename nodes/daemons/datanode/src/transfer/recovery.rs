@@ -77,7 +77,7 @@ async fn lead_recovery<E: Env>(shard: &Rc<Shard<E>>, work: &RecoveryWork) -> Res
         nodes: done.nodes,
         delete: done.delete,
     };
-    commit_by_active(shard, commit)
+    commit_to_active(shard, commit)
         .await
         .map_err(Failure::Commit)?;
     tracing::info!(
@@ -91,7 +91,7 @@ async fn lead_recovery<E: Env>(shard: &Rc<Shard<E>>, work: &RecoveryWork) -> Res
 
 /// Reports the result to the currently active NameNode, which may not be the one that requested the
 /// recovery. The NameNode rejects the result if it has since started another recovery.
-async fn commit_by_active<E: Env>(
+async fn commit_to_active<E: Env>(
     shard: &Rc<Shard<E>>,
     commit: datanode::Request,
 ) -> Result<(), String> {
@@ -119,7 +119,7 @@ async fn call<E: Env>(
         .address_for(id)
         .ok_or_else(|| lost(format!("malformed address {}", target.address)))?;
     let expect = Expect::node(Role::Datanode, target.name.clone());
-    let talk = async {
+    let exchange = async {
         let conn = shard
             .peers
             .connect(address, &expect)
@@ -131,7 +131,7 @@ async fn call<E: Env>(
             None => lost(error.to_string()),
         })
     };
-    with_timeout(shard, talk)
+    with_timeout(shard, exchange)
         .await
         .unwrap_or_else(|| Err(lost("timed out waiting for a response".into())))
 }

@@ -95,11 +95,11 @@ impl KnownVolumes {
     /// are now empty.
     pub(crate) async fn find<D: Disk>(disk: &D, config: &DatanodeConfig) -> (Self, Vec<Missing>) {
         let mut known = Self::default();
-        let (mut here, mut empty) = (BTreeSet::new(), Vec::new());
+        let (mut present, mut empty) = (BTreeSet::new(), Vec::new());
         for dir in &config.dirs {
             match read_identity(disk, &volume_dir(dir)).await {
                 Ok(Some(identity)) => {
-                    here.insert(identity.storage);
+                    present.insert(identity.storage);
                     known.add_from(disk, &dir.join(NAME)).await;
                 }
                 Ok(None) => empty.push(dir),
@@ -111,7 +111,7 @@ impl KnownVolumes {
             known.add_from(disk, &path).await;
         }
         for (dir, storage) in &known.0 {
-            if !config.dirs.contains(dir) && !here.contains(storage) {
+            if !config.dirs.contains(dir) && !present.contains(storage) {
                 tracing::warn!(
                     "{} is no longer in datanode.dirs, so the replicas on its volume {storage} will not be served",
                     dir.display()
@@ -121,7 +121,11 @@ impl KnownVolumes {
         let mut missing = Vec::new();
         for dir in empty {
             // The volume is not missing if it has moved to another directory.
-            let Some(storage) = known.0.get(dir).filter(|storage| !here.contains(*storage)) else {
+            let Some(storage) = known
+                .0
+                .get(dir)
+                .filter(|storage| !present.contains(*storage))
+            else {
                 continue;
             };
             if disk.exists(&dir.join(ACCEPTED)).await.unwrap_or(false) {

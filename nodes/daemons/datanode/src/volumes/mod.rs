@@ -252,10 +252,10 @@ fn check_same_owner(
     first: &Path,
     known: &VolumeIdentity,
     dir: &Path,
-    here: &VolumeIdentity,
+    other_identity: &VolumeIdentity,
 ) -> Result<(), RunError> {
-    let (a, b) = (&known.namespace, &here.namespace);
-    let same = known.datanode == here.datanode
+    let (a, b) = (&known.namespace, &other_identity.namespace);
+    let same = known.datanode == other_identity.datanode
         && (&a.cluster_id, &a.block_pool_id, a.namespace_id)
             == (&b.cluster_id, &b.block_pool_id, b.namespace_id);
     if same {
@@ -267,7 +267,7 @@ fn check_same_owner(
         known.datanode,
         a.cluster_id,
         dir.display(),
-        here.datanode,
+        other_identity.datanode,
         b.cluster_id
     )))
 }

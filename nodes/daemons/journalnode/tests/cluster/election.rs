@@ -24,7 +24,7 @@ struct ElectionClient {
 }
 
 impl ElectionClient {
-    async fn ask(&self, jn: usize, call: Call) -> Result<Response, FaultClass> {
+    async fn send_call(&self, jn: usize, call: Call) -> Result<Response, FaultClass> {
         let (name, address) = &self.addresses[jn];
         let expect = Expect::node(Role::Journalnode, name.clone());
         let conn = self.env.net().connect(*address, &expect).await;
@@ -56,7 +56,7 @@ impl ElectionClient {
             last_epoch: Epoch(last),
             serving: epoch > 0,
         };
-        match self.ask(jn, Call::Lease { lease }).await {
+        match self.send_call(jn, Call::Lease { lease }).await {
             Ok(Response::Granted { .. }) => Ok(()),
             Ok(Response::Refused { refusal, .. }) => Err(refusal),
             other => panic!("{other:?}"),
@@ -64,7 +64,7 @@ impl ElectionClient {
     }
 
     async fn view(&self, jn: usize) -> ActiveView {
-        match self.ask(jn, Call::Ask).await {
+        match self.send_call(jn, Call::Ask).await {
             Ok(Response::View { view }) => view,
             other => panic!("{other:?}"),
         }
@@ -127,7 +127,10 @@ fn leases_are_exclusive_and_respect_promised_epochs() {
         assert_eq!((view.holder.as_str(), view.serving), ("nn1", true));
         assert!(view.left_ms <= TTL && view.left_ms > 0);
         let release = Call::Release { term: 1, seq: 1 };
-        assert_eq!(client.ask(1, release).await, Err(FaultClass::Forbidden));
+        assert_eq!(
+            client.send_call(1, release).await,
+            Err(FaultClass::Forbidden)
+        );
     });
     // The JournalNodes promise epoch 1 to the first claim and epoch 2 to the second.
     cluster.run(41, workload);
@@ -194,7 +197,7 @@ fn learners_do_not_grant_leases() {
             last_epoch: Epoch(1),
             serving: false,
         };
-        let refused = nn1.ask(2, Call::Lease { lease }).await;
+        let refused = nn1.send_call(2, Call::Lease { lease }).await;
         assert_eq!(refused, Err(FaultClass::Learner));
         assert_eq!(nn1.view(2).await.holder, "");
     });

@@ -186,7 +186,7 @@ fn recovery_copies_from_a_peer() {
 
 /// A JournalNode that restarts in the middle of a segment resumes writing to it.
 #[test]
-fn laggards_catch_up_inside_the_segment() {
+fn restarted_node_catches_up_within_the_segment() {
     let cluster = Cluster::formatted(3);
     let world = cluster.world.handle();
     let jns = cluster.journalnodes.clone();

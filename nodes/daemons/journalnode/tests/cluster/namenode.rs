@@ -95,10 +95,10 @@ impl Namenode {
             namespace_id: info().namespace_id,
             call,
         };
-        self.ask(jn, &request).await
+        self.send_request(jn, &request).await
     }
 
-    async fn ask(&mut self, jn: usize, request: &Request) -> Result<Response, Fault> {
+    async fn send_request(&mut self, jn: usize, request: &Request) -> Result<Response, Fault> {
         let lost = || Fault::new(FaultClass::Retry, "not connected");
         let (_, client) = self.clients[jn].clone().ok_or_else(lost)?;
         match client.call(request).await {
@@ -111,7 +111,7 @@ impl Namenode {
     async fn execute(&mut self, output: Output) {
         match output {
             Output::Call { jn, id, request } => {
-                let outcome = self.ask(jn, &request).await;
+                let outcome = self.send_request(jn, &request).await;
                 self.writer.handle_reply(self.env.now(), jn, id, outcome);
             }
             Output::OpenStream { jn, stream, header } => {
@@ -308,7 +308,7 @@ impl Namenode {
                 .expect("a read pass always ends with Done or Failed")
             {
                 reader::Output::Call { jn, request } => {
-                    let outcome = self.ask(jn, &request).await;
+                    let outcome = self.send_request(jn, &request).await;
                     pass.handle_reply(jn, outcome);
                 }
                 reader::Output::Edits(edits) => {

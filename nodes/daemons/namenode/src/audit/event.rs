@@ -82,7 +82,7 @@ pub(crate) struct AuditEvent {
     /// Whether the user had permission.
     allowed: bool,
     command: Audit,
-    is_of_node: bool,
+    is_from_node: bool,
     protocol: &'static str,
     /// The event's text, which consists of four consecutive parts:
     ///
@@ -141,7 +141,7 @@ impl AuditEvent {
             at_ms: 0,
             allowed: true,
             command,
-            is_of_node: audit_user.is_node,
+            is_from_node: audit_user.is_node,
             protocol: audit_user.protocol,
             user_at: file.len(),
             line_at: file.len() + audit_user.line_at,
@@ -185,7 +185,7 @@ impl AuditEvent {
     pub(crate) fn end(&mut self, outcome: &Result<Reply, Fault>) -> bool {
         let allowed = self.command.allowed(outcome);
         self.allowed = allowed != Some(false);
-        allowed.is_some() && !self.is_of_node
+        allowed.is_some() && !self.is_from_node
     }
 
     /// Returns the pieces that make up the displayed line.

@@ -12,20 +12,20 @@ use std::time::Duration;
 /// the shard's other tasks run and sends the pending edits to the JournalNodes. Small batches of
 /// edits are expensive: with a limit of 0.25 ms, directory creation with 64 callers ran at half the
 /// rate.
-const ALONE: Duration = Duration::from_millis(5);
+const UNCONTENDED_LIMIT: Duration = Duration::from_millis(5);
 /// How long one user's calls may run without yielding while other users are active. This is shorter
-/// than [`ALONE`] because another user's call passes through several tasks and may be delayed by
+/// than [`UNCONTENDED_LIMIT`] because another user's call passes through several tasks and may be delayed by
 /// this long at each one.
-const CONTENDED: Duration = Duration::from_micros(100);
+const CONTENDED_LIMIT: Duration = Duration::from_micros(100);
 /// Once the only active user has run for this long, the next round starts early (see
 /// [`FairShare::begin_rounds`]). Each round polls the network, so a few short calls should not
 /// trigger one.
-const EARLY: Duration = Duration::from_millis(1);
+const EARLY_ROUND_AFTER: Duration = Duration::from_millis(1);
 /// How long other users count as active after their last call. This is kept short so that the web
 /// UI, which makes one call per second, does not slow anyone down.
 const OTHERS_MS: u64 = 100;
 /// The total time that all users' calls may take in one round when several users are active.
-const ALL: Duration = Duration::from_millis(1);
+const ROUND_LIMIT: Duration = Duration::from_millis(1);
 
 /// The pause after a listing, as a multiple of the listing's duration. It applies only while other
 /// users are active and the machine is CPU-bound. Encoding, sending, and freeing a listing takes
@@ -45,7 +45,7 @@ const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the machine is considered CPU-bound after a check finds that it is. The pauses
 /// themselves reduce the load, so if each check stood alone, the next one would let a burst of
 /// listings through.
-const SHORTAGE: Duration = Duration::from_millis(500);
+const CPU_BOUND_HOLD: Duration = Duration::from_millis(500);
 
 /// Divides the shard's time among users. In each round, every task on the shard runs once.
 #[derive(Default)]
@@ -58,17 +58,17 @@ pub(crate) struct FairShare {
     last_user: RefCell<String>,
     /// The time until which more than one user counts as active.
     shared_until: Cell<Tick>,
-    /// Notified when the only active user has run for at least [`EARLY`].
+    /// Notified when the only active user has run for at least [`EARLY_ROUND_AFTER`].
     early: Notify,
-    processors: Cell<Processors>,
+    cpu_pressure: Cell<CpuPressure>,
 }
 
 /// The time of the last CPU load check, and the time until which the machine is considered
 /// CPU-bound.
 #[derive(Clone, Copy, Default)]
-struct Processors {
+struct CpuPressure {
     checked_at: Tick,
-    short_until: Tick,
+    cpu_bound_until: Tick,
 }
 
 /// A user's usage, which decays with each round.
@@ -99,7 +99,8 @@ impl FairShare {
     /// Returns whether [`Self::wait`] would return immediately.
     pub(crate) fn has_turn(&self, user: &str) -> bool {
         let users = self.users.borrow();
-        self.total.get() < ALL && users.get(user).is_none_or(|it| !it.throttled && !it.pauses)
+        self.total.get() < ROUND_LIMIT
+            && users.get(user).is_none_or(|it| !it.throttled && !it.pauses)
     }
 
     /// Runs forever, starting a new round before the only active user exhausts their share. That
@@ -127,7 +128,7 @@ impl FairShare {
 
     fn is_used_up(&self, user: &str) -> bool {
         let throttled = self.users.borrow().get(user).is_some_and(|it| it.throttled);
-        throttled || self.total.get() >= ALL
+        throttled || self.total.get() >= ROUND_LIMIT
     }
 
     /// Records that the user's last call was a listing with the given duration.
@@ -145,15 +146,15 @@ impl FairShare {
     }
 
     fn is_cpu_contended(&self, compute: &impl Compute, now: Tick) -> bool {
-        let mut processors = self.processors.get();
-        if now.since(processors.checked_at) >= CPU_CHECK_INTERVAL {
-            processors.checked_at = now;
+        let mut cpu_pressure = self.cpu_pressure.get();
+        if now.since(cpu_pressure.checked_at) >= CPU_CHECK_INTERVAL {
+            cpu_pressure.checked_at = now;
             if compute.is_cpu_contended() {
-                processors.short_until = now + SHORTAGE;
+                cpu_pressure.cpu_bound_until = now + CPU_BOUND_HOLD;
             }
-            self.processors.set(processors);
+            self.cpu_pressure.set(cpu_pressure);
         }
-        now < processors.short_until
+        now < cpu_pressure.cpu_bound_until
     }
 
     /// Takes the user's pending pause. Only one call serves the pause for the preceding listings,
@@ -168,15 +169,15 @@ impl FairShare {
     fn begin_round(&self, now: Tick) {
         self.rounds.set(self.rounds.get() + 1);
         self.total.set(Duration::ZERO);
-        let forgiven = match now < self.shared_until.get() {
+        let decay = match now < self.shared_until.get() {
             // Decaying by half the limit makes a throttled user skip every other round. A skipped
             // round is very short if no other user has work to do.
-            true => CONTENDED / 2,
-            false => ALONE,
+            true => CONTENDED_LIMIT / 2,
+            false => UNCONTENDED_LIMIT,
         };
         self.users.borrow_mut().retain(|_, usage| {
-            usage.time = usage.time.saturating_sub(forgiven);
-            usage.throttled &= usage.time >= forgiven;
+            usage.time = usage.time.saturating_sub(decay);
+            usage.throttled &= usage.time >= decay;
             !usage.time.is_zero() || usage.pauses_until > now
         });
     }
@@ -197,9 +198,9 @@ impl FairShare {
         }
         let limit = if now < self.shared_until.get() {
             self.total.set(self.total.get() + took);
-            CONTENDED
+            CONTENDED_LIMIT
         } else {
-            ALONE
+            UNCONTENDED_LIMIT
         };
         let mut users = self.users.borrow_mut();
         let usage = match users.get_mut(user) {
@@ -208,7 +209,7 @@ impl FairShare {
         };
         usage.time += took;
         usage.throttled |= usage.time >= limit;
-        if limit == ALONE && usage.time >= EARLY {
+        if limit == UNCONTENDED_LIMIT && usage.time >= EARLY_ROUND_AFTER {
             self.early.notify();
         }
         took
@@ -333,13 +334,13 @@ mod tests {
     }
 
     #[test]
-    fn cpu_shortage_outlasts_a_quiet_moment() {
+    fn cpu_contention_persists_through_a_brief_lull() {
         struct Quiet;
         impl Compute for Quiet {}
         let (share, now) = (FairShare::default(), Tick::from_ms(1_000));
         assert!(share.is_cpu_contended(&SlowCalls(Cell::new(0)), now));
         assert!(share.is_cpu_contended(&Quiet, now + CPU_CHECK_INTERVAL));
-        assert!(!share.is_cpu_contended(&Quiet, now + SHORTAGE));
+        assert!(!share.is_cpu_contended(&Quiet, now + CPU_BOUND_HOLD));
     }
 
     #[test]

@@ -288,7 +288,7 @@ mod tests {
         assert!(known <= USERS_MAX, "{known}");
     }
 
-    fn knowing(name: &str) -> Groups {
+    fn cache_with_user(name: &str) -> Groups {
         let groups = Groups::with_lookup(Arc::new(|_| Vec::new()), "hdfs", "supergroup");
         groups.under_way.set(1);
         groups.learned(name.to_owned(), vec!["supergroup".to_owned()], Tick(0));
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn first_call_after_idle_period_waits_for_fresh_groups() {
-        let groups = knowing("ann");
+        let groups = cache_with_user("ann");
         let later = Tick::from_ms(IDLE_MS);
         let deadline = later.after_ms(REFRESH_TIMEOUT_MS);
         assert_eq!(groups.next("ann", later), Next::LookUp);
@@ -318,7 +318,7 @@ mod tests {
     #[test]
     fn active_user_does_not_wait_for_a_slow_directory_service() {
         for under_way in [0, LOOKUPS_MAX] {
-            let groups = knowing("ann");
+            let groups = cache_with_user("ann");
             groups.under_way.set(under_way);
             for ms in (0..OVERDUE_MS).step_by(500) {
                 let next = groups.next("ann", Tick::from_ms(ms));

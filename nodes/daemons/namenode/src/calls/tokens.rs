@@ -160,8 +160,8 @@ impl Tokens {
         use datanode::Response::{Heartbeat, Registered};
         let is_registered = match response {
             Heartbeat { commands, .. } => {
-                let mut orders = commands.iter().map(|command| &command.action);
-                orders.all(|action| *action != Action::Register)
+                let mut actions = commands.iter().map(|command| &command.action);
+                actions.all(|action| *action != Action::Register)
             }
             _ => true,
         };

@@ -32,8 +32,8 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
                 policy.handle_role_ended();
             }
         }
-        let order = images.policy.borrow_mut().poll_command(now, applied);
-        match order {
+        let command = images.policy.borrow_mut().poll_command(now, applied);
+        match command {
             Some(CheckpointCommand::Save) => {
                 save(&node).await;
                 continue;

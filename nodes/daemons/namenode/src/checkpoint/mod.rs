@@ -122,14 +122,14 @@ async fn read<D: Disk>(
     let mut contents = image.contents();
     loop {
         let piece = contents.next().await?;
-        let of = piece.as_ref().map(|(id, _)| *id);
-        if of != at && !pending.is_empty() {
+        let piece_section = piece.as_ref().map(|(id, _)| *id);
+        if piece_section != at && !pending.is_empty() {
             let section = at.and_then(section_of);
             return Err(broken(format!(
                 "section {section:?} ends in the middle of a chunk"
             )));
         }
-        at = of;
+        at = piece_section;
         let Some((id, piece)) = piece else { break };
         if id == LOG_SECTION {
             log.get_or_insert_default().extend_from_slice(&piece);

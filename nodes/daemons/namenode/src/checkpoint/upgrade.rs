@@ -38,7 +38,7 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
         if let Some(snapshot) = snapshot {
             write(&node, snapshot).await;
         }
-        if let Err(error) = follow(&node).await {
+        if let Err(error) = reconcile_files(&node).await {
             tracing::error!("cannot update the rolling upgrade's files: {error}; retrying");
         }
         let has_failed = node.upgrade.snapshot.borrow().is_some();
@@ -59,12 +59,12 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
     if node.upgrade.committed.get() != Some((txid, losses)) {
         if let Err(fault) = until_committed(node, txid, losses).await {
             tracing::warn!("cannot use the namespace at txid {txid} as a rollback image: {fault}");
-            return forget(node, txid, losses);
+            return drop_snapshot(node, txid, losses);
         }
         node.upgrade.committed.set(Some((txid, losses)));
     }
     if has_ended(node, txid) {
-        return forget(node, txid, losses);
+        return drop_snapshot(node, txid, losses);
     }
     let (disk, dir) = (node.env.disk(), images_dir(&node.config.dir));
     let (info, version) = (&node.config.namesystem.info, view.format_version());
@@ -85,7 +85,7 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
             node.upgrade.image.set(Some(txid));
             // The upgrade may have been finalized in the meantime.
             node.upgrade.known.set(None);
-            forget(node, txid, losses);
+            drop_snapshot(node, txid, losses);
         }
         Ok(Saved::Cancelled) => unreachable!("`stop` is always false"),
         // Keep the snapshot so that the write is retried.
@@ -111,7 +111,7 @@ fn has_ended<E: Env>(node: &Rc<Node<E>>, txid: TxId) -> bool {
 /// Drops the given snapshot, unless a newer one has replaced it. The snapshot holds the last
 /// reference to everything that was deleted after it was taken. Freeing that data can be slow, so
 /// it is done on another core.
-fn forget<E: Env>(node: &Rc<Node<E>>, txid: TxId, losses: u64) {
+fn drop_snapshot<E: Env>(node: &Rc<Node<E>>, txid: TxId, losses: u64) {
     let mut slot = node.upgrade.snapshot.borrow_mut();
     let snapshot =
         slot.take_if(|snapshot| snapshot.view.txid() == txid && snapshot.losses == losses);
@@ -120,7 +120,7 @@ fn forget<E: Env>(node: &Rc<Node<E>>, txid: TxId, losses: u64) {
 
 /// Brings the files on disk in line with the namespace. Updates the format version in the identity
 /// file, and removes rollback images that are no longer needed.
-async fn follow<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
+async fn reconcile_files<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
     let settled = {
         let slot = node.namesystem.borrow();
         // Until all edits have been read, an upgrade in progress may appear to have ended.
@@ -180,7 +180,7 @@ pub(crate) fn command<E: Env>(
 /// edit, so they are consistent with each other.
 fn prepare<E: Env>(node: &Rc<Node<E>>, shard: u16, responder: Responder<AdminProtocol>) {
     let (now, journal) = (node.env.now(), &node.edit_log.writer);
-    node.hand_out();
+    node.execute_outputs();
     let state = node.namesystem.borrow().as_ref().map(Namesystem::state);
     let has_room = journal.digest_of_all(now).is_some() && journal.read(Writer::can_append);
     if state == Some(HaState::Active) && !has_room {
@@ -192,7 +192,7 @@ fn prepare<E: Env>(node: &Rc<Node<E>>, shard: u16, responder: Responder<AdminPro
     }
     let action = UpgradeAction::Prepare;
     node.admin_call(shard, Request::RollingUpgrade { action }, responder);
-    node.hand_out();
+    node.execute_outputs();
     let mut slot = node.namesystem.borrow_mut();
     // There is no view if the request was rejected or an upgrade is already in progress.
     if let Some(view) = slot.as_mut().and_then(Namesystem::take_rollback_view) {

@@ -24,7 +24,7 @@ pub(crate) struct ActiveRole {
     /// The failover controller, which is shared with the lease keeper.
     pub(crate) controller: SharedController,
     /// Commands from the controller that the role loop has not picked up yet.
-    orders: RefCell<VecDeque<Order>>,
+    orders: RefCell<VecDeque<RoleCommand>>,
     /// Role changes in progress.
     commands: RefCell<BTreeMap<CommandId, Requester>>,
     next_command: Cell<u64>,
@@ -51,14 +51,14 @@ impl ActiveRole {
     }
 
     /// Queues a command for the role loop and returns the queue length.
-    pub(crate) fn push_order(&self, order: Order) -> usize {
+    pub(crate) fn push_role_command(&self, order: RoleCommand) -> usize {
         let mut orders = self.orders.borrow_mut();
         orders.push_back(order);
         orders.len()
     }
 
     /// Takes the next command for the role loop.
-    pub(crate) fn take_order(&self) -> Option<Order> {
+    pub(crate) fn take_role_command(&self) -> Option<RoleCommand> {
         self.orders.borrow_mut().pop_front()
     }
 
@@ -127,7 +127,7 @@ impl ActiveRole {
 
 /// A command for the role loop.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Order {
+pub(crate) enum RoleCommand {
     /// Claim the journal and start serving.
     Claim,
     /// Leave the active role immediately.

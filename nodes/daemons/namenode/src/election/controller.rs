@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The maximum number of commands queued for the serving shard. The controller normally issues a
 /// command only after the previous one has completed. The exception is a command that cancels the
 /// previous one.
-pub(crate) const ORDERS_MAX: usize = 8;
+pub(crate) const ROLE_COMMANDS_MAX: usize = 8;
 
 struct ControllerState {
     controller: Controller,

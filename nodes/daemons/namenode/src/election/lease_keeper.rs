@@ -113,7 +113,7 @@ impl LeaseKeeper {
 /// Makes one call and passes its outcome to the controller.
 async fn make_call<E: Env>(keeper: Rc<Keeper<E>>, call: Output) {
     match call {
-        Output::Call { jn, id, request } => ask_journalnode(&keeper, jn, id, &request).await,
+        Output::Call { jn, id, request } => call_journalnode(&keeper, jn, id, &request).await,
         Output::CallPeer { peer, id, request } => {
             let outcome = peers::ask(&keeper.peers, &peer, &request).await;
             let now = keeper.env.now();
@@ -127,7 +127,7 @@ async fn make_call<E: Env>(keeper: Rc<Keeper<E>>, call: Output) {
     }
 }
 
-async fn ask_journalnode<E: Env>(keeper: &Keeper<E>, jn: Jn, id: CallTag, request: &Request) {
+async fn call_journalnode<E: Env>(keeper: &Keeper<E>, jn: Jn, id: CallTag, request: &Request) {
     let outcome = ask(keeper, jn, request).await;
     let now = keeper.env.now();
     let mut controller = keeper.controller.update();

@@ -39,12 +39,12 @@ pub(crate) type Batches<T> = Receiver<Vec<Posted<T>>>;
 
 /// The network shard's end of a mailbox.
 pub(crate) struct Mailbox<T> {
-    gathering: Rc<Gathering<T>>,
+    batch_builder: Rc<BatchBuilder<T>>,
     streams: Cell<u64>,
 }
 
 /// The batch being built. Only one thread touches it, so no lock is taken until the batch is sent.
-struct Gathering<T> {
+struct BatchBuilder<T> {
     calls: RefCell<Vec<Posted<T>>>,
     /// Notified when the batch gets its first call.
     begun: Notify,
@@ -53,7 +53,7 @@ struct Gathering<T> {
     to: Sender<Vec<Posted<T>>>,
 }
 
-impl<T> Gathering<T> {
+impl<T> BatchBuilder<T> {
     /// Adds a call once the batch has room. Returns `false` if the namespace has shut down.
     async fn add(&self, posted: Posted<T>) -> bool {
         while self.calls.borrow().len() == BATCH {
@@ -98,14 +98,21 @@ impl<T> Mailbox<T> {
     /// network shard.
     pub(crate) fn new() -> (Self, Batches<T>, impl Future<Output = ()>) {
         let (to, batches) = async_channel::bounded(BATCHES_MAX);
-        let gathering = Rc::new(Gathering {
+        let batch_builder = Rc::new(BatchBuilder {
             calls: RefCell::default(),
             begun: Notify::new(),
             room: Event::new(),
             to,
         });
-        let (carrying, streams) = (Rc::clone(&gathering).carry(), Cell::new(0));
-        (Self { gathering, streams }, batches, carrying)
+        let (carrying, streams) = (Rc::clone(&batch_builder).carry(), Cell::new(0));
+        (
+            Self {
+                batch_builder,
+                streams,
+            },
+            batches,
+            carrying,
+        )
     }
 
     pub(crate) fn add_stream(&self) -> StreamNumber {
@@ -115,7 +122,7 @@ impl<T> Mailbox<T> {
     /// Posts a call from a stream that does its own flow control. The call is dropped if the
     /// namespace has shut down.
     pub(crate) async fn post(&self, stream: StreamNumber, call: T) {
-        self.gathering
+        self.batch_builder
             .add(Posted {
                 stream,
                 call,
@@ -128,7 +135,7 @@ impl<T> Mailbox<T> {
     /// stream's calls are queued.
     pub(crate) fn poster(&self) -> Poster<T> {
         Poster {
-            gathering: Rc::clone(&self.gathering),
+            batch_builder: Rc::clone(&self.batch_builder),
             stream: self.add_stream(),
             bytes: 0,
             outstanding: None,
@@ -138,7 +145,7 @@ impl<T> Mailbox<T> {
 
 /// Posts the calls of one stream.
 pub(crate) struct Poster<T> {
-    gathering: Rc<Gathering<T>>,
+    batch_builder: Rc<BatchBuilder<T>>,
     stream: StreamNumber,
     /// The number of request bytes since the last receipt was requested.
     bytes: usize,
@@ -159,7 +166,7 @@ impl<T> Poster<T> {
         }
         let stream = self.stream;
         if !self
-            .gathering
+            .batch_builder
             .add(Posted {
                 stream,
                 call,

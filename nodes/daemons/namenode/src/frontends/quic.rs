@@ -67,8 +67,8 @@ enum Stream<C: Conn> {
     Admin(Requests<AdminProtocol, C>),
     Ha(Requests<HaProtocol, C>),
     Image(Requests<ImageProtocol, C>),
-    ImageArrives(AppendReceiver<C>),
-    ImageLeaves(ReadResponder<C>),
+    ImageUpload(AppendReceiver<C>),
+    ImageDownload(ReadResponder<C>),
 }
 
 /// Accepts connections and serves them on this shard.
@@ -262,8 +262,8 @@ async fn next_stream<E: Env>(
             Incoming::Call(ProtocolId::Admin, it) => Stream::Admin(requests(env, it, by)),
             Incoming::Call(ProtocolId::Ha, it) => Stream::Ha(requests(env, it, by)),
             Incoming::Call(ProtocolId::Image, it) => Stream::Image(requests(env, it, by)),
-            Incoming::Append(ProtocolId::Image, it) => Stream::ImageArrives(it),
-            Incoming::Read(ProtocolId::Image, it) => Stream::ImageLeaves(it),
+            Incoming::Append(ProtocolId::Image, it) => Stream::ImageUpload(it),
+            Incoming::Read(ProtocolId::Image, it) => Stream::ImageDownload(it),
             other => {
                 other.refuse(FaultClass::Unsupported);
                 continue;
@@ -342,7 +342,7 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
                 responder.answer(node.describe());
             }
         }),
-        Stream::ImageArrives(stream) => env.spawn("namenode image arrives", async move {
+        Stream::ImageUpload(stream) => env.spawn("namenode image arrives", async move {
             let images = Rc::clone(&node.images);
             let received = upload::receive(images, stream, peer.role).await;
             let mut slot = node.namesystem.borrow_mut();
@@ -350,7 +350,7 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
                 namesystem.set_last_checkpoint(txid);
             }
         }),
-        Stream::ImageLeaves(stream) => {
+        Stream::ImageDownload(stream) => {
             let images = Rc::clone(&node.images);
             env.spawn("namenode image leaves", fetch::serve(images, stream));
         }

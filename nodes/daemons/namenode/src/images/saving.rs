@@ -60,8 +60,8 @@ impl<C: Compute> ImageSaving<C> {
     fn begin(&self, mut piece: ImagePiece) -> LocalBoxFuture<'static, Encoded> {
         Box::pin(self.compute.compute(move || {
             let encoded: Vec<_> = piece.by_ref().take(CHUNKS_PER_STEP).collect();
-            let is_rest = encoded.len() == CHUNKS_PER_STEP;
-            (encoded, is_rest.then_some(piece))
+            let has_more = encoded.len() == CHUNKS_PER_STEP;
+            (encoded, has_more.then_some(piece))
         }))
     }
 }

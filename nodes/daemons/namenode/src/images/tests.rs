@@ -134,36 +134,36 @@ async fn serve(env: SimEnv, number: u8, bytes_per_second: u64) {
 struct Pair {
     world: World,
     /// The node that the test drives.
-    here: NodeId,
+    local: NodeId,
     /// The other node, which runs [`serve`].
-    there: NodeId,
+    remote: NodeId,
     bytes_per_second: u64,
 }
 
 impl Pair {
     fn new(seed: u64, bytes_per_second: u64) -> Self {
         let world = World::new(seed);
-        let here = world.add_node("nn1", Role::Namenode, address(1), |_| {
+        let local = world.add_node("nn1", Role::Namenode, address(1), |_| {
             Box::pin(std::future::pending())
         });
-        let there = world.add_node("nn2", Role::Namenode, address(2), move |env| {
+        let remote = world.add_node("nn2", Role::Namenode, address(2), move |env| {
             Box::pin(serve(env, 2, bytes_per_second))
         });
         Self {
             world,
-            here,
-            there,
+            local,
+            remote,
             bytes_per_second,
         }
     }
 
     fn images(&self) -> Rc<Images<SimEnv>> {
-        let env = self.world.env_of(self.here);
+        let env = self.world.env_of(self.local);
         Rc::new(Images::new(env, &config(1, self.bytes_per_second)))
     }
 
     /// Creates an image on a node.
-    fn make(&self, node: NodeId, txid: u64, namespace_id: u64) {
+    fn create_image(&self, node: NodeId, txid: u64, namespace_id: u64) {
         let env = self.world.env_of(node);
         self.world.block_on(node, async move {
             let dir = images_dir(&PathBuf::from("/name"));
@@ -188,7 +188,7 @@ impl Pair {
 
     fn upload(&self, txid: u64) -> UploadOutcome {
         let images = self.images();
-        self.world.block_on(self.here, async move {
+        self.world.block_on(self.local, async move {
             upload(&images, &peer(2), TxId(txid), &|| false).await
         })
     }
@@ -234,17 +234,17 @@ impl Pair {
 #[test]
 fn upload_is_published() {
     let pair = Pair::new(1, 0);
-    pair.make(pair.here, 12, 7);
+    pair.create_image(pair.local, 12, 7);
     assert_eq!(pair.upload(12), UploadOutcome::Published);
-    pair.restart(pair.there, Crash::Power);
-    assert_eq!(pair.found(pair.there), [12]);
-    assert_eq!(pair.digest(pair.there, 12), pair.digest(pair.here, 12));
+    pair.restart(pair.remote, Crash::Power);
+    assert_eq!(pair.found(pair.remote), [12]);
+    assert_eq!(pair.digest(pair.remote, 12), pair.digest(pair.local, 12));
     assert_eq!(pair.upload(12), UploadOutcome::HasOne(TxId(12)));
-    pair.make(pair.here, 20, 7);
+    pair.create_image(pair.local, 20, 7);
     assert_eq!(pair.upload(20), UploadOutcome::Published);
-    pair.make(pair.here, 21, 7);
+    pair.create_image(pair.local, 21, 7);
     assert!(matches!(pair.upload(21), UploadOutcome::Later(ms) if ms > 2_000_000));
-    assert_eq!(pair.found(pair.there), [20, 12]);
+    assert_eq!(pair.found(pair.remote), [20, 12]);
 }
 
 /// Checkpoints are not urgent, so a small image is sent at less than the configured rate, and both
@@ -253,13 +253,13 @@ fn upload_is_published() {
 #[test]
 fn small_image_is_sent_slowly() {
     let pair = Pair::new(8, 64 << 20);
-    pair.make(pair.here, 12, 7);
+    pair.create_image(pair.local, 12, 7);
     let before = pair.world.now();
     assert_eq!(pair.upload(12), UploadOutcome::Published);
     let took = (pair.world.now() - before).as_millis();
     // The 3 MiB are sent at 8 MiB/s and read twice at 64 MiB/s.
     assert!((460..700).contains(&took), "{took} ms");
-    assert_eq!(pair.found(pair.there), [12]);
+    assert_eq!(pair.found(pair.remote), [12]);
 }
 
 /// An unwanted image is rejected before any of it is sent. At this rate, sending it would take an
@@ -267,47 +267,47 @@ fn small_image_is_sent_slowly() {
 #[test]
 fn unwanted_image_is_rejected_before_it_is_sent() {
     let pair = Pair::new(2, 1_000);
-    pair.make(pair.there, 30, 7);
-    pair.restart(pair.there, Crash::Process);
-    pair.make(pair.here, 12, 7);
+    pair.create_image(pair.remote, 30, 7);
+    pair.restart(pair.remote, Crash::Process);
+    pair.create_image(pair.local, 12, 7);
     let (seconds, outcome) = pair.seconds(|| pair.upload(12));
     assert_eq!((seconds, outcome), (0, UploadOutcome::HasOne(TxId(30))));
 
     let images = {
         let mut config = config(1, 1_000);
         config.namesystem.info = info(8);
-        Rc::new(Images::new(pair.world.env_of(pair.here), &config))
+        Rc::new(Images::new(pair.world.env_of(pair.local), &config))
     };
-    pair.make(pair.here, 40, 8);
+    pair.create_image(pair.local, 40, 8);
     let (seconds, outcome) = pair.seconds(|| {
-        pair.world.block_on(pair.here, async move {
+        pair.world.block_on(pair.local, async move {
             upload(&images, &peer(2), TxId(40), &|| false).await
         })
     });
     assert_eq!((seconds, outcome), (0, UploadOutcome::Failed));
     // A second upload is rejected while the first is in progress.
-    pair.make(pair.here, 50, 7);
+    pair.create_image(pair.local, 50, 7);
     let images = pair.images();
     let first = async move {
         upload(&images, &peer(2), TxId(50), &|| false).await;
     };
-    pair.world.spawn_on(pair.here, "first", first);
+    pair.world.spawn_on(pair.local, "first", first);
     pair.world.run_for(Duration::from_secs(5));
     let (seconds, outcome) = pair.seconds(|| pair.upload(50));
     assert_eq!((seconds, outcome), (0, UploadOutcome::Later(1_000)));
-    assert_eq!(pair.found(pair.there), [30]);
+    assert_eq!(pair.found(pair.remote), [30]);
 }
 
 /// A throttled upload (100 B/s) stops immediately when the role changes.
 #[test]
 fn throttled_upload_is_canceled_immediately() {
     let pair = Pair::new(3, 100);
-    pair.make(pair.here, 12, 7);
+    pair.create_image(pair.local, 12, 7);
     let images = pair.images();
     let stop = Rc::new(Cell::new(false));
     let outcome = Rc::new(Cell::new(None));
     let (cancel, result) = (Rc::clone(&stop), Rc::clone(&outcome));
-    pair.world.spawn_on(pair.here, "upload", async move {
+    pair.world.spawn_on(pair.local, "upload", async move {
         let ended = upload(&images, &peer(2), TxId(12), &|| cancel.get()).await;
         result.set(Some(ended));
     });
@@ -316,7 +316,7 @@ fn throttled_upload_is_canceled_immediately() {
     stop.set(true);
     pair.world.run_for(Duration::from_secs(1));
     assert_eq!(outcome.get(), Some(UploadOutcome::Cancelled));
-    assert!(pair.found(pair.there).is_empty());
+    assert!(pair.found(pair.remote).is_empty());
 }
 
 /// Crashes the sender or receiver at various points during an upload. A partial image is never
@@ -329,15 +329,15 @@ fn crash_during_upload_leaves_no_partial_image() {
         for sender in [true, false] {
             for crash in [Crash::Process, Crash::Power] {
                 let pair = Pair::new(seed, 1 << 20);
-                pair.make(pair.here, 12, 7);
+                pair.create_image(pair.local, 12, 7);
                 let images = pair.images();
-                pair.world.spawn_on(pair.here, "upload", async move {
+                pair.world.spawn_on(pair.local, "upload", async move {
                     upload(&images, &peer(2), TxId(12), &|| false).await;
                 });
                 pair.world.run_for(Duration::from_millis(ms));
-                pair.restart(if sender { pair.here } else { pair.there }, crash);
+                pair.restart(if sender { pair.local } else { pair.remote }, crash);
                 pair.world.run_for(Duration::from_secs(20));
-                let found = pair.found(pair.there);
+                let found = pair.found(pair.remote);
                 assert!(found.is_empty() || found == [12], "{found:?}");
                 let (seconds, outcome) = pair.seconds(|| pair.upload(12));
                 if found.is_empty() {
@@ -348,7 +348,7 @@ fn crash_during_upload_leaves_no_partial_image() {
                 if sender && ms == 1_500 {
                     assert!(seconds < 2, "the upload started over and took {seconds} s");
                 }
-                assert_eq!(pair.found(pair.there), [12]);
+                assert_eq!(pair.found(pair.remote), [12]);
             }
         }
     }
@@ -360,9 +360,9 @@ fn crash_during_upload_leaves_no_partial_image() {
 fn corrupt_image_is_rejected() {
     for damage in ["digest", "byte", "frame"] {
         let pair = Pair::new(4, 0);
-        pair.make(pair.here, 12, 7);
-        let env = pair.world.env_of(pair.here);
-        let fault = pair.world.block_on(pair.here, async move {
+        pair.create_image(pair.local, 12, 7);
+        let env = pair.world.env_of(pair.local);
+        let fault = pair.world.block_on(pair.local, async move {
             let dir = images_dir(&PathBuf::from("/name"));
             let image = Image::open(env.disk(), &dir, TxId(12), 7).await.unwrap();
             let mut offer = offer_of(image.info());
@@ -402,7 +402,7 @@ fn corrupt_image_is_rejected() {
             acks.next().await.unwrap().unwrap().fault.unwrap()
         });
         assert_eq!(fault.class, FaultClass::Corrupt, "{damage}: {fault}");
-        assert!(pair.found(pair.there).is_empty(), "{damage}");
+        assert!(pair.found(pair.remote).is_empty(), "{damage}");
         assert_eq!(pair.upload(12), UploadOutcome::Published, "{damage}");
     }
 }
@@ -444,26 +444,26 @@ fn operators_cannot_upload_images() {
 fn fetch_survives_a_server_crash() {
     let pair = Pair::new(6, 1 << 20);
     let fetched = |pair: &Pair| {
-        let env = pair.world.env_of(pair.here);
-        pair.world.block_on(pair.here, async move {
+        let env = pair.world.env_of(pair.local);
+        pair.world.block_on(pair.local, async move {
             let dir = images_dir(&PathBuf::from("/name"));
             env.disk().create_dir_all(&dir).await.unwrap();
             fetch_image(&env, &dir, &peer(2), 7).await
         })
     };
     assert_eq!(fetched(&pair).unwrap().image, None);
-    pair.make(pair.there, 12, 7);
-    pair.restart(pair.there, Crash::Process);
-    let there = pair.there;
+    pair.create_image(pair.remote, 12, 7);
+    pair.restart(pair.remote, Crash::Process);
+    let remote = pair.remote;
     pair.world.at(Duration::from_millis(1_500), move |handle| {
-        handle.crash(there, Crash::Process);
-        handle.restart(there);
+        handle.crash(remote, Crash::Process);
+        handle.restart(remote);
     });
     let (seconds, outcome) = pair.seconds(|| fetched(&pair));
     assert_eq!(outcome.unwrap().image.unwrap().txid, TxId(12));
     assert!(seconds < 15, "{seconds} s");
-    assert_eq!(pair.digest(pair.there, 12), pair.digest(pair.here, 12));
-    pair.world.crash(pair.there, Crash::Process);
+    assert_eq!(pair.digest(pair.remote, 12), pair.digest(pair.local, 12));
+    pair.world.crash(pair.remote, Crash::Process);
     assert!(matches!(
         fetched(&pair),
         Err(FetchError::Unreachable { .. })
@@ -474,11 +474,11 @@ fn fetch_survives_a_server_crash() {
 #[test]
 fn stalled_fetches_do_not_block_others() {
     let pair = Pair::new(9, 0);
-    pair.make(pair.there, 12, 7);
-    pair.restart(pair.there, Crash::Process);
-    let env = pair.world.env_of(pair.here);
+    pair.create_image(pair.remote, 12, 7);
+    pair.restart(pair.remote, Crash::Process);
+    let env = pair.world.env_of(pair.local);
     // These streams stay open, unread, until the end of the test.
-    let _stalled = pair.world.block_on(pair.here, async move {
+    let _stalled = pair.world.block_on(pair.local, async move {
         let mut stalled = Vec::new();
         for _ in 0..fetch::SERVING_MAX {
             let expect = Expect::node(Role::Namenode, "nn2");
@@ -495,8 +495,8 @@ fn stalled_fetches_do_not_block_others() {
         }
         stalled
     });
-    let env = pair.world.env_of(pair.here);
-    let fetched = pair.world.block_on(pair.here, async move {
+    let env = pair.world.env_of(pair.local);
+    let fetched = pair.world.block_on(pair.local, async move {
         let dir = images_dir(&PathBuf::from("/name"));
         env.disk().create_dir_all(&dir).await.unwrap();
         fetch_image(&env, &dir, &peer(2), 7).await
@@ -511,14 +511,14 @@ fn stalled_fetches_do_not_block_others() {
 fn bootstrap_copies_identity_and_image_or_changes_nothing() {
     let pair = Pair::new(7, 0);
     let bootstrap = |pair: &Pair, force| {
-        let env = pair.world.env_of(pair.here);
-        pair.world.block_on(pair.here, async move {
+        let env = pair.world.env_of(pair.local);
+        pair.world.block_on(pair.local, async move {
             bootstrap_standby(env, &config(1, 0), force).await
         })
     };
     let identity = |pair: &Pair| {
-        let env = pair.world.env_of(pair.here);
-        pair.world.block_on(pair.here, async move {
+        let env = pair.world.env_of(pair.local);
+        pair.world.block_on(pair.local, async move {
             let dir = PathBuf::from("/name");
             let read = identity::read(env.disk(), &dir, FormatRange::KNOWN).await;
             read.unwrap().map(|identity| identity.info)
@@ -535,21 +535,21 @@ fn bootstrap_copies_identity_and_image_or_changes_nothing() {
         })
     ));
     assert_eq!(identity(&pair), None);
-    pair.make(pair.there, 12, 7);
-    pair.restart(pair.there, Crash::Process);
+    pair.create_image(pair.remote, 12, 7);
+    pair.restart(pair.remote, Crash::Process);
     let done = bootstrap(&pair, false).unwrap();
     assert_eq!((done.image, done.from.as_str()), (TxId(12), "nn2"));
     assert_eq!(identity(&pair), Some(info(7)));
-    assert_eq!(pair.found(pair.here), [12]);
+    assert_eq!(pair.found(pair.local), [12]);
     assert!(matches!(
         bootstrap(&pair, false),
         Err(BootstrapError::Exists { .. })
     ));
     assert_eq!(bootstrap(&pair, true).unwrap().image, TxId(12));
-    pair.restart(pair.here, Crash::Power);
+    pair.restart(pair.local, Crash::Power);
     assert_eq!(identity(&pair), Some(info(7)));
-    assert_eq!(pair.found(pair.here), [12]);
-    pair.world.crash(pair.there, Crash::Process);
+    assert_eq!(pair.found(pair.local), [12]);
+    pair.world.crash(pair.remote, Crash::Process);
     assert!(matches!(
         bootstrap(&pair, true),
         Err(BootstrapError::NoNamenode { .. })
@@ -591,10 +591,10 @@ fn corruption_in_any_section_is_reported() {
     // A side section with one empty storage.
     let side = [&32u32.to_le_bytes()[..], &[1; 32]].concat();
     sections.push((u32::from(Section::Storages as u8), side));
-    let env = pair.world.env_of(pair.here);
+    let env = pair.world.env_of(pair.local);
     let load = |sections: Vec<(u32, Vec<u8>)>, flip: Option<u64>| {
         let env = env.clone();
-        pair.world.block_on(pair.here, async move {
+        pair.world.block_on(pair.local, async move {
             let dir = images_dir(&PathBuf::from("/name"));
             env.disk().create_dir_all(&dir).await.unwrap();
             let made =

@@ -148,8 +148,8 @@ pub(crate) async fn receive<E: Env, C: Conn>(
         Ok(header) => admit(&images, &header, role).await,
         Err(error) => Err(Fault::new(FaultClass::BadRequest, error.to_string())),
     };
-    let mut arriving = match admitted {
-        Ok(arriving) => arriving,
+    let mut incoming = match admitted {
+        Ok(incoming) => incoming,
         Err(fault) => {
             tracing::debug!("rejected an image: {fault}");
             frames.stop(hadal_quic::code::of(fault.class));
@@ -163,11 +163,11 @@ pub(crate) async fn receive<E: Env, C: Conn>(
             return None;
         }
     };
-    let start = arriving.partial().copy.offset();
+    let start = incoming.partial().copy.offset();
     if acks.send(&Ack::of_stream(start)).await.is_err() {
         return None;
     }
-    let outcome = arriving.take(&mut frames).await;
+    let outcome = incoming.take(&mut frames).await;
     let answer = match &outcome {
         Ok(None) => return None,
         Ok(Some(offer)) => Ack::of_stream(offer.length),
@@ -189,7 +189,7 @@ async fn admit<E: Env>(
     images: &Rc<Images<E>>,
     header: &PutImage,
     role: Role,
-) -> Result<Arriving<E>, Fault> {
+) -> Result<IncomingUpload<E>, Fault> {
     if role != Role::Namenode {
         return Err(Fault::new(
             FaultClass::Forbidden,
@@ -214,11 +214,11 @@ async fn admit<E: Env>(
     }
     let offer = &header.offer;
     transfer::check_offer(offer)?;
-    let judged = images
+    let verdict = images
         .policy
         .borrow()
         .check_offer(images.env.now(), offer.txid);
-    match judged {
+    match verdict {
         Ok(()) => {}
         Err(Unwanted::HasOne(txid)) => {
             let reason = format!("image {txid} already exists");
@@ -233,37 +233,37 @@ async fn admit<E: Env>(
         let reason = "another image is being received";
         return Err(Fault::new(FaultClass::Busy, reason).with_value(BUSY_MS));
     }
-    let mut arriving = Arriving {
+    let mut incoming = IncomingUpload {
         images: Rc::clone(images),
         partial: images.partial.borrow_mut().take(),
     };
-    if arriving
+    if incoming
         .partial
         .as_ref()
         .is_some_and(|partial| partial.offer != *offer)
     {
-        arriving.abort().await;
+        incoming.abort().await;
     }
-    if arriving.partial.is_none() {
+    if incoming.partial.is_none() {
         let copy = ImageCopy::create(images.env.disk(), &images.dir, offer.txid)
             .await
             .map_err(|error| Fault::new(FaultClass::DiskFailed, error.to_string()))?;
-        arriving.partial = Some(Partial {
+        incoming.partial = Some(Partial {
             offer: offer.clone(),
             copy,
         });
     }
-    Ok(arriving)
+    Ok(incoming)
 }
 
 /// An upload being received. If this is dropped before the upload completes, the next upload
 /// resumes from the data already received.
-struct Arriving<E: Env> {
+struct IncomingUpload<E: Env> {
     images: Rc<Images<E>>,
     partial: Option<Partial<E>>,
 }
 
-impl<E: Env> Arriving<E> {
+impl<E: Env> IncomingUpload<E> {
     fn partial(&mut self) -> &mut Partial<E> {
         self.partial
             .as_mut()
@@ -347,7 +347,7 @@ async fn publish<E: Env>(
     Ok(())
 }
 
-impl<E: Env> Drop for Arriving<E> {
+impl<E: Env> Drop for IncomingUpload<E> {
     fn drop(&mut self) {
         *self.images.partial.borrow_mut() = self.partial.take();
         self.images.receiving.set(false);

@@ -109,7 +109,7 @@ impl SharedWriter {
     fn change<T>(&self, change: impl FnOnce(&mut WriterState) -> T) -> T {
         let mut state = self.lock();
         let result = change(&mut state);
-        let wakeups = state.sort_outputs(&self.front);
+        let wakeups = state.route_outputs(&self.front);
         drop(state);
         // Always wake the keeper, because the writer's next timer may have changed.
         self.keeper.notify();
@@ -146,7 +146,7 @@ impl SharedWriter {
     pub(crate) fn resign(&self) {
         self.change(|state| {
             state.writer.resign();
-            state.sort_outputs(&self.front);
+            state.route_outputs(&self.front);
             lock(&self.front.inbox).committed = None;
         });
     }
@@ -196,7 +196,7 @@ impl SharedWriter {
         // Check first, because `change` always wakes the keeper and would make it spin.
         let can_send = {
             let mut state = self.lock();
-            state.take_in(&self.front);
+            state.enqueue_submitted(&self.front);
             let has_room = state.in_flight.len() < state.batches_max;
             has_room && !state.edits.is_empty() && state.writer.can_append()
         };
@@ -210,7 +210,7 @@ impl SharedWriter {
     /// Sends all submitted edits, then rolls the current segment.
     pub(crate) fn roll(&self, now: Tick) -> Result<(), AppendError> {
         self.change(|state| {
-            state.take_in(&self.front);
+            state.enqueue_submitted(&self.front);
             while state.send_batch(now) {}
             state.writer.roll(now)
         })
@@ -220,7 +220,7 @@ impl SharedWriter {
     /// for the writer.
     pub(crate) fn digest_of_all(&self, now: Tick) -> Option<LogDigest> {
         self.change(|state| {
-            state.take_in(&self.front);
+            state.enqueue_submitted(&self.front);
             while state.send_batch(now) {}
             state.edits.is_empty().then_some(state.digest)
         })
@@ -256,7 +256,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl WriterState {
     /// Moves the submitted edits into the send queue.
-    fn take_in(&mut self, front: &Front) {
+    fn enqueue_submitted(&mut self, front: &Front) {
         for (first, records) in lock(&front.edits).drain(..) {
             self.edits.extend((first.0..).map(TxId).zip(records));
         }
@@ -303,7 +303,7 @@ impl WriterState {
     }
 
     /// Drains the writer's outputs and routes each one to its consumer.
-    fn sort_outputs(&mut self, front: &Front) -> Wakeups {
+    fn route_outputs(&mut self, front: &Front) -> Wakeups {
         let mut wakeups = Wakeups::default();
         while let Some(output) = self.writer.poll_output() {
             match output {

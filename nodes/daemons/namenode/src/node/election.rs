@@ -2,8 +2,8 @@
 //! and role change requests from operators and peers go to the controller.
 
 use super::Node;
-use crate::election::active_role::{Order, Requester};
-use crate::election::controller::ORDERS_MAX;
+use crate::election::active_role::{Requester, RoleCommand};
+use crate::election::controller::ROLE_COMMANDS_MAX;
 use hadal_env::Env;
 use hadal_failover::{Command, CommandError, CommandId, Output};
 use hadal_proto::{Fault, FaultClass, admin, ha};
@@ -25,7 +25,7 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
         };
         any = true;
         node.env
-            .queue_length("orders of the controller", waiting, ORDERS_MAX);
+            .queue_length("orders of the controller", waiting, ROLE_COMMANDS_MAX);
         match order {
             Output::StartClaim => match report_barred(node) {
                 Some(reason) => {
@@ -36,12 +36,12 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
                     // A checkpoint must not delay the failover.
                     let until = node.env.now().after_ms(PREVENT_MS);
                     node.images.policy.borrow_mut().prevent(until);
-                    push(node, Order::Claim);
+                    push(node, RoleCommand::Claim);
                 }
             },
-            Output::StepDown { reason } => push(node, Order::StepDown(reason)),
-            Output::Handover { to, reason } => push(node, Order::Handover { to, reason }),
-            Output::Follow { state } => push(node, Order::Follow(state)),
+            Output::StepDown { reason } => push(node, RoleCommand::StepDown(reason)),
+            Output::Handover { to, reason } => push(node, RoleCommand::Handover { to, reason }),
+            Output::Follow { state } => push(node, RoleCommand::Follow(state)),
             Output::CommandDone { command, outcome } => finish(node, command, outcome),
             call @ (Output::Call { .. } | Output::CallPeer { .. }) => {
                 unreachable!("the lease keeper makes the calls: {call:?}")
@@ -60,10 +60,10 @@ fn report_barred<E: Env>(node: &Rc<Node<E>>) -> Option<String> {
 }
 
 /// Queues a command for the role loop.
-fn push<E: Env>(node: &Rc<Node<E>>, order: Order) {
-    let waiting = node.role.push_order(order);
+fn push<E: Env>(node: &Rc<Node<E>>, order: RoleCommand) {
+    let waiting = node.role.push_role_command(order);
     node.env
-        .queue_length("orders for the role loop", waiting, ORDERS_MAX);
+        .queue_length("orders for the role loop", waiting, ROLE_COMMANDS_MAX);
     node.kick();
 }
 

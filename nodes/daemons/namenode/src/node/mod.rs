@@ -108,8 +108,8 @@ impl<E: Env> Node<E> {
     pub(crate) fn refresh_nodes(&self) -> Result<admin::Response, Fault> {
         let mut slot = self.namesystem.borrow_mut();
         let namesystem = slot.as_mut().ok_or_else(|| self.starting())?;
-        let hosts =
-            (self.config.hosts)().map_err(|why| Fault::new(FaultClass::InvalidArgument, why))?;
+        let hosts = (self.config.hosts)()
+            .map_err(|reason| Fault::new(FaultClass::InvalidArgument, reason))?;
         namesystem.set_hosts(self.env.now(), hosts);
         drop(slot);
         self.kick();
@@ -119,7 +119,7 @@ impl<E: Env> Node<E> {
     /// Reloads the user-to-group mappings (`dfsadmin -refreshUserToGroupsMappings`).
     pub(crate) fn refresh_groups(&self) -> Result<admin::Response, Fault> {
         if let Some(refresh) = &self.config.refreshes.groups {
-            refresh().map_err(|why| Fault::new(FaultClass::InvalidArgument, why))?;
+            refresh().map_err(|reason| Fault::new(FaultClass::InvalidArgument, reason))?;
         }
         self.calls.groups.forget();
         Ok(admin::Response::Done)

@@ -14,7 +14,7 @@ impl<E: Env> Node<E> {
     /// are left.
     pub(crate) fn turn(self: &Rc<Self>) {
         loop {
-            let mut quiet = !self.hand_out();
+            let mut quiet = !self.execute_outputs();
             self.begin_walks();
             dispatch::release_waiting_calls(self);
             self.roll_and_purge_segments();
@@ -27,7 +27,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Executes the namesystem's outputs. Returns whether there were any.
-    pub(crate) fn hand_out(self: &Rc<Self>) -> bool {
+    pub(crate) fn execute_outputs(self: &Rc<Self>) -> bool {
         let mut any = false;
         loop {
             let output = self

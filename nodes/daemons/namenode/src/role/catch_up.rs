@@ -65,8 +65,8 @@ pub(crate) async fn catch_up<E: Env>(
                 asked,
             });
         }
-        let again = node.env.now().after_ms(PASS_WAIT_MS);
-        node.env.sleep_until(again).await;
+        let retry_at = node.env.now().after_ms(PASS_WAIT_MS);
+        node.env.sleep_until(retry_at).await;
     }
 }
 

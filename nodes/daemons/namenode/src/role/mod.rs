@@ -6,7 +6,7 @@ pub(crate) mod links;
 pub(crate) mod tail;
 
 use crate::checkpoint;
-use crate::election::active_role::Order;
+use crate::election::active_role::RoleCommand;
 use crate::error::RunError;
 use crate::node::Node;
 use catch_up::catch_up;
@@ -72,7 +72,7 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunErr
     }
     match (node.config.hosts)() {
         Ok(hosts) => namesystem.set_hosts(node.env.now(), hosts),
-        Err(why) => tracing::error!("cannot read the include and exclude lists: {why}"),
+        Err(reason) => tracing::error!("cannot read the include and exclude lists: {reason}"),
     }
     tracing::info!("namespace loaded at txid {}", namesystem.applied());
     *node.namesystem.borrow_mut() = Some(namesystem);
@@ -141,17 +141,17 @@ async fn follow_until_claim<E: Env>(
             }
         };
         match order {
-            Order::Claim => {
+            RoleCommand::Claim => {
                 node.edit_log.set_behind(0, node.env.now());
                 return Ok(());
             }
             // This NameNode was not serving, so there is nothing to finish, but the controller
             // still expects a confirmation.
-            Order::StepDown(_) | Order::Handover { .. } => {
+            RoleCommand::StepDown(_) | RoleCommand::Handover { .. } => {
                 let mut controller = node.role.controller.update();
                 controller.handle_resigned(node.env.now());
             }
-            Order::Follow(state) => {
+            RoleCommand::Follow(state) => {
                 let mut slot = node.namesystem.borrow_mut();
                 let namesystem = slot
                     .as_mut()
@@ -328,10 +328,10 @@ async fn serve_until_ordered<E: Env>(node: &Rc<Node<E>>) -> LeaveReason {
             }
         };
         match next {
-            Order::StepDown(reason) => return LeaveReason::Lost(reason.to_string()),
-            Order::Handover { to, reason } => return LeaveReason::Handover { to, reason },
+            RoleCommand::StepDown(reason) => return LeaveReason::Lost(reason.to_string()),
+            RoleCommand::Handover { to, reason } => return LeaveReason::Handover { to, reason },
             // This NameNode is already active, and only the commands above can make it a standby.
-            Order::Claim | Order::Follow(_) => {}
+            RoleCommand::Claim | RoleCommand::Follow(_) => {}
         }
     }
 }
@@ -475,10 +475,10 @@ fn fail_held<E: Env>(node: &Rc<Node<E>>) {
 }
 
 /// Waits for a command from the controller.
-async fn next_order<E: Env>(node: &Rc<Node<E>>) -> Order {
+async fn next_order<E: Env>(node: &Rc<Node<E>>) -> RoleCommand {
     loop {
         let mark = node.wake.mark();
-        let order = node.role.take_order();
+        let order = node.role.take_role_command();
         if let Some(order) = order {
             return order;
         }
@@ -490,9 +490,11 @@ async fn next_order<E: Env>(node: &Rc<Node<E>>) -> Order {
 async fn stop_order<E: Env>(node: &Rc<Node<E>>) -> String {
     loop {
         match next_order(node).await {
-            Order::StepDown(reason) => return reason.to_string(),
-            Order::Handover { to, .. } => return format!("the role is being handed over to {to}"),
-            Order::Claim | Order::Follow(_) => {}
+            RoleCommand::StepDown(reason) => return reason.to_string(),
+            RoleCommand::Handover { to, .. } => {
+                return format!("the role is being handed over to {to}");
+            }
+            RoleCommand::Claim | RoleCommand::Follow(_) => {}
         }
     }
 }

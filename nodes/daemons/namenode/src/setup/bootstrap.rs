@@ -129,11 +129,11 @@ async fn describe_when_started<E: Env>(
             Some(Ok(description)) => return Ok(description),
             Some(Err(error)) => {
                 reason = error.to_string();
-                let again = env.now().after_ms(RETRY_MS);
-                if !error.is_retriable() || again >= deadline {
+                let retry_at = env.now().after_ms(RETRY_MS);
+                if !error.is_retriable() || retry_at >= deadline {
                     return Err(reason);
                 }
-                env.sleep_until(again).await;
+                env.sleep_until(retry_at).await;
             }
             None => return Err(reason),
         }

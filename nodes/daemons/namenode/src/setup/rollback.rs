@@ -46,9 +46,9 @@ pub async fn roll_back<E: Env>(
     require_others_stopped(&env, &config).await?;
     let images = images_dir(&config.dir);
     let unfinished = unfinished(&config.dir);
-    let is_repeated = disk.exists(&unfinished).await.map_err(RunError::from)?;
+    let is_retry = disk.exists(&unfinished).await.map_err(RunError::from)?;
     // Verify that the image is intact before discarding anything.
-    let (path, txid) = find(&env, &images, &info, is_repeated).await?;
+    let (path, txid) = find(&env, &images, &info, is_retry).await?;
     let info = history::next(&env, &config, &info).await?;
     // Create the marker before removing the journal. A NameNode that started without a journal
     // could assume that the namespace is empty and delete the image.
@@ -100,13 +100,13 @@ async fn require_others_stopped<E: Env>(
     }
 }
 
-/// Returns the path and txid of the image to roll back to. `is_repeated` means that an earlier
+/// Returns the path and txid of the image to roll back to. `is_retry` means that an earlier
 /// attempt was interrupted.
 async fn find<E: Env>(
     env: &E,
     images: &Path,
     info: &NamespaceInfo,
-    is_repeated: bool,
+    is_retry: bool,
 ) -> Result<(PathBuf, TxId), RollbackError> {
     let disk = env.disk();
     let rollback = list_rollback(disk, images).await.map_err(RunError::from)?;
@@ -116,7 +116,7 @@ async fn find<E: Env>(
         // The earlier attempt already renamed the image, so use the newest one. This is only safe
         // on a retry. After a completed rollback, the newest image may be this same one, but it is
         // followed by edits that must not be lost.
-        (None, Some(image)) if is_repeated => image_name(image.txid),
+        (None, Some(image)) if is_retry => image_name(image.txid),
         (None, _) => return Err(no_image(images)),
     };
     let path = images.join(name);

@@ -128,7 +128,7 @@ fn namesystem(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
         "CapacityTotalGB": gigabytes(fs.capacity),
         "CapacityUsedGB": gigabytes(fs.used),
         "CapacityRemainingGB": gigabytes(fs.remaining),
-        "CapacityUsedNonDFS": other_use(snapshot),
+        "CapacityUsedNonDFS": non_dfs_used(snapshot),
         "NumFilesUnderConstruction": stats.open_files,
         "NumActiveClients": stats.open_files,
         "BlockCapacity": fs.blocks,
@@ -144,7 +144,7 @@ fn namesystem(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
     bean(name, "FSNamesystem", Value::Object(all))
 }
 
-fn other_use(snapshot: &Snapshot) -> u64 {
+fn non_dfs_used(snapshot: &Snapshot) -> u64 {
     let fs = &snapshot.report.stats;
     fs.capacity.saturating_sub(fs.used + fs.remaining)
 }
@@ -178,7 +178,7 @@ fn info(snapshot: &Snapshot, own: &Own) -> Value {
         "Total": fs.capacity,
         "Used": fs.used,
         "Free": fs.remaining,
-        "NonDfsUsedSpace": other_use(snapshot),
+        "NonDfsUsedSpace": non_dfs_used(snapshot),
         "PercentUsed": share(fs.used, fs.capacity),
         "PercentRemaining": share(fs.remaining, fs.capacity),
         "BlockPoolUsedSpace": fs.used,

@@ -203,8 +203,8 @@ fn server(snapshot: Snapshot, access: Access) -> Router {
 
 async fn send(snapshot: Snapshot, access: Access, mut request: Request) -> (u16, String) {
     let mut routes = server(snapshot, access);
-    let here = Origin::of([127, 0, 0, 1].into(), [127, 0, 0, 1].into());
-    request.extensions_mut().insert(Peer(here));
+    let local = Origin::of([127, 0, 0, 1].into(), [127, 0, 0, 1].into());
+    request.extensions_mut().insert(Peer(local));
     let response = routes.call(request).await.unwrap();
     let policy = response.headers().get("content-security-policy");
     assert!(policy.is_some() || response.status() == StatusCode::FORBIDDEN);
@@ -330,7 +330,7 @@ async fn the_handbook_lists_every_metric() {
     }
     let (kinds, meanings) = (comments(&text, "TYPE"), comments(&text, "HELP"));
     let mut page = LIST_OF_METRICS.to_owned();
-    let of_all = [
+    let common_prefixes = [
         "hadal_build",
         "hadal_certificate_",
         "hadal_peer_",
@@ -340,7 +340,7 @@ async fn the_handbook_lists_every_metric() {
         ("NameNodes", &["hadal_namenode_"][..]),
         ("JournalNodes", &["hadal_journalnode_"]),
         ("DataNodes", &["hadal_datanode_"]),
-        ("All nodes", &of_all),
+        ("All nodes", &common_prefixes),
     ] {
         page += &format!("\n## {title}\n\n| Name | Type | Meaning |\n|---|---|---|\n");
         for (name, meaning) in &meanings {

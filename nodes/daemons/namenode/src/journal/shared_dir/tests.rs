@@ -152,7 +152,7 @@ impl Namenode {
     }
 
     /// Returns the last txid and the edits that a standby reads after txid `after`.
-    async fn sees(&self, after: u64) -> (u64, Vec<Bytes>) {
+    async fn read_after(&self, after: u64) -> (u64, Vec<Bytes>) {
         let edits = self
             .shared
             .await_committed(TxId(after), 50)
@@ -173,24 +173,24 @@ impl Namenode {
 fn standby_reads_committed_edits_from_in_progress_segment() {
     Fixture::new().run(|env| async move {
         let (mut active, standby) = (Namenode::new(&env, "nn1"), Namenode::new(&env, "nn2"));
-        assert_eq!(standby.sees(0).await.0, 0, "nothing yet");
+        assert_eq!(standby.read_after(0).await.0, 0, "nothing yet");
         assert_eq!(
             active.claim().await.expect("claim the journal").txid,
             TxId(0)
         );
         active.begin().await;
         assert_eq!(active.write(3).await, Some(TxId(3)));
-        let (last, ops) = standby.sees(0).await;
+        let (last, ops) = standby.read_after(0).await;
         assert_eq!(last, 3);
         assert_eq!(ops[2], Bytes::from("edit 3"));
         assert_eq!(active.write(2).await, Some(TxId(5)));
-        assert_eq!(standby.sees(3).await.0, 5);
-        assert_eq!(standby.sees(5).await.0, 5, "no more");
+        assert_eq!(standby.read_after(3).await.0, 5);
+        assert_eq!(standby.read_after(5).await.0, 5, "no more");
         active.writer.roll(env.now()).expect("roll the segment");
         assert_eq!(active.write(2).await, Some(TxId(7)));
         // The first segment was renamed when it was finalized.
-        assert_eq!(standby.sees(3).await.0, 5);
-        assert_eq!(standby.sees(5).await.0, 7);
+        assert_eq!(standby.read_after(3).await.0, 5);
+        assert_eq!(standby.read_after(5).await.0, 7);
         // Reading purged edits is an error and is never mistaken for "nothing new".
         active.writer.roll(env.now()).expect("roll the segment");
         active.write(1).await;
@@ -203,7 +203,7 @@ fn standby_reads_committed_edits_from_in_progress_segment() {
         let missing = missing.expect_err("reading purged edits should fail");
         assert_eq!(missing.class, FaultClass::NotFound, "{missing}");
         assert!(standby.shared.trouble().is_some());
-        assert_eq!(standby.sees(5).await.0, 7);
+        assert_eq!(standby.read_after(5).await.0, 7);
         assert!(standby.shared.trouble().is_none());
     });
 }
@@ -234,7 +234,7 @@ fn deposed_shared_directory_writer_commits_nothing() {
         assert!(first.events.iter().any(fenced), "{:?}", first.events);
         second.begin().await;
         assert_eq!(second.write(1).await, Some(TxId(5)));
-        let (_, ops) = Namenode::new(&env, "nn3").sees(4).await;
+        let (_, ops) = Namenode::new(&env, "nn3").read_after(4).await;
         assert_eq!(ops, [Bytes::from("edit 5")]);
         // The deposed writer cannot reclaim its old epoch either. Its next claim gets a higher one.
         assert_eq!(
@@ -338,7 +338,7 @@ fn check_power_failure(fixture: &Fixture, batches: u64, count: u64) {
         assert_eq!(end.txid, TxId(all));
         next.begin().await;
         assert_eq!(next.write(1).await, Some(TxId(all + 1)));
-        let (read, _) = next.sees(0).await;
+        let (read, _) = next.read_after(0).await;
         assert!((count..=all).contains(&read), "{read}");
     });
 }

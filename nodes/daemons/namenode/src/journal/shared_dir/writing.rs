@@ -102,7 +102,7 @@ impl<E: Env> Writing<E> {
         let known = mark(disk, dir).await?;
         if let Some(journal) = opened.directory.journal() {
             journal.note_committed(known.txid);
-            decide_tails(&journal, &mut opened.loaded).await?;
+            resolve_unreadable_tails(&journal, &mut opened.loaded).await?;
         }
         let path = mark_path(dir);
         let (mut committed, contents) = Record::open(disk, &path)
@@ -136,19 +136,19 @@ impl<E: Env> Writing<E> {
     /// so that this writer does not overwrite another writer's edits.
     pub(super) async fn check_epoch(&self) -> Result<(), Fault> {
         let own = self.acceptor.borrow().state();
-        let there = record(self.env.disk(), &self.dir)
+        let on_disk = record(self.env.disk(), &self.dir)
             .await?
             .unwrap_or_default();
-        if (there.uuid, there.promised) == (own.incarnation.uuid, own.promised) {
+        if (on_disk.uuid, on_disk.promised) == (own.incarnation.uuid, own.promised) {
             return Ok(());
         }
         let message = format!(
             "{} is now at epoch {}, but this NameNode is writing in epoch {}",
             self.dir.display(),
-            there.promised,
+            on_disk.promised,
             own.promised
         );
-        Err(Fault::new(FaultClass::Fenced, message).with_value(there.promised.0))
+        Err(Fault::new(FaultClass::Fenced, message).with_value(on_disk.promised.0))
     }
 
     /// Executes a call from the journal writer.
@@ -203,9 +203,10 @@ impl<E: Env> Writing<E> {
             };
             match output {
                 Output::Store { write, op } => {
-                    let leaves = matches!(op, StoreOp::Finalize { .. } | StoreOp::Purge { .. });
+                    let needs_sweep =
+                        matches!(op, StoreOp::Finalize { .. } | StoreOp::Purge { .. });
                     let mut outcome = self.directory.perform(op).await;
-                    if leaves && outcome.is_ok() {
+                    if needs_sweep && outcome.is_ok() {
                         outcome = self.directory.sweep().await;
                     }
                     let mut acceptor = self.acceptor.borrow_mut();
@@ -273,7 +274,10 @@ impl<E: Env> Writing<E> {
 /// repair them. Records above the commit mark are dropped, since they come from a write that was
 /// interrupted by a crash. Unreadable records at or below the mark mean that committed edits were
 /// lost, and the claim fails until an operator restores the file.
-async fn decide_tails<D: Disk>(journal: &Journal<D>, found: &mut Loaded) -> Result<(), Fault> {
+async fn resolve_unreadable_tails<D: Disk>(
+    journal: &Journal<D>,
+    found: &mut Loaded,
+) -> Result<(), Fault> {
     for segment in &mut found.segments {
         let first = segment.state.first;
         let info = journal.scan(first).await.map_err(|error| fault(&error))?;
