@@ -77,14 +77,14 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
 /// (`-exclude -f FILE`). Rewrites the second form as `@FILE`.
 fn lists(args: Vec<String>) -> impl Iterator<Item = String> {
     let mut args = args.into_iter();
-    let mut of_list = false;
+    let mut after_list_option = false;
     std::iter::from_fn(move || {
         let arg = args.next()?;
-        if of_list && arg == "-f" {
-            of_list = false;
+        if after_list_option && arg == "-f" {
+            after_list_option = false;
             return Some(format!("@{}", args.next().unwrap_or_default()));
         }
-        of_list = matches!(&*arg, "-include" | "-exclude" | "-source");
+        after_list_option = matches!(&*arg, "-include" | "-exclude" | "-source");
         Some(arg)
     })
 }
@@ -145,7 +145,7 @@ fn is_generic(arg: &str) -> bool {
 
 fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
     let mut rest = rest.into_iter();
-    let asked = loop {
+    let requested = loop {
         let Some(arg) = rest.next() else {
             return Ok(());
         };
@@ -159,16 +159,16 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             out.extend(rest.next());
         }
     };
-    let Some(verb) = asked.strip_prefix('-').and_then(syntax::find) else {
-        let hint = match syntax::find(&asked) {
-            Some(_) => format!("Did you mean -{asked}?  This command begins with a dash.\n"),
+    let Some(verb) = requested.strip_prefix('-').and_then(syntax::find) else {
+        let hint = match syntax::find(&requested) {
+            Some(_) => format!("Did you mean -{requested}?  This command begins with a dash.\n"),
             None => String::new(),
         };
         return Err(Refusal(format!(
-            "{asked}: Unknown command\n{hint}Usage: hadal dfs [generic options]\nRun `hadal dfs -help' for a list of commands"
+            "{requested}: Unknown command\n{hint}Usage: hadal dfs [generic options]\nRun `hadal dfs -help' for a list of commands"
         )));
     };
-    out.push(asked);
+    out.push(requested);
     if matches!(verb.name, "help" | "usage") {
         // Accept the command name with or without its leading dash, as in `-help -ls`.
         let bare = |arg: String| match arg.strip_prefix('-') {
@@ -216,7 +216,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
                     || Refusal(verb.usage_error(&format!("option {arg} requires 1 argument.")));
                 out.push(rest.next().ok_or_else(missing)?);
             }
-        } else if is_cluster(verb, word) {
+        } else if is_option_bundle(verb, word) {
             out.push(arg);
         } else if verb.name == "chmod" {
             // This is a mode such as `-w`, not an option.
@@ -244,7 +244,7 @@ fn preserved<'a>(verb: &syntax::Verb, word: &'a str) -> Option<&'a str> {
 
 /// Returns whether `word` combines several flags (`-Rh`), or a single-letter option and its value
 /// (`-t16`).
-fn is_cluster(verb: &syntax::Verb, word: &str) -> bool {
+fn is_option_bundle(verb: &syntax::Verb, word: &str) -> bool {
     let known = |letter: char, names: &[&str]| {
         let mut buffer = [0; 4];
         names.contains(&&*letter.encode_utf8(&mut buffer))

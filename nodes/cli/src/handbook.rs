@@ -227,16 +227,16 @@ fn words(command: &Command, verb: &Command) -> String {
         "dfsadmin" | "haadmin" => "-",
         _ => "",
     };
-    let places = verb.get_positionals().filter(|it| !it.is_hide_set());
-    let places = places.map(|place| {
-        if place.is_required_set() {
-            format!(" {}", value(place))
+    let positionals = verb.get_positionals().filter(|it| !it.is_hide_set());
+    let positionals = positionals.map(|positional| {
+        if positional.is_required_set() {
+            format!(" {}", value(positional))
         } else {
-            format!(" [{}]", value(place))
+            format!(" [{}]", value(positional))
         }
     });
     let name = hadoop_name.unwrap_or(verb.get_name());
-    format!("{dash}{name}{}", places.collect::<String>())
+    format!("{dash}{name}{}", positionals.collect::<String>())
 }
 
 /// Returns the placeholder for an argument's value: the list of possible values if there is one,

@@ -200,10 +200,10 @@ fn commands_work_on_local_files_without_a_cluster() {
             "{line}"
         );
     }
-    let here = shell.dir.path().canonicalize().unwrap();
-    let here = here.to_str().unwrap();
-    let listed = shell.run(&["dfs", "-ls", "-C", &format!("file:{here}/d/o*")]);
-    assert_eq!(listed.out, format!("file://{here}/d/one\n"));
+    let cwd = shell.dir.path().canonicalize().unwrap();
+    let cwd = cwd.to_str().unwrap();
+    let listed = shell.run(&["dfs", "-ls", "-C", &format!("file:{cwd}/d/o*")]);
+    assert_eq!(listed.out, format!("file://{cwd}/d/one\n"));
     assert!(shell.local("-df").out.contains("\nfile:///  "));
 
     std::fs::hard_link(shell.path("two"), shell.path("same")).unwrap();
@@ -253,7 +253,7 @@ fn commands_work_on_local_files_without_a_cluster() {
         assert_eq!(result.code, 1, "{line}: {}", result.err);
         assert_eq!(
             result.err.lines().last(),
-            Some(&*error.replace("HERE", here)),
+            Some(&*error.replace("HERE", cwd)),
             "{line}"
         );
     }
@@ -602,8 +602,8 @@ fn certificates_are_created_but_never_overwritten() {
         assert_eq!(mode & 0o777, 0o600, "{key}");
     }
     let before = std::fs::read(shell.path("keys/dn1.pem")).unwrap();
-    for again in [&issue[..], &["tls", "init-ca", "keys"]] {
-        let result = shell.run(again);
+    for args in [&issue[..], &["tls", "init-ca", "keys"]] {
+        let result = shell.run(args);
         assert_eq!(result.code, 1);
         assert!(result.err.contains("exists"), "{}", result.err);
     }
@@ -646,11 +646,11 @@ fn doctor_reports_problems_and_suggests_fixes() {
     assert_eq!(found["healthy"], false);
     let findings = found["findings"].as_array().unwrap();
     let finding = |start: &str| {
-        let of =
+        let has_prefix =
             |finding: &&serde_json::Value| finding["check"].as_str().unwrap().starts_with(start);
         findings
             .iter()
-            .find(of)
+            .find(has_prefix)
             .unwrap_or_else(|| panic!("{start}"))
     };
     assert_eq!(finding("O_DIRECT in nowhere")["verdict"], "bad");

@@ -26,14 +26,14 @@ impl Cluster {
     #[must_use]
     pub fn of_each_nameservice(&self) -> Vec<Self> {
         let additional = (0..self.nameservices.len()).map(|index| {
-            let mut seen = self.clone();
-            let other = &mut seen.nameservices[index];
-            swap(&mut seen.nameservice, &mut other.name);
-            swap(&mut seen.namenodes, &mut other.namenodes);
-            swap(&mut seen.journalnodes, &mut other.journalnodes);
+            let mut view = self.clone();
+            let other = &mut view.nameservices[index];
+            swap(&mut view.nameservice, &mut other.name);
+            swap(&mut view.namenodes, &mut other.namenodes);
+            swap(&mut view.journalnodes, &mut other.journalnodes);
             // Only the primary nameservice can use a shared edits directory.
-            seen.shared_edits_dir = PathBuf::new();
-            seen
+            view.shared_edits_dir = PathBuf::new();
+            view
         });
         std::iter::once(self.clone()).chain(additional).collect()
     }
@@ -88,11 +88,11 @@ impl Cluster {
         let mut names = BTreeSet::new();
         for name in self.nameservice_names() {
             // The name is used in URIs and directory names.
-            let is_good = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            let is_valid = name.starts_with(|c: char| c.is_ascii_alphanumeric())
                 && name
                     .chars()
                     .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-            if !is_good {
+            if !is_valid {
                 return Err(format!(
                     "invalid nameservice name `{name}' in cluster.nameservices: use only letters, digits, `-', `_' and `.'"
                 ));
@@ -135,11 +135,11 @@ impl Config {
     #[must_use]
     pub fn of_each_nameservice(&self) -> Vec<Self> {
         let clusters = self.cluster.of_each_nameservice().into_iter();
-        let seen = clusters.map(|cluster| Self {
+        let view = clusters.map(|cluster| Self {
             cluster,
             ..self.clone()
         });
-        seen.collect()
+        view.collect()
     }
 
     /// Returns the view of this configuration for the nameservice that contains NameNode `id`. If
@@ -200,9 +200,9 @@ mod tests {
             cluster: cluster(),
             ..Config::default()
         };
-        let seen = |id: &str| config.clone().seen_by_namenode(id).cluster.nameservice;
-        assert_eq!((&*seen("nn3"), &*seen("nn2")), ("pond", "lake"));
-        assert_eq!(seen("dn1"), "lake");
+        let view = |id: &str| config.clone().seen_by_namenode(id).cluster.nameservice;
+        assert_eq!((&*view("nn3"), &*view("nn2")), ("pond", "lake"));
+        assert_eq!(view("dn1"), "lake");
     }
 
     #[test]

@@ -137,13 +137,13 @@ mod tests {
         config.namenode.replication = 2;
         config.fence.command = "fence --password x".into();
         let settings = config.settings();
-        let of = |key: &str| {
+        let lookup = |key: &str| {
             let setting = settings.iter().find(|setting| setting.key == key).unwrap();
             (&*setting.value, setting.is_default)
         };
-        assert_eq!(of("namenode.replication"), ("2", false));
-        assert_eq!(of("datanode.rack"), ("/default-rack", true));
-        assert_eq!(of("fence.command"), ("(not shown)", false));
+        assert_eq!(lookup("namenode.replication"), ("2", false));
+        assert_eq!(lookup("datanode.rack"), ("/default-rack", true));
+        assert_eq!(lookup("fence.command"), ("(not shown)", false));
     }
 
     const LIST_OF_SETTINGS: &str = "\

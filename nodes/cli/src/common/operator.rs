@@ -127,8 +127,8 @@ impl Operator {
         &self,
         member: &'a Member,
     ) -> (&'a Member, Result<NodeStatus, String>) {
-        let answer = self.ask_namenode(member, &Request::GetStatus).await;
-        let status = match answer {
+        let response = self.ask_namenode(member, &Request::GetStatus).await;
+        let status = match response {
             Ok(Response::Status { status }) => Ok(status),
             Ok(other) => Err(unexpected(&other).to_string()),
             Err(error) => Err(error.to_string()),
@@ -149,10 +149,10 @@ impl Operator {
         if let [only] = &members[..] {
             return Ok(only);
         }
-        let mut answers: FuturesUnordered<_> =
+        let mut responses: FuturesUnordered<_> =
             members.iter().map(|member| self.status(member)).collect();
         let mut states = Vec::new();
-        while let Some((member, status)) = answers.next().await {
+        while let Some((member, status)) = responses.next().await {
             match status {
                 Ok(status) if status.state == HaState::Active => return Ok(member),
                 Ok(status) => states.push(format!("{} is {}", member.id, status.state)),

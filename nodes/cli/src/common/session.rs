@@ -42,7 +42,11 @@ fn named(explicit: Option<&Path>) -> Option<PathBuf> {
 /// Returns a client's configuration file. Tries `explicit`, then `HADAL_CONFIG`, and then the
 /// default search paths.
 pub(crate) fn config_path(explicit: Option<&Path>) -> Option<PathBuf> {
-    named(explicit).or_else(|| search_paths().into_iter().find(|place| place.is_file()))
+    named(explicit).or_else(|| {
+        search_paths()
+            .into_iter()
+            .find(|candidate| candidate.is_file())
+    })
 }
 
 /// Loads the configuration file and applies overrides from the environment.
@@ -107,7 +111,7 @@ fn options(config: &Config) -> Result<ClientOptions> {
     if config.cluster.namenodes.is_empty() {
         let search_paths: Vec<String> = search_paths()
             .iter()
-            .map(|place| place.display().to_string())
+            .map(|candidate| candidate.display().to_string())
             .collect();
         bail!(
             "no NameNode is configured (cluster.namenodes is empty): pass --config FILE, set HADAL_CONFIG, or put the configuration in {}",

@@ -157,8 +157,8 @@ impl Settings {
 /// Rejects 0 for Hadoop's replication and block size keys, because Hadoop treats 0 as invalid. The
 /// equivalent Hadal keys accept 0, which selects the cluster default.
 fn check(key: &str, value: &str) -> Result<()> {
-    let counts = matches!(own_key(key), "client.replication" | "client.block_size");
-    if counts && value.trim().parse::<u64>() == Ok(0) {
+    let must_be_positive = matches!(own_key(key), "client.replication" | "client.block_size");
+    if must_be_positive && value.trim().parse::<u64>() == Ok(0) {
         bail!("{key}={value}: it must be at least 1")
     } else {
         Ok(())

@@ -19,11 +19,11 @@ impl Signals {
         if !is_ignored(&status, SignalKind::hangup()) {
             kinds.push(SignalKind::hangup());
         }
-        let listened = kinds
+        let handlers = kinds
             .into_iter()
             .map(|kind| Ok((kind.as_raw_value(), signal(kind)?)));
-        let listened: std::io::Result<Vec<_>> = listened.collect();
-        Ok(Self(listened.context("cannot install signal handlers")?))
+        let handlers: std::io::Result<Vec<_>> = handlers.collect();
+        Ok(Self(handlers.context("cannot install signal handlers")?))
     }
 
     /// Waits for the next signal and returns the corresponding exit code.

@@ -130,7 +130,7 @@ pub(crate) fn path_of<'a>(written: &'a str, cluster: &Cluster) -> Result<&'a str
         }
         return Err(format!(
             "{scheme}://{authority} is not the configured cluster ({}); use --config FILE to select a different cluster",
-            known(cluster)
+            known_uris(cluster)
         ));
     }
     Ok(match &written[path_at..] {
@@ -149,7 +149,7 @@ pub(crate) fn nameservice_of(written: &str, cluster: &Cluster) -> Option<Cluster
         return None;
     }
     let mut all = cluster.of_each_nameservice().into_iter();
-    all.find(|seen| is_authority(authority, seen))
+    all.find(|candidate| is_authority(authority, candidate))
 }
 
 /// If the first URI among `arguments` refers to a different nameservice, returns the cluster
@@ -179,7 +179,7 @@ pub(crate) fn default_fs(cluster: &Cluster) -> Option<String> {
 }
 
 /// Lists the URIs that refer to the cluster, for use in error messages.
-fn known(cluster: &Cluster) -> String {
+fn known_uris(cluster: &Cluster) -> String {
     let nameservice = Some(&cluster.nameservice).filter(|name| !name.is_empty());
     let nameservice = nameservice.map(|name| format!("hdfs://{name}"));
     let namenodes = cluster.namenodes.iter();

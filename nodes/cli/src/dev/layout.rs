@@ -86,9 +86,11 @@ impl Layout {
         if layout.before_datanodes() > HTTP_OFFSET - SHARDS_MAX {
             bail!("there are not enough ports for this many NameNodes and journals");
         }
-        let most = layout.columns() * SHARDS_MAX;
-        if layout.shape.datanodes > most {
-            bail!("a development cluster with these options supports at most {most} DataNodes");
+        let max_datanodes = layout.columns() * SHARDS_MAX;
+        if layout.shape.datanodes > max_datanodes {
+            bail!(
+                "a development cluster with these options supports at most {max_datanodes} DataNodes"
+            );
         }
         let shards = layout.shape.shards;
         if !(1..=SHARDS_MAX).contains(&shards) {
@@ -117,15 +119,15 @@ impl Layout {
     /// Writes any missing files. If the cluster's directory has been moved, also updates the paths
     /// in the configuration, so that the nodes do not use or create data at the old location.
     fn follow_move(mut self) -> Result<Self> {
-        let was = std::mem::replace(&mut self.shape.dir, self.dir.clone());
-        if was != self.dir {
+        let old_dir = std::mem::replace(&mut self.shape.dir, self.dir.clone());
+        if old_dir != self.dir {
             let quoted = |dir: &Path| format!("\"{}/", dir.display());
             let mut files = vec![self.client_config()];
             files.extend(self.nodes().iter().map(|node| self.config(&node.id)));
             for file in files.iter().filter(|file| file.exists()) {
                 let text = std::fs::read_to_string(file)
                     .with_context(|| format!("cannot read {}", file.display()))?;
-                write_atomically(file, &text.replace(&quoted(&was), &quoted(&self.dir)))?;
+                write_atomically(file, &text.replace(&quoted(&old_dir), &quoted(&self.dir)))?;
             }
         }
         // Write the shape first. If this run is interrupted, the next run then generates the
@@ -138,7 +140,7 @@ impl Layout {
 
     /// Returns all nodes in startup order.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
-        let some = |role, prefix: &str, count: u16| {
+        let numbered = |role, prefix: &str, count: u16| {
             (1..=count)
                 .map(|n| NodeId {
                     id: format!("{prefix}{n}"),
@@ -146,9 +148,9 @@ impl Layout {
                 })
                 .collect::<Vec<_>>()
         };
-        let mut nodes = some(Role::Journalnode, "jn", self.shape.journalnodes);
-        nodes.extend(some(Role::Namenode, "nn", self.namenodes()));
-        nodes.extend(some(Role::Datanode, "dn", self.shape.datanodes));
+        let mut nodes = numbered(Role::Journalnode, "jn", self.shape.journalnodes);
+        nodes.extend(numbered(Role::Namenode, "nn", self.namenodes()));
+        nodes.extend(numbered(Role::Datanode, "dn", self.shape.datanodes));
         nodes
     }
 
@@ -208,7 +210,7 @@ impl Layout {
         let others = self.shape.journalnodes + self.namenodes();
         let offset = match nameservice.checked_sub(1) {
             None => self.position(id),
-            Some(further) => others + further * self.shape.journalnodes + self.position(id),
+            Some(index) => others + index * self.shape.journalnodes + self.position(id),
         };
         (Ipv4Addr::LOCALHOST, self.shape.port_base + offset).into()
     }
@@ -314,7 +316,7 @@ impl Layout {
         let mut nameservices = each.map(|(namenodes, number)| Nameservice {
             name: match number {
                 0 => "hadal-dev".into(),
-                further => format!("hadal-dev-{}", further + 1),
+                index => format!("hadal-dev-{}", index + 1),
             },
             namenodes: namenodes.into_iter().map(namenode).collect(),
             journalnodes: journalnodes(number),

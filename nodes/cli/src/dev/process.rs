@@ -37,7 +37,7 @@ impl ProcessState {
         // proc(5).
         let fields = stat.rsplit(')').next().unwrap_or_default();
         let field = |number: usize| fields.split_whitespace().nth(number - 3);
-        let number = |of: usize| field(of).and_then(|text| text.parse::<u64>().ok());
+        let number = |index: usize| field(index).and_then(|text| text.parse::<u64>().ok());
         let (state, flags, threads) = (field(3), number(9), number(20));
         // Even if the main thread is dead, other threads may be stuck in the kernel, which keeps
         // the process's files and sockets open.

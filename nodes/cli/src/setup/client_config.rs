@@ -79,8 +79,8 @@ fn hdfs_site(config: &Config) -> Properties {
         ("dfs.client.failover.sleep.base.millis".into(), "50".into()),
         ("dfs.client.failover.sleep.max.millis".into(), "1000".into()),
     ]);
-    for seen in cluster.of_each_nameservice() {
-        properties.extend(nameservice(&seen));
+    for view in cluster.of_each_nameservice() {
+        properties.extend(nameservice(&view));
     }
     properties
 }

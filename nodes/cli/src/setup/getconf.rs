@@ -40,7 +40,7 @@ pub(crate) fn run(global: &Global, console: &Console, args: &GetconfArgs) -> Res
     let loaded = global.load(console)?;
     let cluster = &loaded.config.cluster;
     match &args.conf_key {
-        Some(key) => one(console, &loaded, key)?,
+        Some(key) => print_setting(console, &loaded, key)?,
         None if args.namenodes => members(console, cluster.all_namenodes().collect()),
         None if args.journalnodes => members(console, cluster.all_journalnodes().collect()),
         None if args.defaults => defaults(console),
@@ -50,17 +50,17 @@ pub(crate) fn run(global: &Global, console: &Console, args: &GetconfArgs) -> Res
     Ok(0)
 }
 
-fn one(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
-    if asked == "dfs.nameservices" && !loaded.config.cluster.nameservices.is_empty() {
-        return nameservices(console, loaded, asked);
+fn print_setting(console: &Console, loaded: &Loaded, requested_key: &str) -> Result<()> {
+    if requested_key == "dfs.nameservices" && !loaded.config.cluster.nameservices.is_empty() {
+        return nameservices(console, loaded, requested_key);
     }
-    if settings::is_default_fs(asked) {
-        return default_fs(console, loaded, asked);
+    if settings::is_default_fs(requested_key) {
+        return default_fs(console, loaded, requested_key);
     }
     let hadoop = NAMENODE_DEFAULT_KEYS
         .iter()
-        .find(|(name, _)| *name == asked);
-    let key = hadoop.map_or_else(|| settings::own_key(asked), |(_, own)| own);
+        .find(|(name, _)| *name == requested_key);
+    let key = hadoop.map_or_else(|| settings::own_key(requested_key), |(_, own)| own);
     let Some((value, origin)) = loaded.value(key) else {
         // Try to set the key, because the resulting error suggests the closest match.
         let nearest = hadal_config::load(None, [], &[(key.to_owned(), String::new())]);
@@ -69,7 +69,7 @@ fn one(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
             text.split_once("; ")
                 .map_or_else(String::new, |(_, hint)| format!(" {hint}"))
         });
-        return Err(anyhow!("Configuration {asked} is missing.{hint}"));
+        return Err(anyhow!("Configuration {requested_key} is missing.{hint}"));
     };
     if console.json {
         console.json(&json!({ "key": key, "value": value, "origin": origin.to_string() }));
@@ -82,10 +82,10 @@ fn one(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
 
 /// Prints the default file system's URI, which is derived from the cluster configuration rather
 /// than stored as a setting.
-fn default_fs(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
+fn default_fs(console: &Console, loaded: &Loaded, requested_key: &str) -> Result<()> {
     let cluster = &loaded.config.cluster;
     let uri = uri::default_fs(cluster).with_context(|| {
-        format!("Configuration {asked} is missing. It is derived from cluster.nameservice or cluster.namenodes, and neither is set")
+        format!("Configuration {requested_key} is missing. It is derived from cluster.nameservice or cluster.namenodes, and neither is set")
     })?;
     let key = match cluster.nameservice.as_str() {
         "" => "cluster.namenodes",
@@ -94,21 +94,21 @@ fn default_fs(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
     let origin = loaded.value(key).map(|(_, origin)| origin.to_string());
     let origin = origin.unwrap_or_default();
     if console.json {
-        console.json(&json!({ "key": asked, "value": uri, "origin": origin }));
+        console.json(&json!({ "key": requested_key, "value": uri, "origin": origin }));
     } else {
         console.line(uri);
-        console.remark(format!("{asked}: {key} in {origin}"));
+        console.remark(format!("{requested_key}: {key} in {origin}"));
     }
     Ok(())
 }
 
 /// Prints all nameservices, which Hadoop lists under a single key.
-fn nameservices(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
+fn nameservices(console: &Console, loaded: &Loaded, requested_key: &str) -> Result<()> {
     let names = loaded.config.cluster.nameservice_names().join(",");
     let origin = loaded.value("cluster.nameservices");
     let origin = origin.map_or_else(String::new, |(_, origin)| origin.to_string());
     if console.json {
-        console.json(&json!({ "key": asked, "value": names, "origin": origin }));
+        console.json(&json!({ "key": requested_key, "value": names, "origin": origin }));
     } else {
         console.line(names);
         console.remark(format!(

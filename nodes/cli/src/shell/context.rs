@@ -303,7 +303,7 @@ impl Shell {
 
 /// Walks paths recursively in name order, visiting parents before their children.
 struct Walk {
-    left: Vec<PathData>,
+    pending: Vec<PathData>,
 }
 
 impl Walk {
@@ -313,13 +313,13 @@ impl Walk {
         if shell.should_stop() {
             return None;
         }
-        let path = self.left.pop()?;
+        let path = self.pending.pop()?;
         // Do not follow a symbolic link, which could lead out of the tree or form a cycle.
         if path.is_link() {
             return Some(path);
         }
         match shell.children(&path).await {
-            Ok(children) => self.left.extend(children.into_iter().rev()),
+            Ok(children) => self.pending.extend(children.into_iter().rev()),
             Err(failure) => shell.print_error(&failure),
         }
         Some(path)
@@ -332,12 +332,12 @@ pub(crate) fn paths(
     tops: Vec<PathData>,
     recursive: bool,
 ) -> impl Stream<Item = PathData> {
-    let left = tops.into_iter().rev().collect();
-    stream::unfold(Walk { left }, move |mut walk| async move {
+    let pending = tops.into_iter().rev().collect();
+    stream::unfold(Walk { pending }, move |mut walk| async move {
         let path = match recursive {
             true => walk.next(shell).await?,
             false if shell.should_stop() => return None,
-            false => walk.left.pop()?,
+            false => walk.pending.pop()?,
         };
         Some((path, walk))
     })

@@ -24,17 +24,17 @@ pub(crate) enum Failure {
 }
 
 /// Formats a message like FsShell's `PathIOException`.
-fn about(path: &str, problem: &str) -> String {
+fn path_message(path: &str, problem: &str) -> String {
     format!("`{path}': {problem}")
 }
 
 impl Failure {
     pub(crate) fn path(path: &str, problem: &str) -> Self {
-        Self::Message(about(path, problem))
+        Self::Message(path_message(path, problem))
     }
 
     pub(crate) fn between(source: &str, target: &str, problem: &str) -> Self {
-        Self::Message(format!("`{source}' to {}", about(target, problem)))
+        Self::Message(format!("`{source}' to {}", path_message(target, problem)))
     }
 
     pub(crate) fn not_found(path: &str) -> Self {
@@ -94,11 +94,11 @@ impl Failure {
     }
 
     /// Prefixes the message with the operation that failed.
-    pub(crate) fn context(self, doing: &str) -> Self {
+    pub(crate) fn context(self, operation: &str) -> Self {
         if self.is_fatal() {
             return self;
         }
-        Self::Message(format!("{doing}: {}", self.message()))
+        Self::Message(format!("{operation}: {}", self.message()))
     }
 
     /// Replaces the temporary name in the message with the name that the user gave.
@@ -115,9 +115,9 @@ impl Failure {
         match self {
             Self::Usage(text) | Self::Fatal(text) | Self::Message(text) => text.clone(),
             Self::Stopped => "Interrupted".into(),
-            Self::NotFound(path) => about(path, "No such file or directory"),
-            Self::Exists(path) => about(path, "File exists"),
-            Self::NotEmpty(path) => about(path, "Directory is not empty"),
+            Self::NotFound(path) => path_message(path, "No such file or directory"),
+            Self::Exists(path) => path_message(path, "File exists"),
+            Self::NotEmpty(path) => path_message(path, "Directory is not empty"),
             Self::Client(error) => {
                 let text = error.to_string();
                 let line = text.lines().next().unwrap_or_default();

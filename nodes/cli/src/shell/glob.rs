@@ -12,9 +12,9 @@ pub(crate) fn is_pattern(path: &str) -> bool {
 
 /// Returns whether `c` is escaped by a backslash, and updates `escaped` for the next character.
 fn is_escaped(escaped: &mut bool, c: char) -> bool {
-    let was = *escaped;
-    *escaped = c == '\\' && !was;
-    was
+    let was_escaped = *escaped;
+    *escaped = c == '\\' && !was_escaped;
+    was_escaped
 }
 
 /// Removes the backslash escapes from a path.
@@ -195,11 +195,11 @@ fn tokens(pattern: &str) -> Result<Vec<Token>, String> {
 /// exponential.
 fn match_tokens(tokens: &[Token], name: &[char]) -> bool {
     let (mut t, mut n) = (0, 0);
-    let mut back: Option<(usize, usize)> = None;
+    let mut backtrack: Option<(usize, usize)> = None;
     while n < name.len() {
         let hit = match tokens.get(t) {
             Some(Token::Star) => {
-                back = Some((t + 1, n));
+                backtrack = Some((t + 1, n));
                 t += 1;
                 continue;
             }
@@ -216,7 +216,7 @@ fn match_tokens(tokens: &[Token], name: &[char]) -> bool {
         if hit {
             t += 1;
             n += 1;
-        } else if let Some((token, at)) = &mut back {
+        } else if let Some((token, at)) = &mut backtrack {
             *at += 1;
             (t, n) = (*token, *at);
         } else {

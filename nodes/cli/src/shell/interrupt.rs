@@ -61,7 +61,7 @@ impl Interrupt {
     }
 
     /// Waits until all unfinished work has been completed or cleaned up.
-    pub(crate) async fn tidy(&self) {
+    pub(crate) async fn wait_for_cleanup(&self) {
         let mut state = self.0.subscribe();
         let _ = state.wait_for(|state| state.unfinished == 0).await;
     }
@@ -80,7 +80,7 @@ mod tests {
     #[tokio::test]
     async fn interrupt_stops_work_and_waits_for_cleanup() {
         let interrupt = Interrupt::default();
-        interrupt.tidy().await;
+        interrupt.wait_for_cleanup().await;
         let unfinished = interrupt.begin().unwrap();
         let done = interrupt.unless_stopped(async { Ok(1) }).await;
         assert_eq!(done.unwrap(), 1);
@@ -88,9 +88,9 @@ mod tests {
         assert!(interrupt.is_stopped() && interrupt.begin().is_err());
         let stopped: Result<(), _> = interrupt.unless_stopped(std::future::pending()).await;
         assert!(matches!(stopped, Err(Failure::Stopped)));
-        let mut tidy = std::pin::pin!(interrupt.tidy());
-        assert!(futures_util::poll!(&mut tidy).is_pending());
+        let mut wait_for_cleanup = std::pin::pin!(interrupt.wait_for_cleanup());
+        assert!(futures_util::poll!(&mut wait_for_cleanup).is_pending());
         drop(unfinished);
-        tidy.await;
+        wait_for_cleanup.await;
     }
 }

@@ -70,14 +70,14 @@ async fn run_until_signal(shell: &Arc<Shell>, mut signals: Signals) -> i32 {
     shell.console.flush();
     shell.interrupt.stop();
     // Keep polling `work`, because it does the cleanup itself when files are copied sequentially.
-    let tidy = async {
+    let wait_for_cleanup = async {
         tokio::select! {
-            () = shell.interrupt.tidy() => {}
-            _ = &mut work => shell.interrupt.tidy().await,
+            () = shell.interrupt.wait_for_cleanup() => {}
+            _ = &mut work => shell.interrupt.wait_for_cleanup().await,
         }
     };
     tokio::select! {
-        () = tidy => {}
+        () = wait_for_cleanup => {}
         code = signals.next() => std::process::exit(code),
         () = tokio::time::sleep(CLEANUP_TIMEOUT) => shell
             .console

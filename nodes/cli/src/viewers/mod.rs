@@ -50,7 +50,7 @@ impl ViewerFiles {
                 outcome
             }
             None => {
-                let outcome = write(&mut WholeCharacters::new(|text| console.text(text)));
+                let outcome = write(&mut Utf8Writer::new(|text| console.text(text)));
                 console.flush();
                 outcome
             }
@@ -62,20 +62,20 @@ impl ViewerFiles {
 
 /// A writer that forwards bytes as text, so that the console can mask unprintable characters. A
 /// buffered writer can split a character across two writes, so incomplete characters are held back.
-struct WholeCharacters<F> {
+struct Utf8Writer<F> {
     print: F,
     /// The leading bytes of an incomplete character.
     pending: Vec<u8>,
 }
 
-impl<F: FnMut(&str)> WholeCharacters<F> {
+impl<F: FnMut(&str)> Utf8Writer<F> {
     fn new(print: F) -> Self {
         let pending = Vec::new();
         Self { print, pending }
     }
 }
 
-impl<F: FnMut(&str)> Write for WholeCharacters<F> {
+impl<F: FnMut(&str)> Write for Utf8Writer<F> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.pending.extend_from_slice(bytes);
         let whole = match std::str::from_utf8(&self.pending) {
@@ -207,7 +207,7 @@ pub(crate) mod tests {
         let name = "日本\u{1b}[2J🦀\u{9b}é";
         for piece in 1..=name.len() {
             let mut shown = String::new();
-            let mut out = WholeCharacters::new(|text| shown.push_str(&printable(text)));
+            let mut out = Utf8Writer::new(|text| shown.push_str(&printable(text)));
             for bytes in name.as_bytes().chunks(piece) {
                 out.write_all(bytes).expect("the write should succeed");
             }

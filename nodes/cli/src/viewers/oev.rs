@@ -64,16 +64,16 @@ fn write(out: &mut dyn Write, view: SegmentView, processor: Processor) -> Result
         writeln!(out, "<EDITS>\n  <EDITS_VERSION>{version}</EDITS_VERSION>")?;
     }
     let mut counts: BTreeMap<&'static str, u64> = BTreeMap::new();
-    let mut damage = None;
+    let mut corruption = None;
     for record in view {
         let (record, edit) = match record.map(|record| (edit_of(record.payload.clone()), record)) {
             Ok((Ok(edit), record)) => (record, edit),
             Ok((Err(error), record)) => {
-                damage = Some(format!("cannot decode edit {}: {error}", record.txid));
+                corruption = Some(format!("cannot decode edit {}: {error}", record.txid));
                 break;
             }
             Err(error) => {
-                damage = Some(error.to_string());
+                corruption = Some(error.to_string());
                 break;
             }
         };
@@ -99,8 +99,8 @@ fn write(out: &mut dyn Write, view: SegmentView, processor: Processor) -> Result
             }
         }
     }
-    match damage {
-        Some(damage) => bail!("{damage}; all earlier edits were written"),
+    match corruption {
+        Some(corruption) => bail!("{corruption}; all earlier edits were written"),
         None => Ok(()),
     }
 }
@@ -205,7 +205,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         fields.push(("RPC_CLIENTID", edit.client.shown()));
         fields.push(("RPC_CALLID", json!(edit.call.0)));
     }
-    let (opcode, own): (&'static str, Fields) = opcode_and_fields! { &edit.op;
+    let (opcode, op_fields): (&'static str, Fields) = opcode_and_fields! { &edit.op;
         StartSegment "OP_START_LOG_SEGMENT" { epoch "WRITER_EPOCH" }
         EndSegment "OP_END_LOG_SEGMENT" {}
         Mkdir "OP_MKDIR" {
@@ -246,7 +246,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         #[cfg(debug_assertions)]
         Note "OP_NOTE" { text "TEXT" }
     };
-    fields.extend(own);
+    fields.extend(op_fields);
     (opcode, fields)
 }
 

@@ -124,8 +124,8 @@ impl<'a> Mover<'a> {
         let racks = nodes.racks.clone();
         let mut dispatch = Dispatch::new(plan, racks, moved_before.clone(), self.limits());
         let (mut pages, mut copies) = (FuturesUnordered::new(), FuturesUnordered::new());
-        let over = tokio::time::sleep(Duration::from_millis(settings.max_iteration_time.0));
-        let mut over = std::pin::pin!(over);
+        let deadline = tokio::time::sleep(Duration::from_millis(settings.max_iteration_time.0));
+        let mut deadline = std::pin::pin!(deadline);
         let mut in_time = true;
         loop {
             while let Some(source) = dispatch.poll_source() {
@@ -161,7 +161,7 @@ impl<'a> Mover<'a> {
                     }
                     dispatch.handle_done(next.block.id, outcome.is_ok());
                 }
-                () = &mut over, if in_time => {
+                () = &mut deadline, if in_time => {
                     in_time = false;
                     dispatch.stop();
                 }
@@ -182,7 +182,11 @@ impl<'a> Mover<'a> {
 
     /// Returns the reason the balancer is stuck, if `outcome` shows that further iterations cannot
     /// move any blocks.
-    pub(super) async fn why_stuck(&self, plan: &Plan, outcome: &Outcome) -> Result<Option<String>> {
+    pub(super) async fn stuck_reason(
+        &self,
+        plan: &Plan,
+        outcome: &Outcome,
+    ) -> Result<Option<String>> {
         if outcome.moves > 0 || outcome.failed > 0 || !outcome.saw_all {
             return Ok(None);
         }

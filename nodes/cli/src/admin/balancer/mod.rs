@@ -107,7 +107,7 @@ impl Names {
         let (host, address) = (node.address.ip().to_string(), node.address.to_string());
         [&node.name, &address, &host]
             .iter()
-            .any(|way| self.0.contains(*way))
+            .any(|alias| self.0.contains(*alias))
     }
 }
 
@@ -234,7 +234,7 @@ async fn wait_for_usage(
     before: &[NodeUsage],
     outcome: &Outcome,
 ) -> Result<()> {
-    let among: BTreeSet<DatanodeUuid> = before.iter().map(|node| node.datanode).collect();
+    let datanode_ids: BTreeSet<DatanodeUuid> = before.iter().map(|node| node.datanode).collect();
     let used_before: u64 = before.iter().map(|node| node.used).sum();
     for _ in 0..PAUSES_MAX {
         tokio::time::sleep(pause).await;
@@ -242,8 +242,10 @@ async fn wait_for_usage(
             break;
         }
         let (_, nodes) = operator.datanodes().await?;
-        let still = nodes.iter().filter(|node| among.contains(&node.uuid));
-        let used: u64 = still.map(|node| usage_of(node).used).sum();
+        let current = nodes
+            .iter()
+            .filter(|node| datanode_ids.contains(&node.uuid));
+        let used: u64 = current.map(|node| usage_of(node).used).sum();
         if used < used_before.saturating_add(outcome.smallest / 2) {
             break;
         }
@@ -329,7 +331,7 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
         let began = Instant::now();
         let outcome = mover.iterate(&plan).await?;
         totals.add(&outcome, began.elapsed());
-        if let Some(reason) = mover.why_stuck(&plan, &outcome).await? {
+        if let Some(reason) = mover.stuck_reason(&plan, &outcome).await? {
             break (NO_MOVE_BLOCK, reason);
         }
         idle = if outcome.moves == 0 { idle + 1 } else { 0 };

@@ -38,8 +38,8 @@ async fn send_command(
 pub(crate) async fn shut_down(operator: &Operator, id: &str, for_upgrade: bool) -> Result<i32> {
     let request = Request::ShutdownDatanode { for_upgrade };
     let (name, address) = send_command(operator, id, &request).await?;
-    let words = format!("Submitted a shutdown request to datanode {name}");
-    operator.console.line(words);
+    let message = format!("Submitted a shutdown request to datanode {name}");
+    operator.console.line(message);
     Ok(i32::from(!wait_for_exit(operator, &name, address).await))
 }
 
@@ -70,24 +70,24 @@ async fn wait_for_exit(operator: &Operator, name: &str, address: SocketAddr) -> 
 /// `dfsadmin -evictWriters`.
 pub(crate) async fn evict_writers(operator: &Operator, id: &str) -> Result<i32> {
     let (name, _) = send_command(operator, id, &Request::EvictWriters).await?;
-    let words = format!("Requested writer eviction to datanode {name}");
-    operator.console.line(words);
+    let message = format!("Requested writer eviction to datanode {name}");
+    operator.console.line(message);
     Ok(0)
 }
 
 /// `dfsadmin -triggerBlockReport`.
 pub(crate) async fn trigger_report(operator: &Operator, id: &str) -> Result<i32> {
     let (name, _) = send_command(operator, id, &Request::TriggerBlockReport).await?;
-    let words = format!("Triggering a full block report on {name}.");
-    operator.console.line(words);
+    let message = format!("Triggering a full block report on {name}.");
+    operator.console.line(message);
     Ok(0)
 }
 
 /// `dfsadmin -refreshNamenodes`.
 pub(crate) async fn refresh_namenodes(operator: &Operator, id: &str) -> Result<i32> {
     let (name, _) = send_command(operator, id, &Request::RefreshNamenodes).await?;
-    let words = format!("Refreshed the NameNode list on {name}.");
-    operator.console.line(words);
+    let message = format!("Refreshed the NameNode list on {name}.");
+    operator.console.line(message);
     Ok(0)
 }
 

@@ -243,7 +243,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
     }
     let settings = global.settings()?;
     operator::run(global, console, async |operator| {
-        let operator = narrowed(&operator, settings.default_fs());
+        let operator = limit_to_namenode(&operator, settings.default_fs());
         let name = verb.name().to_owned();
         execute(&operator, verb).await.or_else(|error| {
             let message = crate::common::exit::error_report(&name_unsupported(error));
@@ -256,7 +256,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
 
 /// Returns an `Operator` that targets a single NameNode if `-fs` gives that NameNode's address, as
 /// in HDFS.
-fn narrowed(operator: &Operator, default_fs: Option<&str>) -> Operator {
+fn limit_to_namenode(operator: &Operator, default_fs: Option<&str>) -> Operator {
     let mut config = operator.config.clone();
     if let Some(only) = default_fs.and_then(|it| uri::namenode_of(it, &operator.config.cluster)) {
         config.cluster.namenodes = vec![only.clone()];
@@ -292,14 +292,14 @@ async fn execute(operator: &Operator, verb: Dfsadmin) -> Result<i32> {
         Dfsadmin::Safemode { action } => safemode(operator, action).await,
         Dfsadmin::SaveNamespace { .. } => {
             let txid = at_txid(operator, &Request::SaveNamespace).await?;
-            done(operator, "image_txid", txid, "Save namespace successful");
+            print_txid(operator, "image_txid", txid, "Save namespace successful");
             Ok(0)
         }
         Dfsadmin::RollEdits => {
             let txid = at_txid(operator, &Request::RollEdits).await?;
             let words =
                 format!("Successfully rolled edit logs.\nNew segment starts at txid {txid}");
-            done(operator, "segment_txid", txid, &words);
+            print_txid(operator, "segment_txid", txid, &words);
             Ok(0)
         }
         Dfsadmin::RollingUpgrade { action } => rolling_upgrade::run(operator, action).await,
@@ -402,7 +402,7 @@ async fn at_txid(operator: &Operator, request: &Request) -> Result<u64> {
     }
 }
 
-fn done(operator: &Operator, key: &str, txid: u64, words: &str) {
+fn print_txid(operator: &Operator, key: &str, txid: u64, words: &str) {
     if operator.console.json {
         operator.console.json(&json!({ key: txid }));
     } else {
@@ -433,7 +433,7 @@ async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
     let mut rows = Vec::new();
     let mut code = 0;
     for member in members {
-        let answer = loop {
+        let status = loop {
             match operator.ask_namenode(member, &request).await {
                 Ok(Response::SafeMode { on: true, .. }) if action == SafemodeAction::Wait => {
                     tokio::time::sleep(WAIT).await;
@@ -457,7 +457,7 @@ async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
                 Err(error) => return Err(error.into()),
             }
         };
-        let Some((on, message)) = answer else {
+        let Some((on, message)) = status else {
             continue;
         };
         let word = if on { "ON" } else { "OFF" };
@@ -473,8 +473,8 @@ async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
         }
         let is_refused = on && matches!(action, SafemodeAction::Leave | SafemodeAction::ForceExit);
         code = code.max(i32::from(is_refused));
-        let explains = is_refused || action == SafemodeAction::Get;
-        if on && explains && !operator.console.json {
+        let show_message = is_refused || action == SafemodeAction::Get;
+        if on && show_message && !operator.console.json {
             for line in message.lines() {
                 operator.console.remark(line);
             }

@@ -91,8 +91,8 @@ pub(crate) async fn run(operator: &Operator, wanted: NodeFilter) -> Result<i32> 
             "missing_blocks": stats.missing_blocks,
             "inodes": stats.inodes,
             "blocks": stats.blocks,
-            "bytes_per_inode": per(stats.tree_bytes, stats.inodes),
-            "bytes_per_block": per(stats.map_bytes, stats.blocks),
+            "bytes_per_inode": bytes_per_unit(stats.tree_bytes, stats.inodes),
+            "bytes_per_block": bytes_per_unit(stats.map_bytes, stats.blocks),
             "datanodes": nodes,
         }));
         return Ok(0);
@@ -108,7 +108,7 @@ pub(crate) async fn run(operator: &Operator, wanted: NodeFilter) -> Result<i32> 
 
 /// Returns the NameNode's memory use per inode or block, in bytes and rounded to one decimal place.
 /// Returns `None` if `units` is zero.
-fn per(bytes: u64, units: u64) -> Option<f64> {
+fn bytes_per_unit(bytes: u64, units: u64) -> Option<f64> {
     (units > 0).then(|| (bytes as f64 / units as f64 * 10.0).round() / 10.0)
 }
 
@@ -201,12 +201,12 @@ fn node_lines(node: &DatanodeStatus, now_ms: u64) -> Vec<String> {
         format!("Num of Blocks: {}", space.blocks),
         format!("Software: {}", node.software),
     ];
-    let why = if is_refused(node) {
+    let label = if is_refused(node) {
         "Refused because"
     } else {
         "Held up by"
     };
-    lines.extend(node.held_up.iter().map(|held| format!("{why}: {held}")));
+    lines.extend(node.held_up.iter().map(|held| format!("{label}: {held}")));
     lines.extend(node.slow.iter().map(|slow| format!("Slow {slow}")));
     lines
 }

@@ -27,7 +27,7 @@ pub(super) async fn run(operator: &Operator, words: &[String], leaving: &Leaving
             continue;
         };
         let (row, lines, state) = match find(operator, id, leaving).await? {
-            Some(file) => described(&file, id, leaving),
+            Some(file) => describe_block(&file, id, leaving),
             None => (Value::Null, vec![format!("Block {word} does not exist")], 0),
         };
         code = state;
@@ -58,7 +58,7 @@ async fn find(operator: &Operator, block: BlockId, leaving: &Leaving) -> Result<
 }
 
 /// Describes one block of a file. Returns a JSON value, human-readable lines and the exit code.
-fn described(file: &FileCheck, id: BlockId, leaving: &Leaving) -> (Value, Vec<String>, i32) {
+fn describe_block(file: &FileCheck, id: BlockId, leaving: &Leaving) -> (Value, Vec<String>, i32) {
     let mut blocks = file.blocks.iter();
     let Some(block) = blocks.find(|block| block.located.block.id == id) else {
         let lines = vec![format!("Block {id} does not exist")];
@@ -130,7 +130,7 @@ mod tests {
             (10, 3, "DECOMMISSIONING"),
         ] {
             let (_, lines, found) =
-                described(&file("/f", &[replicas], false), BlockId(1), &leaving);
+                describe_block(&file("/f", &[replicas], false), BlockId(1), &leaving);
             assert_eq!(found, code);
             assert!(
                 lines.last().is_some_and(|line| line.ends_with(last)),
@@ -139,6 +139,6 @@ mod tests {
             assert!(lines.contains(&"Block belongs to: /f".to_owned()));
         }
         let lost = file("/f", &[0], false);
-        assert_eq!(described(&lost, BlockId(1), &leaving).2, 1);
+        assert_eq!(describe_block(&lost, BlockId(1), &leaving).2, 1);
     }
 }

@@ -40,13 +40,13 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
-    fn of(block: &LocatedBlock, leaving: &Leaving) -> Self {
-        let among = |names: &Names| {
+    fn classify(block: &LocatedBlock, leaving: &Leaving) -> Self {
+        let count_on = |names: &Names| {
             let nodes = block.locations.iter();
             nodes.filter(|node| names.contains(&node.name)).count()
         };
-        let decommissioned = among(&leaving.decommissioned);
-        let decommissioning = among(&leaving.decommissioning);
+        let decommissioned = count_on(&leaving.decommissioned);
+        let decommissioning = count_on(&leaving.decommissioning);
         Self {
             live: block.locations.len() - decommissioned - decommissioning,
             decommissioned,
@@ -81,7 +81,7 @@ impl FileCheck {
     ) -> Self {
         let wanted = usize::from(status.replication);
         let check = |block: LocatedBlock| {
-            let replicas = Replicas::of(&block, leaving);
+            let replicas = Replicas::classify(&block, leaving);
             BlockCheck {
                 condition: condition(&block, replicas.live, wanted),
                 replicas,

@@ -81,8 +81,8 @@ async fn check_safe_mode(operator: &Operator, code: i32) -> i32 {
     let action = SafeModeAction::Get;
     let request = operators::Request::SafeMode { action };
     // Only operators may query safe mode, so ignore errors.
-    let answer = operator.ask_active(&request).await;
-    let Ok(operators::Response::SafeMode { on: true, message }) = answer else {
+    let response = operator.ask_active(&request).await;
+    let Ok(operators::Response::SafeMode { on: true, message }) = response else {
         return code;
     };
     let words = format!("fsck: the NameNode is in safe mode. {message}");
@@ -246,8 +246,8 @@ async fn handle_corrupt_file(
         ));
     }
     if args.delete {
-        let file_now = inode_path(status.inode);
-        operator.dfs.delete(&file_now, false).await?;
+        let file_by_inode = inode_path(status.inode);
+        operator.dfs.delete(&file_by_inode, false).await?;
         console.remark(format!("{}: deleted", file.path));
     }
     Ok(())

@@ -10,7 +10,7 @@ use hadal_client::{CreateOptions, Dfs, DfsOutputStream, FileStatus, TokioRuntime
 const LOST_FOUND: &str = "/lost+found";
 
 /// The data that was salvaged from a file.
-pub(super) struct Remains {
+pub(super) struct SalvagedData {
     /// The directory that holds the salvaged files.
     pub(super) directory: String,
     /// Number of files in that directory.
@@ -23,7 +23,7 @@ pub(super) struct Remains {
 ///
 /// # Errors
 /// Fails if the directory already exists, or if data that should be readable could not be copied.
-pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Result<Remains> {
+pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Result<SalvagedData> {
     let directory = format!("{LOST_FOUND}{}", file.path);
     let existing = dfs.try_file_status(&directory).await?;
     ensure!(existing.is_none(), "{directory} already exists");
@@ -37,7 +37,7 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
     };
     // Open the file by inode, because its path may refer to a different file by now.
     let source = inode_path(status.inode);
-    let mut unread = Ok(());
+    let mut read_result = Ok(());
     for block in &file.blocks {
         if block.condition == Condition::Missing {
             chains.end().await?;
@@ -55,7 +55,7 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
                     chains.end().await?;
                     // A read error is expected for a corrupt block.
                     if block.condition != Condition::Corrupt {
-                        unread = Err(error);
+                        read_result = Err(error);
                     }
                     break;
                 }
@@ -66,8 +66,8 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
     let Chains {
         directory, files, ..
     } = chains;
-    unread.with_context(|| format!("only some of the data was copied to {directory}"))?;
-    Ok(Remains { directory, files })
+    read_result.with_context(|| format!("only some of the data was copied to {directory}"))?;
+    Ok(SalvagedData { directory, files })
 }
 
 /// Writes each contiguous run of salvaged bytes to its own file.

@@ -169,8 +169,8 @@ async fn all_states(operator: &Operator) -> Result<i32> {
     let statuses = operator.statuses().await;
     if console.json {
         let row = async |(member, status): &(&Member, Result<NodeStatus, String>)| {
-            let behind = match status {
-                Ok(_) => behind(operator, member).await,
+            let lag = match status {
+                Ok(_) => lag(operator, member).await,
                 Err(_) => None,
             };
             json!({
@@ -178,8 +178,8 @@ async fn all_states(operator: &Operator) -> Result<i32> {
                 "address": member.address.to_string(),
                 "state": status.as_ref().map(|s| s.state.to_string()).ok(),
                 "error": status.as_ref().err(),
-                "behind_txids": behind.map(|(txids, _)| txids),
-                "behind_ms": behind.map(|(_, ms)| ms),
+                "behind_txids": lag.map(|(txids, _)| txids),
+                "behind_ms": lag.map(|(_, ms)| ms),
             })
         };
         console.json(&json!(join_all(statuses.iter().map(row)).await));
@@ -200,7 +200,7 @@ async fn all_states(operator: &Operator) -> Result<i32> {
 
 /// Returns the NameNode's lag behind the last committed edit that it knows of, as a number of edits
 /// and in milliseconds. Returns `None` if the NameNode does not report its lag.
-async fn behind(operator: &Operator, member: &Member) -> Option<(u64, u64)> {
+async fn lag(operator: &Operator, member: &Member) -> Option<(u64, u64)> {
     match operator.ask_namenode(member, &Request::NamenodeStats).await {
         Ok(Response::NamenodeStats { stats }) => Some((stats.behind_txids, stats.behind_ms)),
         _ => None,
@@ -236,10 +236,10 @@ async fn to_active(operator: &Operator, id: &str, force: bool) -> Result<i32> {
     operator.namenode(id)?;
     if !force {
         let others = operator.statuses().await;
-        let silent = others
+        let unresponsive = others
             .iter()
             .find(|(member, status)| member.id != id && status.is_err());
-        if let Some((member, Err(reason))) = silent.filter(|_| shares_edits(operator)) {
+        if let Some((member, Err(reason))) = unresponsive.filter(|_| shares_edits(operator)) {
             operator.console.error(format!(
                 "transitionToActive: {} is not responding ({reason}) and may still be writing to the shared directory: use -failover {} {id} to fence it, or --forceactive if you are sure that it is down",
                 member.id, member.id
@@ -287,17 +287,19 @@ async fn failover(operator: &Operator, plan: FailoverPlan) -> Result<Result<(), 
         match failover.step().clone() {
             Step::CheckTarget => failover.handle_ready(ready(operator, target).await?),
             Step::Demote => demote(operator, &mut failover, source, target, force_active).await?,
-            Step::Fence => failover.handle_fenced(fence_off(operator, source).await),
+            Step::Fence => failover.handle_fenced(fence_namenode(operator, source).await),
             Step::Promote => failover.handle_promoted(promote(operator, target).await?),
             Step::Withdraw => failover.handle_withdrawn(withdraw(operator, target).await),
-            Step::FenceTarget => failover.handle_target_fenced(fence_off(operator, target).await),
+            Step::FenceTarget => {
+                failover.handle_target_fenced(fence_namenode(operator, target).await)
+            }
             Step::Restore => failover.handle_restored(promote(operator, source).await?),
             Step::Done(outcome) => return Ok(outcome.map(drop).map_err(|it| it.to_string())),
         }
     }
 }
 
-async fn fence_off(operator: &Operator, member: &Member) -> FenceOutcome {
+async fn fence_namenode(operator: &Operator, member: &Member) -> FenceOutcome {
     let fence = &operator.config.fence;
     let words = format!("fencing {} with `{}'", member.id, fence.command);
     operator.console.remark(words);
@@ -364,7 +366,7 @@ async fn demote(
     }
     // A shared directory does not support handover. Instead, the source becomes standby and then
     // the target becomes active.
-    let hand_over = if shares_edits(operator) {
+    let handover = if shares_edits(operator) {
         Request::Transition {
             to: HaState::Standby,
             force: false,
@@ -376,7 +378,7 @@ async fn demote(
             force_active,
         }
     };
-    match operator.ask_namenode(source, &hand_over).await {
+    match operator.ask_namenode(source, &handover).await {
         Ok(Response::Done) => failover.handle_demoted(Ok(())),
         Ok(other) => return Err(unexpected(&other)),
         Err(error @ ClientError::Unreachable { .. }) => {

@@ -203,7 +203,7 @@ where
     let done = Arc::new(AtomicU64::new(0));
     let started = Instant::now();
     let mut task = tokio::spawn(work(Arc::clone(&done)));
-    let (mut killed, mut notes, mut deaths) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut killed, mut notes, mut kill_tasks) = (Vec::new(), Vec::new(), Vec::new());
     for kill in kills {
         while done.load(Ordering::Relaxed) < kill.after && !task.is_finished() {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -221,7 +221,7 @@ where
         // A killed process can take a while to exit, and waiting for it here would delay the next
         // kill.
         let (layout, victim) = (cluster.layout.clone(), id.clone());
-        deaths.push(tokio::task::spawn_blocking(move || {
+        kill_tasks.push(tokio::task::spawn_blocking(move || {
             kill_process(&layout, &victim)
         }));
         let at = done.load(Ordering::Relaxed) as f64 * 100.0 / bytes.max(1) as f64;
@@ -231,8 +231,8 @@ where
     (&mut task)
         .await?
         .with_context(|| format!("{name} failed"))?;
-    for death in deaths {
-        death.await??;
+    for kill_task in kill_tasks {
+        kill_task.await??;
     }
     let seconds = started.elapsed().as_secs_f64();
     let note = if notes.is_empty() {

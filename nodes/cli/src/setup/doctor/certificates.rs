@@ -19,13 +19,13 @@ const URGENT_DAYS: i64 = 7;
 pub(super) fn check(config: &Config) -> Vec<Finding> {
     let (dir, cluster) = (&config.tls.dir, &config.cluster);
     // Maps each certificate name to the role that the configuration assigns to it.
-    let mut here: BTreeMap<String, Option<Role>> = BTreeMap::new();
-    here.insert(config.tls.name.clone(), None);
+    let mut roles: BTreeMap<String, Option<Role>> = BTreeMap::new();
+    roles.insert(config.tls.name.clone(), None);
     // If the directory is unreadable, the client certificate check reports it.
     for (name, _) in hadal_quic::holders(dir).unwrap_or_default() {
         // A certificate without its key is unusable here, but harmless.
         if dir.join(format!("{name}-key.pem")).exists() {
-            here.insert(name, None);
+            roles.insert(name, None);
         }
     }
     let namenodes = cluster.all_namenodes().map(|it| (it, Role::Namenode));
@@ -34,11 +34,12 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     for (member, role) in namenodes.chain(journalnodes) {
         // The certificate may be too corrupt to identify its holder, so look for it by file name.
         if dir.join(format!("{}.pem", member.id)).exists() {
-            here.insert(member.id.clone(), Some(role));
+            roles.insert(member.id.clone(), Some(role));
         }
     }
-    let here = here.iter();
-    here.map(|(name, role)| certificate(dir, name, *role))
+    let roles = roles.iter();
+    roles
+        .map(|(name, role)| certificate(dir, name, *role))
         .collect()
 }
 
@@ -68,9 +69,9 @@ fn certificate(dir: &Path, name: &str, role: Option<Role>) -> Finding {
             format!("install the correct certificate, or issue one with `{issue}'"),
         );
     }
-    let others_read =
+    let world_readable =
         std::fs::metadata(&key).is_ok_and(|key| key.permissions().mode() & 0o007 != 0);
-    if others_read {
+    if world_readable {
         return Finding::new(
             check,
             Verdict::Bad,

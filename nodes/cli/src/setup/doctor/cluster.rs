@@ -45,7 +45,7 @@ struct QueriedNode {
     role: Role,
     name: String,
     address: SocketAddr,
-    answer: QueryResult,
+    result: QueryResult,
 }
 
 /// The status of the configured nodes and of this host's DataNode.
@@ -68,9 +68,9 @@ fn wall_ms() -> i64 {
 
 async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> QueryResult {
     let before = wall_ms();
-    let answer = dfs.admin(address, expect, &Request::GetStatus).await;
+    let result = dfs.admin(address, expect, &Request::GetStatus).await;
     let after = wall_ms();
-    match answer {
+    match result {
         Ok(Response::Status { status }) => {
             // The node read its clock at some point between `before` and `after`, so count only the
             // skew outside that window.
@@ -104,20 +104,20 @@ fn own_datanode(config: &Config) -> SocketAddr {
 
 impl Cluster {
     /// Queries all nodes concurrently.
-    pub(super) fn ask(config: &Config) -> Result<Self> {
-        let nothing = |problem: String| Self {
+    pub(super) fn query(config: &Config) -> Result<Self> {
+        let not_queried = |problem: String| Self {
             problem: Some(problem),
             ..Self::default()
         };
         let nodes = &config.cluster;
         if nodes.namenodes.is_empty() {
-            return Ok(nothing(
+            return Ok(not_queried(
                 "no NameNode is configured (cluster.namenodes)".into(),
             ));
         }
         // The certificate check reports the details.
         let Ok(identity) = session::identity(config) else {
-            return Ok(nothing("no usable certificate to connect with".into()));
+            return Ok(not_queried("no usable certificate to connect with".into()));
         };
         let mut options = hadal_launcher::client_options(config)?;
         options.failover.window_ms = RESPONSE_TIMEOUT_MS;
@@ -127,12 +127,12 @@ impl Cluster {
             let member = |role: Role, member: &Member| {
                 let (dfs, name, address) = (&dfs, member.id.clone(), member.address);
                 async move {
-                    let answer = status(dfs, address, &Expect::node(role, name.clone())).await;
+                    let result = status(dfs, address, &Expect::node(role, name.clone())).await;
                     QueriedNode {
                         role,
                         name,
                         address,
-                        answer,
+                        result,
                     }
                 }
             };
@@ -142,13 +142,13 @@ impl Cluster {
                 .map(|it| member(Role::Namenode, it))
                 .chain(journalnodes.map(|it| member(Role::Journalnode, it)));
             let (address, expect) = (own_datanode(config), Expect::role(Role::Datanode));
-            let (mut queried, answer) =
+            let (mut queried, result) =
                 futures_util::join!(join_all(all), status(&dfs, address, &expect));
             queried.push(QueriedNode {
                 role: Role::Datanode,
                 name: "DataNode".into(),
                 address: config.datanode.address,
-                answer,
+                result,
             });
             let datanodes = datanodes(&dfs, &queried).await;
             let pools = if nodes.nameservices.is_empty() {
@@ -174,7 +174,7 @@ impl Cluster {
             .queried
             .iter()
             .find(|queried| queried.address == address)?;
-        Some(!matches!(queried.answer, QueryResult::NoResponse(_)))
+        Some(!matches!(queried.result, QueryResult::NoResponse(_)))
     }
 
     pub(super) fn findings(&self) -> Vec<Finding> {
@@ -184,7 +184,7 @@ impl Cluster {
         let is_up = self
             .queried
             .iter()
-            .any(|queried| !matches!(queried.answer, QueryResult::NoResponse(_)));
+            .any(|queried| !matches!(queried.result, QueryResult::NoResponse(_)));
         // Do not report on the DataNode's reachability, because this host may not run one.
         let members = self
             .queried
@@ -200,7 +200,7 @@ impl Cluster {
     fn versions(&self) -> Option<Finding> {
         let mut versions: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for queried in &self.queried {
-            if let QueryResult::Status { name, software, .. } = &queried.answer {
+            if let QueryResult::Status { name, software, .. } = &queried.result {
                 versions.entry(software).or_default().push(name);
             }
         }
@@ -228,28 +228,28 @@ impl Cluster {
 
     fn clocks(&self) -> Option<Finding> {
         let mut known = 0;
-        let mut apart = Vec::new();
-        let mut furthest = 0;
+        let mut skewed = Vec::new();
+        let mut max_skew_ms = 0;
         for queried in &self.queried {
-            let QueryResult::Status { name, ahead_ms, .. } = &queried.answer else {
+            let QueryResult::Status { name, ahead_ms, .. } = &queried.result else {
                 continue;
             };
             known += 1;
             if ahead_ms.unsigned_abs() > SKEW_WARNING_MS {
                 let seconds = ahead_ms.unsigned_abs().div_ceil(1_000);
                 let side = if *ahead_ms > 0 { "ahead" } else { "behind" };
-                apart.push(format!("{name} is {seconds} s {side}"));
-                furthest = furthest.max(ahead_ms.unsigned_abs());
+                skewed.push(format!("{name} is {seconds} s {side}"));
+                max_skew_ms = max_skew_ms.max(ahead_ms.unsigned_abs());
             }
         }
         if known == 0 {
             return None;
         }
-        if apart.is_empty() {
+        if skewed.is_empty() {
             let detail = format!("within one second of {known} nodes");
             return Some(Finding::good("clock", detail));
         }
-        let verdict = if furthest > SKEW_ERROR_MS {
+        let verdict = if max_skew_ms > SKEW_ERROR_MS {
             Verdict::Bad
         } else {
             Verdict::Poor
@@ -257,7 +257,7 @@ impl Cluster {
         Some(Finding::new(
             "clock",
             verdict,
-            format!("compared with this host, {}", apart.join(", ")),
+            format!("compared with this host, {}", skewed.join(", ")),
             "synchronize all hosts with NTP; run `timedatectl' on each host to check whether it is enabled",
         ))
     }
@@ -266,7 +266,7 @@ impl Cluster {
 /// Returns the names and versions of the DataNodes that the active NameNode considers live.
 async fn datanodes(dfs: &Dfs, queried: &[QueriedNode]) -> Vec<(String, String)> {
     let active = queried.iter().find(
-        |queried| matches!(&queried.answer, QueryResult::Status { state, .. } if *state == HaState::Active),
+        |queried| matches!(&queried.result, QueryResult::Status { state, .. } if *state == HaState::Active),
     );
     let Some(active) = active else {
         return Vec::new();
@@ -311,13 +311,13 @@ fn block_pools(nameservices: &[&str], info: &DatanodeInfo) -> Finding {
 /// Builds the finding for one node. `is_up` indicates whether any node in the cluster responds.
 fn node(queried: &QueriedNode, is_up: bool) -> Finding {
     let check = format!("{}/{} at {}", queried.role, queried.name, queried.address);
-    let reason = match &queried.answer {
+    let reason = match &queried.result {
         QueryResult::Status { state, .. } if queried.role == Role::Namenode => {
             return Finding::good(check, format!("responding ({state})"));
         }
         QueryResult::Status { .. } => return Finding::good(check, "responding"),
-        QueryResult::Rejected(told) => {
-            return Finding::good(check, format!("responding with an error: {told}"));
+        QueryResult::Rejected(message) => {
+            return Finding::good(check, format!("responding with an error: {message}"));
         }
         QueryResult::NoResponse(reason) => reason,
     };
@@ -335,23 +335,23 @@ fn node(queried: &QueriedNode, is_up: bool) -> Finding {
 mod tests {
     use super::*;
 
-    fn queried(name: &str, answer: QueryResult) -> QueriedNode {
+    fn queried(name: &str, result: QueryResult) -> QueriedNode {
         QueriedNode {
             role: Role::Journalnode,
             name: name.into(),
             address: ([127, 0, 0, 1], 8485).into(),
-            answer,
+            result,
         }
     }
 
-    fn answers(name: &str, software: &str, ahead_ms: i64) -> QueriedNode {
-        let answer = QueryResult::Status {
+    fn responding_node(name: &str, software: &str, ahead_ms: i64) -> QueriedNode {
+        let result = QueryResult::Status {
             name: name.into(),
             state: HaState::Initializing,
             software: software.into(),
             ahead_ms,
         };
-        queried(name, answer)
+        queried(name, result)
     }
 
     fn verdicts(nodes: Vec<QueriedNode>) -> Vec<(String, Verdict)> {
@@ -368,22 +368,28 @@ mod tests {
     #[test]
     fn unresponsive_node_is_an_error_only_in_a_running_cluster() {
         let silent = || queried("jn1", QueryResult::NoResponse("nobody there".into()));
-        let of = |nodes| verdicts(nodes)[0].1;
-        assert_eq!(of(vec![silent(), answers("jn2", "1", 0)]), Verdict::Bad);
-        assert_eq!(of(vec![silent(), silent()]), Verdict::Poor);
+        let verdict_of = |nodes| verdicts(nodes)[0].1;
+        assert_eq!(
+            verdict_of(vec![silent(), responding_node("jn2", "1", 0)]),
+            Verdict::Bad
+        );
+        assert_eq!(verdict_of(vec![silent(), silent()]), Verdict::Poor);
     }
 
     #[test]
     fn clock_skew_and_version_mismatches_are_reported() {
-        let of = |check: &str, ahead_ms, version| {
-            let nodes = vec![answers("jn1", "1", 0), answers("jn2", version, ahead_ms)];
+        let verdict_of = |check: &str, ahead_ms, version| {
+            let nodes = vec![
+                responding_node("jn1", "1", 0),
+                responding_node("jn2", version, ahead_ms),
+            ];
             let found = verdicts(nodes).into_iter().find(|(name, _)| name == check);
             found.expect("the check ran").1
         };
-        assert_eq!(of("clock", 900, "1"), Verdict::Good);
-        assert_eq!(of("clock", -1_100, "1"), Verdict::Poor);
-        assert_eq!(of("clock", 301_000, "1"), Verdict::Bad);
-        assert_eq!(of("versions", 0, "1"), Verdict::Good);
-        assert_eq!(of("versions", 0, "2"), Verdict::Poor);
+        assert_eq!(verdict_of("clock", 900, "1"), Verdict::Good);
+        assert_eq!(verdict_of("clock", -1_100, "1"), Verdict::Poor);
+        assert_eq!(verdict_of("clock", 301_000, "1"), Verdict::Bad);
+        assert_eq!(verdict_of("versions", 0, "1"), Verdict::Good);
+        assert_eq!(verdict_of("versions", 0, "2"), Verdict::Poor);
     }
 }

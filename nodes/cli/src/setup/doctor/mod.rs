@@ -29,7 +29,7 @@ pub(crate) struct DoctorArgs {
 pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> Result<i32> {
     let loaded = global.load(&console)?;
     let config = &loaded.config;
-    let cluster = cluster::Cluster::ask(config)?;
+    let cluster = cluster::Cluster::query(config)?;
     let mut findings = machine::check();
     findings.extend(network::buffers());
     findings.extend(interface::check(config));

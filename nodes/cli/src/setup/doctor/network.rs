@@ -59,7 +59,7 @@ impl Display for Transport {
 
 /// A port that a node on this host needs.
 struct Port {
-    who: String,
+    node_name: String,
     transport: Transport,
     address: SocketAddr,
     /// Whether the node responded, or `None` if it was not queried.
@@ -75,9 +75,9 @@ fn is_local_address(address: IpAddr) -> bool {
 pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
     let (nodes, hadoop) = (&config.cluster, &config.hadoop);
     let mut ports = Vec::new();
-    let mut add = |who: &str, transport, address, responds| {
+    let mut add = |node_name: &str, transport, address, responds| {
         ports.push(Port {
-            who: who.to_owned(),
+            node_name: node_name.to_owned(),
             transport,
             address,
             responds,
@@ -109,8 +109,8 @@ pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
     let shards = hadal_launcher::datanode_shards(section).unwrap_or(1);
     for shard in 0..shards {
         let address = SocketAddr::new(section.address.ip(), section.address.port() + shard);
-        let who = format!("DataNode, shard {shard}");
-        add(&who, Transport::Udp, address, responds);
+        let node_name = format!("DataNode, shard {shard}");
+        add(&node_name, Transport::Udp, address, responds);
     }
     let mut tcp = |port| {
         let address = (hadoop.listen, port).into();
@@ -134,12 +134,12 @@ fn bind(transport: Transport, address: SocketAddr) -> io::Result<()> {
 
 fn port(port: &Port) -> Finding {
     let Port {
-        who,
+        node_name,
         transport,
         address,
         responds,
     } = port;
-    let check = format!("port {address} ({transport}, {who})");
+    let check = format!("port {address} ({transport}, {node_name})");
     let users = match transport {
         Transport::Udp => "ss -ulpn",
         Transport::Tcp => "ss -tlpn",
@@ -180,13 +180,13 @@ mod tests {
     use super::*;
 
     fn verdict(address: SocketAddr, responds: Option<bool>) -> Verdict {
-        let of = Port {
-            who: "nn1".into(),
+        let needed = Port {
+            node_name: "nn1".into(),
             transport: Transport::Udp,
             address,
             responds,
         };
-        port(&of).verdict
+        port(&needed).verdict
     }
 
     #[test]

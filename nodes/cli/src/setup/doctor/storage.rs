@@ -45,15 +45,15 @@ fn disk(dir: &Path) -> io::Result<String> {
 
 /// Checks for directories that share a disk but should each have their own.
 pub(super) fn disks(config: &Config) -> Vec<Finding> {
-    let on = |dirs: &[PathBuf]| -> Vec<(String, String)> {
+    let disk_pairs = |dirs: &[PathBuf]| -> Vec<(String, String)> {
         let known = dirs.iter().filter_map(|dir| {
             let disk = disk(dir).ok()?;
             Some((disk, dir.display().to_string()))
         });
         known.collect()
     };
-    let data = on(&config.datanode.dirs);
-    let journal = on(std::slice::from_ref(&config.journalnode.dir));
+    let data = disk_pairs(&config.datanode.dirs);
+    let journal = disk_pairs(std::slice::from_ref(&config.journalnode.dir));
     shared(&data, &journal)
 }
 
@@ -150,19 +150,25 @@ mod tests {
 
     #[test]
     fn directories_sharing_a_disk_are_reported() {
-        let on = |all: &[(&str, &str)]| -> Vec<(String, String)> {
+        let disk_pairs = |all: &[(&str, &str)]| -> Vec<(String, String)> {
             let all = all.iter();
             all.map(|(disk, dir)| ((*disk).into(), (*dir).into()))
                 .collect()
         };
-        let apart = shared(&on(&[("sda", "/1"), ("sdb", "/2")]), &on(&[("sdc", "/j")]));
+        let apart = shared(
+            &disk_pairs(&[("sda", "/1"), ("sdb", "/2")]),
+            &disk_pairs(&[("sdc", "/j")]),
+        );
         assert_eq!(apart.len(), 1);
         assert_eq!(apart[0].verdict, Verdict::Good);
-        let all = shared(&on(&[("sda", "/1"), ("sda", "/2")]), &on(&[("sda", "/j")]));
+        let all = shared(
+            &disk_pairs(&[("sda", "/1"), ("sda", "/2")]),
+            &disk_pairs(&[("sda", "/j")]),
+        );
         let details: Vec<&str> = all.iter().map(|finding| &*finding.detail).collect();
         assert!(details[0].contains("/1 and /2"), "{details:?}");
         assert!(details[1].contains("/j"), "{details:?}");
-        assert!(shared(&[], &on(&[("sda", "/j")])).is_empty());
+        assert!(shared(&[], &disk_pairs(&[("sda", "/j")])).is_empty());
     }
 
     #[test]

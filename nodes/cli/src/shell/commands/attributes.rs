@@ -124,10 +124,10 @@ fn parse_owner(text: &str) -> Result<(Option<&str>, Option<&str>), Failure> {
             "'{text}' does not specify owner or group."
         )));
     }
-    let some = |name: &'_ str| !name.is_empty();
+    let is_given = |name: &'_ str| !name.is_empty();
     Ok((
-        Some(owner).filter(|name| some(name)),
-        Some(group).filter(|name| some(name)),
+        Some(owner).filter(|name| is_given(name)),
+        Some(group).filter(|name| is_given(name)),
     ))
 }
 
@@ -195,13 +195,13 @@ async fn wait_for_replicas(
     file: &PathData,
     replication: u16,
 ) -> Result<(), Failure> {
-    let say = |text: &str| {
+    let print_progress = |text: &str| {
         shell.console.text(text);
         shell.console.flush();
     };
-    say(&format!("Waiting for {} ...", file.shown));
+    print_progress(&format!("Waiting for {} ...", file.shown));
     let Some(client) = file.fs.client() else {
-        say(" done\n");
+        print_progress(" done\n");
         return Ok(());
     };
     let wanted = usize::from(replication);
@@ -211,7 +211,7 @@ async fn wait_for_replicas(
         let located = located.at(&file.shown)?;
         let replicas = located.blocks.iter().map(|block| block.locations.len());
         if replicas.clone().all(|replicas| replicas == wanted) {
-            say(" done\n");
+            print_progress(" done\n");
             return Ok(());
         }
         if checks % CHECKS_PER_MESSAGE == 0 {
@@ -219,14 +219,14 @@ async fn wait_for_replicas(
             if let Some(nodes) = datanodes_for_blocks(shell, client).await
                 && nodes < wanted
             {
-                say("\n");
+                print_progress("\n");
                 return Err(Failure::Message(format!(
                     "`{}': {wanted} replicas were requested, but the cluster has only {nodes} DataNodes; not waiting. The remaining replicas will be created when DataNodes are added",
                     file.shown
                 )));
             }
             if checks > 0 {
-                say(&format!(" {fewest} of {wanted} ..."));
+                print_progress(&format!(" {fewest} of {wanted} ..."));
             }
         }
         checks += 1;

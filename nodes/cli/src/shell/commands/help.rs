@@ -46,7 +46,7 @@ fn described(verb: &Verb) -> String {
 
 fn print_each(
     console: &Console,
-    own: &str,
+    command: &str,
     names: &[String],
     text: impl Fn(&Verb) -> String,
 ) -> i32 {
@@ -55,7 +55,7 @@ fn print_each(
         match find(name.strip_prefix('-').unwrap_or(name)) {
             Some(verb) => console.line(text(verb)),
             None => {
-                console.error(format!("-{own}: `{name}': Unknown command"));
+                console.error(format!("-{command}: `{name}': Unknown command"));
                 code = USAGE;
             }
         }

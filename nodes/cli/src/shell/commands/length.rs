@@ -79,21 +79,21 @@ pub(crate) async fn concat(shell: &Shell) -> Result<(), Failure> {
     for written in &shell.args.args {
         files.extend(shell.expand(written).await?);
     }
-    let refuse = |problem: String| Err(Failure::Message(problem));
+    let reject = |problem: String| Err(Failure::Message(problem));
     let usage = shell.verb().usage;
     let (target, sources) = match &files[..] {
-        [] => return refuse(format!("Target path not specified. {usage}")),
-        [_] => return refuse(format!("No source path specified. {usage}")),
+        [] => return reject(format!("Target path not specified. {usage}")),
+        [_] => return reject(format!("No source path specified. {usage}")),
         [target, sources @ ..] => (target, sources),
     };
     let is_file = |path: &PathData| path.status.as_ref().is_some_and(|status| !status.is_dir);
     if !is_file(target) {
         let uri = target.qualified();
-        return refuse(format!("Target path {uri} does not exist or is not file."));
+        return reject(format!("Target path {uri} does not exist or is not file."));
     }
     for source in sources {
         if !is_file(source) {
-            return refuse(format!(
+            return reject(format!(
                 "{} does not exist or is not file.",
                 source.qualified()
             ));
@@ -106,7 +106,7 @@ pub(crate) async fn concat(shell: &Shell) -> Result<(), Failure> {
         }
     }
     let Some(client) = target.fs.client() else {
-        return refuse("Dest filesystem 'file' doesn't support concat.".into());
+        return reject("Dest filesystem 'file' doesn't support concat.".into());
     };
     let sources: Vec<String> = sources.iter().map(|source| source.path.clone()).collect();
     client

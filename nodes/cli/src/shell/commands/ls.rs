@@ -82,8 +82,8 @@ impl Listing<'_> {
             return Ok(());
         }
         self.adjust(&entries);
-        let mut left: Vec<PathData> = entries.into_iter().rev().collect();
-        while let Some(entry) = left.pop() {
+        let mut pending: Vec<PathData> = entries.into_iter().rev().collect();
+        while let Some(entry) = pending.pop() {
             if self.shell.should_stop() {
                 break;
             }
@@ -95,7 +95,7 @@ impl Listing<'_> {
                 Ok(children) => {
                     let children = self.sorted(children);
                     self.adjust(&children);
-                    left.extend(children.into_iter().rev());
+                    pending.extend(children.into_iter().rev());
                 }
                 Err(failure) => self.shell.print_error(&failure),
             }

@@ -65,7 +65,7 @@ async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     if path.require()?.is_dir && !recursive {
         return Err(Failure::is_directory(&path.shown));
     }
-    if shell.args.has("safely") && !confirmed(shell, path).await? {
+    if shell.args.has("safely") && !confirm_delete(shell, path).await? {
         shell.console.error("Delete aborted at user request.");
         return Ok(());
     }
@@ -78,7 +78,7 @@ async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
 
 /// Implements `-safely`: asks for confirmation before removing more than `SAFE_FILES` files. An
 /// empty response means no.
-async fn confirmed(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
+async fn confirm_delete(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
     let files = path.summary().await?.files;
     if files <= SAFE_FILES {
         return Ok(true);
@@ -87,13 +87,14 @@ async fn confirmed(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
         "Proceed deleting {files} files of {}? (Y or N)",
         path.shown
     ));
-    let answer = tokio::task::spawn_blocking(|| {
-        let mut answer = String::new();
-        std::io::stdin().read_line(&mut answer).map(|_| answer)
+    let response = tokio::task::spawn_blocking(|| {
+        let mut response = String::new();
+        std::io::stdin().read_line(&mut response).map(|_| response)
     });
-    let answer = answer.await.map_err(std::io::Error::other).flatten();
-    let answer = answer.map_err(|error| Failure::Message(format!("standard input: {error}")))?;
-    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+    let response = response.await.map_err(std::io::Error::other).flatten();
+    let response =
+        response.map_err(|error| Failure::Message(format!("standard input: {error}")))?;
+    Ok(["y", "yes"].contains(&response.trim().to_lowercase().as_str()))
 }
 
 /// Runs `-rmdir`.

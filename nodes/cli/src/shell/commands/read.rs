@@ -158,9 +158,9 @@ mod tests {
 
     #[test]
     fn encoded_files_are_detected_by_magic_bytes() {
-        let of = |bytes: &'static [u8]| encoding(&Bytes::from_static(bytes));
-        assert_eq!(of(b"\x1f\x8b\x08"), Some("gzip"));
-        assert_eq!(of(b"SEQ\x06org"), Some("sequence file"));
-        assert_eq!(of(b"plain"), None);
+        let detect = |bytes: &'static [u8]| encoding(&Bytes::from_static(bytes));
+        assert_eq!(detect(b"\x1f\x8b\x08"), Some("gzip"));
+        assert_eq!(detect(b"SEQ\x06org"), Some("sequence file"));
+        assert_eq!(detect(b"plain"), None);
     }
 }

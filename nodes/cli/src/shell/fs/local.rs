@@ -169,13 +169,13 @@ pub(super) fn is_accessible(path: &Path, wanted: AccessFlags) -> io::Result<bool
 /// followed.
 pub(super) fn summary(top: &Path) -> io::Result<ContentSummary> {
     let (mut directories, mut files, mut length) = (0, 0, 0);
-    let mut left = vec![(top.to_owned(), metadata(top)?)];
-    while let Some((path, metadata)) = left.pop() {
+    let mut pending = vec![(top.to_owned(), metadata(top)?)];
+    while let Some((path, metadata)) = pending.pop() {
         if metadata.is_dir() {
             directories += 1;
             for entry in std::fs::read_dir(path)? {
                 let entry = entry?;
-                left.push((entry.path(), entry.metadata()?));
+                pending.push((entry.path(), entry.metadata()?));
             }
         } else {
             files += 1;

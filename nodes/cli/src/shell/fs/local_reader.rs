@@ -15,7 +15,7 @@ const PIECE_BYTES: usize = 1 << 20;
 /// Number of pieces to read ahead per file.
 const READ_AHEAD: usize = 4;
 /// Number of buffers to keep for reuse, because fresh memory incurs page faults.
-const KEPT: usize = 64;
+const POOL_SIZE: usize = 64;
 
 static BUFFERS: LazyLock<Arc<Buffers>> = LazyLock::new(Arc::default);
 
@@ -27,7 +27,7 @@ struct Buffers(Mutex<Vec<Vec<u8>>>);
 struct Piece {
     data: Vec<u8>,
     length: usize,
-    home: Arc<Buffers>,
+    pool: Arc<Buffers>,
 }
 
 impl AsRef<[u8]> for Piece {
@@ -38,8 +38,8 @@ impl AsRef<[u8]> for Piece {
 
 impl Drop for Piece {
     fn drop(&mut self) {
-        let mut kept = self.home.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.len() < KEPT {
+        let mut kept = self.pool.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if kept.len() < POOL_SIZE {
             kept.push(std::mem::take(&mut self.data));
         }
     }
@@ -54,7 +54,7 @@ fn next_piece(file: &mut impl Read) -> io::Result<Bytes> {
     let mut piece = Piece {
         data: kept.unwrap_or_else(|| vec![0; PIECE_BYTES]),
         length: 0,
-        home: Arc::clone(&BUFFERS),
+        pool: Arc::clone(&BUFFERS),
     };
     while piece.length < PIECE_BYTES {
         match file.read(&mut piece.data[piece.length..]) {

@@ -86,8 +86,8 @@ impl PathData {
         match self.fs.client() {
             Some(client) => {
                 let permission = 0o777 & !client.config.client.umask.0;
-                let made = client.dfs.mkdirs(&self.path, permission, parents).await;
-                made.at(&self.shown).map(drop)
+                let created = client.dfs.mkdirs(&self.path, permission, parents).await;
+                created.at(&self.shown).map(drop)
             }
             None if parents => self.on_disk(|path| std::fs::create_dir_all(path)).await,
             None => self.on_disk(|path| std::fs::create_dir(path)).await,
@@ -203,8 +203,9 @@ impl PathData {
     /// Truncates this file. Returns `false` if its last block is still being recovered.
     pub(crate) async fn truncate(&self, length: u64) -> Result<bool, Failure> {
         let Some(client) = self.fs.client() else {
-            let cut = move |path: &Path| File::options().write(true).open(path)?.set_len(length);
-            return self.on_disk(cut).await.map(|()| true);
+            let set_length =
+                move |path: &Path| File::options().write(true).open(path)?.set_len(length);
+            return self.on_disk(set_length).await.map(|()| true);
         };
         let done = client.dfs.truncate(&self.path, length).await;
         done.at(&self.shown)
@@ -264,7 +265,8 @@ impl PathData {
 
     /// Returns whether `directory` is an ancestor of this path.
     pub(crate) fn is_below(&self, directory: &Self) -> bool {
-        std::iter::successors(self.parent(), Self::parent).any(|above| above.is_same(directory))
+        std::iter::successors(self.parent(), Self::parent)
+            .any(|ancestor| ancestor.is_same(directory))
     }
 }
 

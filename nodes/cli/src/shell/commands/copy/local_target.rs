@@ -99,10 +99,10 @@ impl LocalTarget {
         self,
         shown: &str,
         outcome: Result<File, Failure>,
-        keep: impl FnOnce(&File) -> io::Result<()> + Send + 'static,
+        apply_attributes: impl FnOnce(&File) -> io::Result<()> + Send + 'static,
     ) -> Result<(), Failure> {
         let finished = spawn_blocking(move || {
-            let named = outcome.map(|written| self.complete(&written, keep));
+            let named = outcome.map(|written| self.complete(&written, apply_attributes));
             if let (Self::Staged { partial, .. }, Err(_) | Ok(Err(_))) = (&self, &named) {
                 // Ignore a cleanup failure, because the original error matters more.
                 drop(std::fs::remove_file(partial));
@@ -118,7 +118,7 @@ impl LocalTarget {
     fn complete(
         &self,
         written: &File,
-        keep: impl FnOnce(&File) -> io::Result<()>,
+        apply_attributes: impl FnOnce(&File) -> io::Result<()>,
     ) -> io::Result<()> {
         let Self::Staged {
             partial,
@@ -128,26 +128,26 @@ impl LocalTarget {
         else {
             // Leave the timestamps and owner of pipes and devices unchanged.
             return if written.metadata()?.is_file() {
-                keep(written)
+                apply_attributes(written)
             } else {
                 Ok(())
             };
         };
         let Some(replaced) = replaced else {
-            keep(written)?;
+            apply_attributes(written)?;
             return rename_new(partial, to);
         };
         let own = written.metadata()?;
         let same_owner = (own.uid(), own.gid()) == (replaced.uid(), replaced.gid());
         if !same_owner && fchown(written, Some(replaced.uid()), Some(replaced.gid())).is_err() {
             // Only root can change a file's owner, so copy the data into the existing file instead.
-            let mut through = OpenOptions::new().write(true).truncate(true).open(to)?;
-            io::copy(&mut File::open(partial)?, &mut through)?;
-            keep(&through)?;
+            let mut in_place = OpenOptions::new().write(true).truncate(true).open(to)?;
+            io::copy(&mut File::open(partial)?, &mut in_place)?;
+            apply_attributes(&in_place)?;
             return std::fs::remove_file(partial);
         }
         written.set_permissions(replaced.permissions())?;
-        keep(written)?;
+        apply_attributes(written)?;
         std::fs::rename(partial, to)
     }
 }

@@ -146,16 +146,16 @@ impl Copier {
             source,
             may_exist: true,
         };
-        let mut left: Vec<Transfer> = sources.into_iter().rev().map(transfer).collect();
+        let mut pending: Vec<Transfer> = sources.into_iter().rev().map(transfer).collect();
         let mut directories = Vec::new();
-        while let Some(transfer) = left.pop().filter(|_| !self.shell.should_stop()) {
+        while let Some(transfer) = pending.pop().filter(|_| !self.shell.should_stop()) {
             if !transfer.source.is_dir() {
                 self.start(&mut jobs, transfer).await;
                 continue;
             }
             match self.enter(&transfer).await {
                 Ok(entries) => {
-                    left.extend(entries.into_iter().rev());
+                    pending.extend(entries.into_iter().rev());
                     directories.push(transfer);
                 }
                 Err(failure) => self.report(Err(failure)),
