@@ -2,7 +2,7 @@
 //! once with the default limit on background disk time and once with no limit.
 
 use crate::cluster::{Cluster, Shape, describe, runtime};
-use crate::load::{closed, deal};
+use crate::load::{closed, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::standby::Writers;
@@ -232,7 +232,12 @@ async fn fill(dfs: &Dfs, paths: Vec<String>) -> Result<()> {
         }
         Ok(file.close().await?)
     };
-    closed(deal(paths, 4), |_| (dfs.clone(), content.clone()), write).await?;
+    closed(
+        split_evenly(paths, 4),
+        |_| (dfs.clone(), content.clone()),
+        write,
+    )
+    .await?;
     Ok(())
 }
 
@@ -266,8 +271,8 @@ async fn measure(
     let writes = Writers::start_with(cluster, CALLERS, &files, Some(WRITES), write)?;
     let calls = Writers::start(cluster, CALLERS, &directories, Some(CALLS))?;
     tokio::time::sleep(WARM_UP).await;
-    writes.forget();
-    calls.forget();
+    writes.discard_warm_up();
+    calls.discard_warm_up();
     ensure!(
         is_running().await?,
         "{base}: the background work finished before measurement started; --bytes is too small for this disk"

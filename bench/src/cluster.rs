@@ -345,7 +345,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the daemon does not start.
-    pub fn start_again(&self, id: &str) -> Result<()> {
+    pub fn restart_daemon(&self, id: &str) -> Result<()> {
         self.hadal(&["dev", "start", id]).map(|_| ())
     }
 
@@ -382,7 +382,7 @@ impl Cluster {
         }
         std::fs::write(&path, config)?;
         self.stop(id)?;
-        self.start_again(id)
+        self.restart_daemon(id)
     }
 
     /// Makes the active NameNode save an image.
@@ -514,10 +514,10 @@ impl Cluster {
         };
         let defaults = flat(&Config::default())?;
         let changed = flat(&self.config)?.into_iter().filter(|(key, value)| {
-            let of_cluster = ["cluster.", "tls."]
+            let is_cluster_specific = ["cluster.", "tls."]
                 .iter()
                 .any(|section| key.starts_with(section));
-            !of_cluster
+            !is_cluster_specific
                 && !defaults
                     .iter()
                     .any(|default| (&default.0, &default.1) == (key, value))

@@ -14,7 +14,7 @@
 use crate::cluster::{Cluster, PORTS, Shape, one_worker, runtime, use_all_processors};
 use crate::cpu::ThreadTimes;
 use crate::large_namespace::LargeNamespace;
-use crate::load::{Measured, closed, deal};
+use crate::load::{Measured, closed, split_evenly};
 use crate::namespace::{Operation, Paths, load, prepare};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
@@ -268,10 +268,10 @@ fn measure(settings: &Settings) -> Result<BenchmarkResult> {
     let count = settings.files.unwrap_or(NAMES);
     for (load, passes) in [TASKS, SERVICES] {
         let calls = async |clients: &[Dfs], round| calls(clients, round, load, count, passes).await;
-        let measured = in_turn(&clusters, ("nn1", load), settings, &mut samples, calls);
+        let measured = measure_interleaved(&clusters, ("nn1", load), settings, &mut samples, calls);
         one_worker()?.block_on(measured)?;
     }
-    let measured = in_turn(&clusters, ("dn1", STREAMS), settings, &mut samples, blocks);
+    let measured = measure_interleaved(&clusters, ("dn1", STREAMS), settings, &mut samples, blocks);
     runtime()?.block_on(measured)?;
     for (shards, cluster) in clusters {
         eprintln!("hadal-bench: cores: block reports, shards: {shards}");
@@ -287,7 +287,7 @@ fn measure(settings: &Settings) -> Result<BenchmarkResult> {
 
 /// Measures one daemon in each cluster under load. `prepare` receives the clients and the round
 /// number.
-async fn in_turn(
+async fn measure_interleaved(
     clusters: &[(u16, Cluster)],
     (daemon, load): (&str, Clients),
     settings: &Settings,
@@ -343,14 +343,14 @@ async fn calls(
     let directories = Paths::new(callers, 2 * round + 1, count * passes);
     prepare(clients, &files, &[Operation::FileStatus]).await?;
     prepare(clients, &directories, &[Operation::Mkdirs]).await?;
-    let again = |pass: Vec<_>| std::iter::repeat_n(pass, passes).flatten().collect();
-    let queries = deal(files.inputs(Operation::FileStatus, false), callers);
-    let queries = queries.into_iter().map(again).collect();
-    let mkdirs = deal(directories.inputs(Operation::Mkdirs, false), callers);
+    let repeat_passes = |pass: Vec<_>| std::iter::repeat_n(pass, passes).flatten().collect();
+    let queries = split_evenly(files.inputs(Operation::FileStatus, false), callers);
+    let queries = queries.into_iter().map(repeat_passes).collect();
+    let mkdirs = split_evenly(directories.inputs(Operation::Mkdirs, false), callers);
     let job = |work, operation, inputs: Vec<Vec<_>>| {
         let mut parts = vec![Vec::new(); PARTS];
         for caller_inputs in inputs {
-            for (part, share) in parts.iter_mut().zip(deal(caller_inputs, PARTS)) {
+            for (part, share) in parts.iter_mut().zip(split_evenly(caller_inputs, PARTS)) {
                 part.push(share);
             }
         }
@@ -376,7 +376,7 @@ async fn calls(
 async fn blocks(clients: &[Dfs], round: usize) -> Result<[Job; 2]> {
     let content = Bytes::from(vec![0x5A; FILE_BYTES]);
     let paths = (0..FILES).map(|number| format!("{ROOT}/r{round}/f{number}"));
-    let paths = deal(paths.collect(), STREAMS.all_callers());
+    let paths = split_evenly(paths.collect(), STREAMS.all_callers());
     let clients = clients.to_vec();
     let client = move |caller: usize| (clients[caller % clients.len()].clone(), content.clone());
     let job = |work, passes: VecDeque<_>| Job {

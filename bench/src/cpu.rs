@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_are_parsed_after_any_command_name() {
+    fn parse_ticks_handles_parentheses_in_command_name() {
         let stat = "4242 (a) b (c)) S 1 1 1 0 -1 4194560 900 0 0 0 123 45 0 0 20 0 5 0 1000 1 2";
         assert_eq!(parse_ticks(stat), Some(168));
         assert_eq!(parse_ticks("4242 (x) S 1"), None);

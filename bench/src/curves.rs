@@ -189,7 +189,7 @@ fn series(document: &Document, curve: &Curve) -> Vec<Series> {
         .iter()
         .find(|it| it.name == curve.benchmark);
     let rows = benchmark.map_or(&[][..], |benchmark| &benchmark.rows);
-    let of = |name: &&'static str| {
+    let series_for = |name: &&'static str| {
         let mut points: Vec<(f64, f64)> = rows
             .iter()
             .filter(|row| row.figure == **name)
@@ -198,7 +198,7 @@ fn series(document: &Document, curve: &Curve) -> Vec<Series> {
         points.sort_by(|a, b| a.0.total_cmp(&b.0));
         (!points.is_empty()).then(|| ((*name).to_owned(), points))
     };
-    curve.lines.iter().filter_map(of).collect()
+    curve.lines.iter().filter_map(series_for).collect()
 }
 
 /// Writes the tables, charts and JSON document to `out`, and updates the figures in `model` if that

@@ -3,7 +3,7 @@
 
 use crate::cluster::{Cluster, Shape, runtime};
 use crate::fake_datanode::FakeDatanode;
-use crate::load::{closed, deal};
+use crate::load::{closed, split_evenly};
 use crate::namespace::until_removed;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
@@ -204,7 +204,7 @@ async fn fill(cluster: &Cluster, directories: usize, trees: usize) -> Result<()>
     });
     let clients = cluster.clients(4, false)?;
     closed(
-        deal(paths.collect(), FILL_CALLERS),
+        split_evenly(paths.collect(), FILL_CALLERS),
         |caller| clients[caller % clients.len()].clone(),
         |dfs, path: String| async move {
             dfs.mkdirs(&path, 0o755, true).await?;
@@ -227,7 +227,7 @@ async fn measure(
     admin.mkdirs(base, 0o755, true).await?;
     let calls = Writers::start(cluster, CALLERS, base, Some(rate))?;
     tokio::time::sleep(WARM_UP).await;
-    calls.forget();
+    calls.discard_warm_up();
     let heartbeats = Heartbeats::start(cluster, active).await?;
     end.await?;
     let heartbeats = heartbeats.end().await?;
@@ -326,25 +326,28 @@ impl HeavyUser {
             let dfs = cluster.clients(1, false)?.remove(0);
             for _ in 0..callers {
                 let (dfs, stop, done) = (dfs.clone(), Arc::clone(&stop), Arc::clone(&done));
-                let (mut here, mut there) = (MOVED.to_owned(), format!("{MOVED}-away"));
+                let (mut source, mut destination) = (MOVED.to_owned(), format!("{MOVED}-away"));
                 tasks.spawn(async move {
                     while !stop.load(Ordering::Relaxed) {
                         match kind {
                             0 => ignore_busy(dfs.content_summary(LARGE).await)?,
                             1 => {
-                                list_one_of(&dfs, [&format!("{LARGE}/t{run}"), &here, &there])
-                                    .await?
+                                list_one_of(
+                                    &dfs,
+                                    [&format!("{LARGE}/t{run}"), &source, &destination],
+                                )
+                                .await?
                             }
                             _ => {
-                                dfs.rename(&here, &there, false).await?;
-                                std::mem::swap(&mut here, &mut there);
+                                dfs.rename(&source, &destination, false).await?;
+                                std::mem::swap(&mut source, &mut destination);
                                 tokio::time::sleep(HEARTBEAT).await;
                             }
                         }
                         done[kind].fetch_add(1, Ordering::Relaxed);
                     }
-                    if here != MOVED && kind == 2 {
-                        dfs.rename(&here, MOVED, false).await?;
+                    if source != MOVED && kind == 2 {
+                        dfs.rename(&source, MOVED, false).await?;
                     }
                     Ok(())
                 });

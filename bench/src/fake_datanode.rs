@@ -202,13 +202,13 @@ impl FakeDatanode {
             let mut call = |bytes: Bytes| -> Result<Response> {
                 traffic.sent += bytes.len();
                 traffic.calls += 1;
-                let answer = send(bytes)?;
-                traffic.received += encode(&answer, FormatVersion::RELEASED).len();
-                Ok(answer)
+                let response = send(bytes)?;
+                traffic.received += encode(&response, FormatVersion::RELEASED).len();
+                Ok(response)
             };
-            let answer = call(encode(&self.round(ask.as_ref()), FormatVersion::RELEASED))?;
-            let Response::Digest { ask: next, .. } = answer else {
-                bail!("unexpected response to a digest report: {answer:?}");
+            let response = call(encode(&self.round(ask.as_ref()), FormatVersion::RELEASED))?;
+            let Response::Digest { ask: next, .. } = response else {
+                bail!("unexpected response to a digest report: {response:?}");
             };
             match next {
                 None => return Ok(traffic),

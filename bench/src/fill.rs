@@ -1,7 +1,7 @@
 //! Fills a namespace with empty files as fast as a single client process can.
 
 use crate::cluster::Cluster;
-use crate::load::{closed, deal};
+use crate::load::{closed, split_evenly};
 use anyhow::Result;
 use hadal_client::CreateOptions;
 
@@ -24,7 +24,7 @@ pub async fn files(cluster: &Cluster, base: &str, from: usize, to: usize) -> Res
     let directories = from / FILES_PER_DIR..=(to - 1) / FILES_PER_DIR;
     let directories: Vec<String> = directories.map(|at| format!("{base}/d{at}")).collect();
     closed(
-        deal(directories, CALLERS),
+        split_evenly(directories, CALLERS),
         |caller| clients[caller % CONNECTIONS].clone(),
         |dfs, path: String| async move {
             dfs.mkdirs(&path, 0o755, true).await?;
@@ -36,7 +36,7 @@ pub async fn files(cluster: &Cluster, base: &str, from: usize, to: usize) -> Res
         .map(|at| format!("{base}/d{}/f{at}", at / FILES_PER_DIR))
         .collect();
     closed(
-        deal(files, CALLERS),
+        split_evenly(files, CALLERS),
         |caller| clients[caller % CONNECTIONS].clone(),
         |dfs, path: String| async move {
             let mut out = dfs.create(&path, &CreateOptions::default()).await?;

@@ -60,7 +60,7 @@ pub fn measure(settings: &Settings) -> Vec<BenchmarkResult> {
 
 /// Which value to compare with the goal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Take {
+enum Statistic {
     Median,
     /// The sum of all matching rows.
     Sum,
@@ -79,7 +79,7 @@ struct Goal {
     figures: &'static [&'static str],
     /// Substrings that the row's load description must contain.
     load: &'static [&'static str],
-    take: Take,
+    take: Statistic,
     goal: f64,
     better: Better,
     unit: &'static str,
@@ -92,7 +92,7 @@ const fn goal(
         &'static [&'static str],
         &'static [&'static str],
     ),
-    take: Take,
+    take: Statistic,
     (better, goal, unit): (Better, f64, &'static str),
 ) -> Goal {
     Goal {
@@ -108,7 +108,7 @@ const fn goal(
 }
 
 use Better::{Higher, Lower};
-use Take::{Best, Cpu, Median, P50, P99, Sum, Worst};
+use Statistic::{Best, Cpu, Median, P50, P99, Sum, Worst};
 
 const MANY: &[&str] = &["64 callers"];
 const ONE: &[&str] = &[" 1 callers"];
@@ -171,15 +171,15 @@ impl Goal {
             .collect();
         let first = rows.first()?;
         match self.take {
-            Take::Median => Some(first.median),
-            Take::Sum => {
+            Statistic::Median => Some(first.median),
+            Statistic::Sum => {
                 (rows.len() == self.figures.len()).then(|| rows.iter().map(|row| row.median).sum())
             }
-            Take::Best => rows.iter().map(|row| row.median).reduce(f64::max),
-            Take::Worst => first.runs.iter().copied().reduce(f64::max),
-            Take::P50 => Some(first.latency.as_ref()?.p50_us),
-            Take::P99 => Some(first.latency.as_ref()?.p99_us),
-            Take::Cpu => Some(first.cpu.as_ref()?.seconds),
+            Statistic::Best => rows.iter().map(|row| row.median).reduce(f64::max),
+            Statistic::Worst => first.runs.iter().copied().reduce(f64::max),
+            Statistic::P50 => Some(first.latency.as_ref()?.p50_us),
+            Statistic::P99 => Some(first.latency.as_ref()?.p99_us),
+            Statistic::Cpu => Some(first.cpu.as_ref()?.seconds),
         }
     }
 
@@ -266,7 +266,7 @@ mod tests {
         assert_eq!(mkdirs.value(&measured), Some(55e3));
         assert_eq!(mkdirs.reached(55e3), 0.5);
         let p99 = &GOALS[1];
-        assert_eq!(p99.take, Take::P99);
+        assert_eq!(p99.take, Statistic::P99);
         assert!((p99.reached(1500.0) - 2.0).abs() < 1e-9);
         let text = table(&measured);
         assert!(text.contains("missed, 0.50"), "{text}");
@@ -287,7 +287,10 @@ mod tests {
 
     #[test]
     fn memory_is_the_sum_of_tree_and_map() {
-        let goal = GOALS.iter().find(|goal| goal.take == Take::Sum).unwrap();
+        let goal = GOALS
+            .iter()
+            .find(|goal| goal.take == Statistic::Sum)
+            .unwrap();
         let mut rows = vec![row("tree", &[60.0, 60.0, 60.0], Better::Lower)];
         let named = |rows: &[Row]| {
             let mut measured = document(rows.to_vec());

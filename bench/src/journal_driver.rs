@@ -112,9 +112,9 @@ impl JournalDriver {
         });
         tokio::task::spawn_local(drive_timers(Rc::clone(&driver)));
         for jn in 0..nodes.len() {
-            driver.with(|writer, driver| writer.handle_connected(driver.clock.now(), jn));
+            driver.with_writer(|writer, driver| writer.handle_connected(driver.clock.now(), jn));
         }
-        driver.with(|writer, driver| writer.start_claim(driver.clock.now()));
+        driver.with_writer(|writer, driver| writer.start_claim(driver.clock.now()));
         loop {
             match driver.event().await {
                 Event::Recovered { end, .. } => {
@@ -126,12 +126,12 @@ impl JournalDriver {
                 _ => {}
             }
         }
-        driver.with(|writer, driver| writer.begin(driver.clock.now()))?;
+        driver.with_writer(|writer, driver| writer.begin(driver.clock.now()))?;
         Ok(driver)
     }
 
     /// Calls the writer and then processes all of its outputs.
-    fn with<T>(self: &Rc<Self>, act: impl FnOnce(&mut Writer, &Self) -> T) -> T {
+    fn with_writer<T>(self: &Rc<Self>, act: impl FnOnce(&mut Writer, &Self) -> T) -> T {
         let done = act(&mut self.writer.borrow_mut(), self);
         loop {
             let output = self.writer.borrow_mut().poll_output();
@@ -206,7 +206,7 @@ impl JournalDriver {
             records: batch.bytes().clone(),
             digest_end: LogDigest(batch.digest()),
         };
-        self.with(|writer, driver| writer.append(driver.clock.now(), edits))?;
+        self.with_writer(|writer, driver| writer.append(driver.clock.now(), edits))?;
         self.digest.set(LogDigest(batch.digest()));
         self.next.set(batch.last().next());
         Ok(batch.last())
@@ -235,11 +235,11 @@ impl JournalDriver {
     /// # Errors
     /// See [`JournalDriver::committed`].
     pub async fn roll_and_purge(self: &Rc<Self>) -> Result<()> {
-        self.with(|writer, driver| writer.roll(driver.clock.now()))?;
+        self.with_writer(|writer, driver| writer.roll(driver.clock.now()))?;
         loop {
             match self.event().await {
                 Event::SegmentStarted { first } if first == self.next.get() => {
-                    self.with(|writer, _| writer.purge(first))?;
+                    self.with_writer(|writer, _| writer.purge(first))?;
                     return Ok(());
                 }
                 Event::Fenced { by } => bail!("fenced by epoch {by}"),
@@ -284,7 +284,7 @@ async fn drive_timers(driver: Rc<JournalDriver>) {
             Some(at) => {
                 let timer = driver.clock.sleep_until(at);
                 tokio::select! {
-                    () = timer => driver.with(|writer, driver| writer.handle_timeout(driver.clock.now())),
+                    () = timer => driver.with_writer(|writer, driver| writer.handle_timeout(driver.clock.now())),
                     () = driver.wake.changed(mark) => {}
                 }
             }
@@ -298,7 +298,7 @@ async fn call(driver: Rc<JournalDriver>, jn: Jn, id: RequestId, request: Request
         Err(CallError::Fault(fault)) => Err(fault),
         Err(error) => Err(Fault::new(FaultClass::Retry, error.to_string())),
     };
-    driver.with(|writer, driver| writer.handle_reply(driver.clock.now(), jn, id, outcome));
+    driver.with_writer(|writer, driver| writer.handle_reply(driver.clock.now(), jn, id, outcome));
 }
 
 /// Opens an append stream and sends batches on it until it closes.
@@ -316,7 +316,8 @@ async fn feed(
             () = acknowledge(&driver, jn, stream, &mut acks) => {}
         }
     }
-    driver.with(|writer, driver| writer.handle_stream_closed(driver.clock.now(), jn, stream));
+    driver
+        .with_writer(|writer, driver| writer.handle_stream_closed(driver.clock.now(), jn, stream));
 }
 
 async fn send(queue: &Queue, sender: &mut AppendSender<QuicConn>) {
@@ -352,6 +353,7 @@ async fn acknowledge(
     acks: &mut AckReceiver<QuicConn>,
 ) {
     while let Ok(Some(ack)) = acks.next().await {
-        driver.with(|writer, driver| writer.handle_ack(driver.clock.now(), jn, stream, &ack));
+        driver
+            .with_writer(|writer, driver| writer.handle_ack(driver.clock.now(), jn, stream, &ack));
     }
 }

@@ -44,7 +44,7 @@ impl LargeNamespace {
         std::fs::create_dir(&directory)?;
         write_image(&directory, &info, files)?;
         cluster.begin_journal(NAMENODE)?;
-        cluster.start_again(NAMENODE)?;
+        cluster.restart_daemon(NAMENODE)?;
         let mut blocks = vec![Vec::new(); datanodes];
         for number in 0..files as u64 {
             for home in homes(number, datanodes, REPLICATION)? {
@@ -74,7 +74,7 @@ impl LargeNamespace {
     pub async fn register(&self, cluster: &Cluster) -> Result<Vec<CallClient<DatanodeProtocol>>> {
         tokio::task::block_in_place(|| {
             cluster.stop(NAMENODE)?;
-            cluster.start_again(NAMENODE)
+            cluster.restart_daemon(NAMENODE)
         })?;
         let admin = cluster.clients(1, true)?.remove(0);
         let loaded = |stats: &NamenodeStats| {

@@ -23,7 +23,7 @@ pub fn distribution(operations: usize, callers: usize) -> Vec<usize> {
 /// Divides inputs evenly among callers, preserving their order. Inputs are prepared in advance so
 /// that creating them is not measured.
 #[must_use]
-pub fn deal<T>(inputs: Vec<T>, callers: usize) -> Vec<Vec<T>> {
+pub fn split_evenly<T>(inputs: Vec<T>, callers: usize) -> Vec<Vec<T>> {
     let counts = distribution(inputs.len(), callers);
     let mut inputs = inputs.into_iter();
     counts
@@ -125,27 +125,27 @@ mod tests {
 
     #[test]
     fn each_input_is_assigned_once_and_in_order() {
-        let dealt = deal((0..10).collect(), 3);
-        assert_eq!(dealt, [vec![0, 1, 2, 3], vec![4, 5, 6], vec![7, 8, 9]]);
+        let shares = split_evenly((0..10).collect(), 3);
+        assert_eq!(shares, [vec![0, 1, 2, 3], vec![4, 5, 6], vec![7, 8, 9]]);
     }
 
     /// Each caller performs exactly the operations assigned to it.
     #[tokio::test]
     async fn callers_run_their_assigned_operations() {
         for callers in [1, 3, 64] {
-            let made = Arc::new(Mutex::new(vec![Vec::new(); callers]));
-            let inputs = deal((0..200).collect(), callers);
+            let executed = Arc::new(Mutex::new(vec![Vec::new(); callers]));
+            let inputs = split_evenly((0..200).collect(), callers);
             let measured = closed(
                 inputs.clone(),
-                |caller| (caller, Arc::clone(&made)),
-                |(caller, made), input: i32| async move {
-                    made.lock().unwrap()[caller].push(input);
+                |caller| (caller, Arc::clone(&executed)),
+                |(caller, executed), input: i32| async move {
+                    executed.lock().unwrap()[caller].push(input);
                     Ok(())
                 },
             )
             .await
             .unwrap();
-            assert_eq!(*made.lock().unwrap(), inputs);
+            assert_eq!(*executed.lock().unwrap(), inputs);
             assert_eq!(measured.operations, 200);
             assert_eq!(measured.latencies.count(), 200);
         }
@@ -154,7 +154,7 @@ mod tests {
     #[tokio::test]
     async fn a_failed_operation_fails_the_load() {
         let failed = closed(
-            deal((0..10).collect(), 3),
+            split_evenly((0..10).collect(), 3),
             |_| (),
             |(), input: i32| async move {
                 anyhow::ensure!(input != 7, "number {input}");

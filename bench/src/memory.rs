@@ -174,13 +174,13 @@ pub fn reloaded(namesystem: Namesystem, files: usize) -> Result<Namesystem> {
     namesystem.start(NOW);
     let info = namesystem.config().info.clone();
     for number in 0..DATANODES {
-        let mut here: Vec<Block> = Vec::new();
+        let mut blocks_on_node: Vec<Block> = Vec::new();
         for file in 0..files as u64 {
             if homes(file, DATANODES, REPLICATION)?.contains(&number) {
-                here.push(block_of(file));
+                blocks_on_node.push(block_of(file));
             }
         }
-        let mut fake = FakeDatanode::new(number, &info, here);
+        let mut fake = FakeDatanode::new(number, &info, blocks_on_node);
         let name = fake.name();
         call(&mut namesystem, &name, fake.registration(&info))?;
         let traffic = fake.digest_report(|bytes| {

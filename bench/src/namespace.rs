@@ -2,7 +2,7 @@
 //! Hadoop's NNThroughputBenchmark.
 
 use crate::cluster::{Cluster, one_worker};
-use crate::load::{Measured, closed, deal};
+use crate::load::{Measured, closed, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, given_or};
 use anyhow::{Context, Result, bail, ensure};
@@ -128,13 +128,13 @@ impl Paths {
     /// Returns the inputs for an operation: a path and, for a rename, the destination. Set
     /// `renamed` if an earlier operation has already renamed the files.
     pub(crate) fn inputs(&self, operation: Operation, renamed: bool) -> Vec<(String, String)> {
-        let here = match operation {
+        let name_prefix = match operation {
             Operation::Mkdirs => "sub",
             Operation::Delete if renamed => "moved",
             _ => "file",
         };
         let to = |path: &String| path.replace("/file", "/moved");
-        self.names(here)
+        self.names(name_prefix)
             .map(|path| match operation {
                 Operation::Rename => (path.clone(), to(&path)),
                 _ => (path, String::new()),
@@ -155,7 +155,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     for threads in threads {
         rows.extend(rows_of(&cluster, settings, *threads, &operations)?);
     }
-    let who = if settings.non_super_user {
+    let user = if settings.non_super_user {
         "an unprivileged user, with permission checks"
     } else {
         "the superuser"
@@ -164,7 +164,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         name: "namespace".into(),
         notes: vec![
             format!(
-                "running as {who}; every mutation is durable on a majority of JournalNodes before it is acknowledged"
+                "running as {user}; every mutation is durable on a majority of JournalNodes before it is acknowledged"
             ),
             "create is two calls, create + complete, for an empty file; open is getBlockLocations"
                 .into(),
@@ -235,7 +235,7 @@ fn rows_of(
             let mut renamed = false;
             for (operation, runs) in operations.iter().zip(&mut measured) {
                 let cpu = cluster.cpu_seconds()?;
-                let inputs = deal(paths.inputs(*operation, renamed), threads);
+                let inputs = split_evenly(paths.inputs(*operation, renamed), threads);
                 let load = load(*operation, inputs, &clients).await;
                 let load =
                     load.with_context(|| format!("{} with {threads} callers", operation.name()))?;
@@ -304,12 +304,17 @@ pub(crate) async fn prepare(
         .directories()
         .map(|path| (path, String::new()))
         .collect();
-    load(Operation::Mkdirs, deal(directories, PREPARERS), clients).await?;
+    load(
+        Operation::Mkdirs,
+        split_evenly(directories, PREPARERS),
+        clients,
+    )
+    .await?;
     if operations.iter().any(|operation| operation.needs_files())
         && !operations.contains(&Operation::Create)
     {
         let inputs = paths.inputs(Operation::Create, false);
-        load(Operation::Create, deal(inputs, PREPARERS), clients).await?;
+        load(Operation::Create, split_evenly(inputs, PREPARERS), clients).await?;
     }
     Ok(())
 }
@@ -352,7 +357,7 @@ mod tests {
     /// Inputs are generated before measurement starts and contain no duplicates, whatever the
     /// number of callers.
     #[test]
-    fn inputs_are_distinct_and_below_prepared_directories() {
+    fn inputs_are_distinct_and_inside_prepared_directories() {
         let paths = Paths::new(64, 1, 1001);
         let directories: BTreeSet<String> = paths.directories().collect();
         assert_eq!(directories.len(), 11);

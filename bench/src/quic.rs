@@ -131,7 +131,7 @@ where
             SystemTime::now(),
         )?)
     };
-    let (listening, dialling) = (
+    let (listening, dialing) = (
         identity(Role::Datanode, "dn1")?,
         identity(Role::Namenode, "nn1")?,
     );
@@ -154,7 +154,7 @@ where
         anyhow::Ok(())
     })?;
     let outcome = run_on_this_thread(ShardOptions::new("bench-client"), |_| async move {
-        let net = QuicNet::new(client, udp::runtime(), &dialling, &options, false)?;
+        let net = QuicNet::new(client, udp::runtime(), &dialing, &options, false)?;
         let conn = net
             .connect(address, &Expect::node(Role::Datanode, "dn1"))
             .await?;

@@ -3,7 +3,7 @@
 
 use crate::cluster::{Cluster, Shape, describe, runtime};
 use crate::disk;
-use crate::load::{closed, deal};
+use crate::load::{closed, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result, ensure};
@@ -187,7 +187,7 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
         emptied.await??;
         tokio::task::block_in_place(|| {
             cluster.accept_new_disk(&victim)?;
-            cluster.start_again(&victim)
+            cluster.restart_daemon(&victim)
         })?;
     }
     Ok(lost)
@@ -218,7 +218,7 @@ async fn fill(dfs: &Dfs, files: usize, bytes: u64) -> Result<()> {
         }
         Ok(file.close().await?)
     };
-    closed(deal(paths.collect(), CALLERS), context, write).await?;
+    closed(split_evenly(paths.collect(), CALLERS), context, write).await?;
     Ok(())
 }
 
@@ -233,7 +233,7 @@ async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
     let bytes = block_bytes(settings);
     let cluster = tokio::task::block_in_place(|| Cluster::open_shape(settings, shape))?;
     let dfs = cluster.clients(1, true)?.remove(0);
-    let (mut past, mut four, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut one_dead, mut all_healthy, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..=settings.runs {
         cluster
             .await_stats(&dfs, "waiting for all DataNodes to be live", |stats| {
@@ -241,7 +241,7 @@ async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
             })
             .await?;
         let mut victim = String::new();
-        let with = write(
+        let one_dead_rate = write(
             &cluster,
             &dfs,
             &format!("{ROOT}/past{round}"),
@@ -256,13 +256,14 @@ async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
                 |stats| stats.live_datanodes == 4,
             )
             .await?;
-        let without = write(&cluster, &dfs, &format!("{ROOT}/four{round}"), bytes, None).await?;
+        let healthy_rate =
+            write(&cluster, &dfs, &format!("{ROOT}/four{round}"), bytes, None).await?;
         dfs.delete(ROOT, true).await?;
-        tokio::task::block_in_place(|| cluster.start_again(&victim))?;
+        tokio::task::block_in_place(|| cluster.restart_daemon(&victim))?;
         if round > 0 {
-            past.push(figure(with));
-            four.push(figure(without));
-            ratios.push(figure(with / without));
+            one_dead.push(figure(one_dead_rate));
+            all_healthy.push(figure(healthy_rate));
+            ratios.push(figure(one_dead_rate / healthy_rate));
         }
     }
     let load = format!(
@@ -274,8 +275,8 @@ async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
         Row::new(what, load.clone(), (unit, Better::Higher), "GiB", runs)
     };
     Ok(vec![
-        row("write, one of five dead", "MB/s", &past)?,
-        row("write, four DataNodes", "MB/s", &four)?,
+        row("write, one of five dead", "MB/s", &one_dead)?,
+        row("write, four DataNodes", "MB/s", &all_healthy)?,
         row("one of five dead / four", "times", &ratios)?,
     ])
 }

@@ -87,8 +87,8 @@ fn rows_of(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>> {
     };
     let seconds = ("s", Better::Lower);
     let mut rows = Vec::new();
-    for (how, all) in ["digests", "full reports"].into_iter().zip(&restarts) {
-        let of = |value: fn(&Restart) -> f64| -> Vec<Run> {
+    for (report_kind, all) in ["digests", "full reports"].into_iter().zip(&restarts) {
+        let runs_for = |value: fn(&Restart) -> f64| -> Vec<Run> {
             all.iter()
                 .map(|restart| Run {
                     value: value(restart),
@@ -97,34 +97,34 @@ fn rows_of(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>> {
                 })
                 .collect()
         };
-        let mut serving = of(|restart| restart.serving);
+        let mut serving = runs_for(|restart| restart.serving);
         for (run, restart) in serving.iter_mut().zip(all) {
             run.cpu = Some(restart.cpu);
         }
         rows.push(row(
-            &format!("start to serving, {how}"),
+            &format!("start to serving, {report_kind}"),
             seconds,
             "restart",
             serving,
         )?);
         rows.push(row(
-            &format!("start to all reported, {how}"),
+            &format!("start to all reported, {report_kind}"),
             seconds,
             "",
-            of(|restart| restart.reported),
+            runs_for(|restart| restart.reported),
         )?);
         rows.push(row(
-            &format!("bytes of reports, {how}"),
+            &format!("bytes of reports, {report_kind}"),
             ("B", Better::Lower),
             "",
-            of(|restart| restart.traffic.bytes() as f64),
+            runs_for(|restart| restart.traffic.bytes() as f64),
         )?);
         rows.push(row(
-            &format!("bytes per storage, {how}"),
+            &format!("bytes per storage, {report_kind}"),
             ("B", Better::Lower),
             "",
             {
-                let mut per = of(|restart| restart.traffic.bytes() as f64);
+                let mut per = runs_for(|restart| restart.traffic.bytes() as f64);
                 per.iter_mut()
                     .for_each(|run| run.value /= datanodes.len() as f64);
                 per
@@ -203,17 +203,17 @@ pub(crate) fn call(
     };
     let origin = ([10, 0, 0, 1], 9866).into();
     namesystem.handle_datanode(NOW, WALL_MS, &peer, origin, 1, request);
-    let mut answered = None;
+    let mut reply = None;
     while let Some(output) = namesystem.poll_output() {
         if let Output::Reply {
             answer: Answer::Datanode(answer),
             ..
         } = output
         {
-            answered = Some(answer);
+            reply = Some(answer);
         }
     }
-    match answered {
+    match reply {
         Some(Ok(response)) => Ok(response),
         Some(Err(fault)) => bail!("request from {datanode} was rejected: {fault:?}"),
         None => bail!("{datanode} received no response"),

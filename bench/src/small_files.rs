@@ -1,7 +1,7 @@
 //! `small-files`: creates, writes and closes 64 KiB files, which are made durable on all replicas.
 
 use crate::cluster::{Cluster, runtime};
-use crate::load::{closed, deal};
+use crate::load::{closed, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, given_or};
 use anyhow::{Result, ensure};
@@ -74,7 +74,7 @@ async fn runs_of(
         let base = format!("{ROOT}/t{threads}/r{round}");
         clients[0].delete(&base, true).await?;
         clients[0].mkdirs(&base, 0o755, true).await?;
-        let inputs = deal(
+        let inputs = split_evenly(
             (0..count)
                 .map(|number| format!("{base}/f{number}"))
                 .collect(),

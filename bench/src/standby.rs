@@ -216,8 +216,8 @@ async fn checkpoint_impact(
     settings: &Settings,
     phases: &mut Phases,
 ) -> Result<CheckpointImpact> {
-    let reconfigure = |id: &str, how: &[(&str, &str)]| {
-        tokio::task::block_in_place(|| cluster.reconfigure(id, how))
+    let reconfigure = |id: &str, overrides: &[(&str, &str)]| {
+        tokio::task::block_in_place(|| cluster.reconfigure(id, overrides))
     };
     // The current standby is configured to accept every image, and is then made active for the rest
     // of the benchmark.
@@ -237,7 +237,7 @@ async fn checkpoint_impact(
     admin.mkdirs(&base, 0o755, true).await?;
     let load = Writers::start(cluster, CALLERS, &base, None)?;
     tokio::time::sleep(WARM_UP).await;
-    load.forget();
+    load.discard_warm_up();
     let begun = Instant::now();
     tokio::time::sleep(settings.time).await;
     let elapsed = begun.elapsed().as_secs_f64();
@@ -295,7 +295,7 @@ async fn measure_run(
     admin.mkdirs(base, 0o755, true).await?;
     let load = Writers::start(cluster, CALLERS, base, Some(rate))?;
     tokio::time::sleep(UNTIL_IMAGE).await;
-    load.forget();
+    load.discard_warm_up();
     let probe = Probe::start(settings)?;
     let begun = Instant::now();
     let newest = async || {
@@ -405,7 +405,7 @@ impl Phases {
 pub(crate) struct Writers {
     stop: Arc<AtomicBool>,
     /// Set when the latencies measured so far must be discarded.
-    forget: Arc<AtomicBool>,
+    discard_warm_up: Arc<AtomicBool>,
     callers: JoinSet<Result<Latencies>>,
 }
 
@@ -439,12 +439,15 @@ impl Writers {
         let clients = cluster.clients(CONNECTIONS.min(callers), true)?;
         let mut writers = Self {
             stop: Arc::default(),
-            forget: Arc::default(),
+            discard_warm_up: Arc::default(),
             callers: JoinSet::new(),
         };
         for caller in 0..callers {
             let dfs = clients[caller % CONNECTIONS].clone();
-            let (stop, forget) = (Arc::clone(&writers.stop), Arc::clone(&writers.forget));
+            let (stop, discard_warm_up) = (
+                Arc::clone(&writers.stop),
+                Arc::clone(&writers.discard_warm_up),
+            );
             let own = format!("{base}/c{caller}");
             let mut schedule = rate.map(|rate| Schedule::new(rate, callers, caller));
             let operation = operation.clone();
@@ -453,7 +456,7 @@ impl Writers {
                 let mut warm = false;
                 let mut number = 0;
                 while !stop.load(Ordering::Relaxed) {
-                    if !warm && forget.load(Ordering::Relaxed) {
+                    if !warm && discard_warm_up.load(Ordering::Relaxed) {
                         warm = true;
                         latencies = Latencies::default();
                     }
@@ -472,8 +475,8 @@ impl Writers {
     }
 
     /// Ends the warm-up by discarding the latencies measured so far.
-    pub(crate) fn forget(&self) {
-        self.forget.store(true, Ordering::Relaxed);
+    pub(crate) fn discard_warm_up(&self) {
+        self.discard_warm_up.store(true, Ordering::Relaxed);
     }
 
     pub(crate) async fn end(mut self) -> Result<Latencies> {

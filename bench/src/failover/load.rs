@@ -30,7 +30,7 @@ pub(super) struct Observations {
     /// The highest latency of any call.
     pub(super) longest: Duration,
     /// Directories that must exist.
-    made: Vec<String>,
+    created: Vec<String>,
     /// Files that must exist. Their expected content is derived from their paths.
     written: Vec<String>,
     errors: Vec<String>,
@@ -118,7 +118,7 @@ impl Observations {
     /// Checks that every acknowledged path exists and that every file has the expected content.
     pub(super) async fn verify(&self, cluster: &Cluster) -> Result<()> {
         let dfs = cluster.clients(1, true)?.remove(0);
-        let directories = self.made.iter().map(|path| (path, false));
+        let directories = self.created.iter().map(|path| (path, false));
         let files = self.written.iter().map(|path| (path, true));
         let mut left = directories.chain(files);
         let mut checks = FuturesUnordered::new();
@@ -194,7 +194,7 @@ async fn directory(dfs: &Dfs, path: &str, seen: &Mutex<Observations>) -> Result<
     {
         let mut seen = lock(seen);
         seen.acknowledged.push(Instant::now());
-        seen.made.push(path.to_owned());
+        seen.created.push(path.to_owned());
     }
     let status = timed(seen, dfs.try_file_status(path)).await?;
     ensure!(status.is_some(), "missing after it was acknowledged");

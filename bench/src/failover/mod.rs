@@ -36,29 +36,29 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     );
     let cluster = Cluster::open_with(settings, 2)?;
     let runtime = runtime()?;
-    let asked = settings.files.unwrap_or(FILES);
-    let least = asked.min(FILES);
+    let requested = settings.files.unwrap_or(FILES);
+    let baseline = requested.min(FILES);
     let mut result = BenchmarkResult {
         name: "failover".into(),
         ..BenchmarkResult::default()
     };
     let run_failovers = |trigger| runtime.block_on(run_failovers(&cluster, settings.runs, trigger));
-    runtime.block_on(filled(&cluster, 0, least))?;
-    let killed = run_failovers(Trigger::Kill(least))?;
-    let graceful = run_failovers(Trigger::Graceful(least))?;
-    report_kills(&mut result, &killed, least)?;
-    report_graceful(&mut result, &graceful, least)?;
-    if asked > least {
-        runtime.block_on(filled(&cluster, least, asked))?;
-        let many = run_failovers(Trigger::Kill(asked))?;
-        report_kills(&mut result, &many, asked)?;
-        let middle = |timings: &Timings| {
+    runtime.block_on(fill_namespace(&cluster, 0, baseline))?;
+    let killed = run_failovers(Trigger::Kill(baseline))?;
+    let graceful = run_failovers(Trigger::Graceful(baseline))?;
+    report_kills(&mut result, &killed, baseline)?;
+    report_graceful(&mut result, &graceful, baseline)?;
+    if requested > baseline {
+        runtime.block_on(fill_namespace(&cluster, baseline, requested))?;
+        let many = run_failovers(Trigger::Kill(requested))?;
+        report_kills(&mut result, &many, requested)?;
+        let median_first_write = |timings: &Timings| {
             let values: Vec<f64> = timings.first.iter().map(|run| run.value).collect();
             median(&values).context("no runs were measured")
         };
         result.notes.push(format!(
-            "kill: with {asked} files, the median time to first write is {:.2} times the median with {least} files",
-            middle(&many)? / middle(&killed)?
+            "kill: with {requested} files, the median time to first write is {:.2} times the median with {baseline} files",
+            median_first_write(&many)? / median_first_write(&killed)?
         ));
     }
     result.notes.push(
@@ -153,7 +153,7 @@ fn figure(value: Duration) -> Run {
 
 /// Grows the namespace and has both NameNodes save an image of it, so that a killed NameNode
 /// restarts quickly.
-async fn filled(cluster: &Cluster, from: usize, to: usize) -> Result<()> {
+async fn fill_namespace(cluster: &Cluster, from: usize, to: usize) -> Result<()> {
     let dfs = cluster.clients(1, true)?.remove(0);
     fill::files(cluster, &format!("{ROOT}/filled"), from, to).await?;
     for _ in 0..2 {
@@ -170,12 +170,12 @@ async fn run_failovers(cluster: &Cluster, runs: usize, trigger: Trigger) -> Resu
     let mut timings = Timings::default();
     let admin = cluster.clients(1, true)?.remove(0);
     for round in 0..runs {
-        one(cluster, &admin, trigger, round, &mut timings).await?;
+        run_failover(cluster, &admin, trigger, round, &mut timings).await?;
     }
     Ok(timings)
 }
 
-async fn one(
+async fn run_failover(
     cluster: &Cluster,
     admin: &Dfs,
     trigger: Trigger,
@@ -223,7 +223,7 @@ async fn one(
     }
     seen.verify(cluster).await?;
     if let Trigger::Kill(_) = trigger {
-        tokio::task::block_in_place(|| cluster.start_again(&active))?;
+        tokio::task::block_in_place(|| cluster.restart_daemon(&active))?;
     }
     cluster.settled(admin).await.map(|_| ())
 }

@@ -88,8 +88,8 @@ const CALL_WORKLOADS: [Workload; 15] = [
     Workload::new("create", "create", 32, 4_000, 0),
 ];
 /// The workloads that are sensitive to the MTU, encryption and client location.
-const OF_DATA: [&str; 4] = ["write", "read", "pread-4k", "hflush"];
-/// The maximum file size for the [`OF_DATA`] workloads. It is kept small because they run in
+const DATA_WORKLOAD_NAMES: [&str; 4] = ["write", "read", "pread-4k", "hflush"];
+/// The maximum file size for the [`DATA_WORKLOAD_NAMES`] workloads. It is kept small because they run in
 /// several setups.
 const DATA_BYTES_MAX: u64 = 256 * MIB;
 
@@ -189,7 +189,7 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
     };
     let data_workloads: Vec<_> = CALL_WORKLOADS
         .into_iter()
-        .filter(|it| OF_DATA.contains(&it.name))
+        .filter(|it| DATA_WORKLOAD_NAMES.contains(&it.name))
         .map(|it| Workload {
             bytes: it.bytes.min(DATA_BYTES_MAX),
             ..it
@@ -225,7 +225,7 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
     });
     ensure!(
         !setups.is_empty(),
-        "nothing to measure: all workloads support --mtu 1500, but only {OF_DATA:?} support --mtu 9000"
+        "nothing to measure: all workloads support --mtu 1500, but only {DATA_WORKLOAD_NAMES:?} support --mtu 9000"
     );
     Ok(setups)
 }

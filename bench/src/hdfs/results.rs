@@ -99,7 +99,7 @@ impl Comparison {
     }
 
     /// Formats the medians of a metric as "Hadal / HDFS".
-    fn both(&self, figure: impl Fn(&Measurement) -> f64) -> String {
+    fn format_medians(&self, figure: impl Fn(&Measurement) -> f64) -> String {
         [&self.hadal, &self.hdfs]
             .map(|runs| number(median_of(runs.iter().map(&figure))))
             .join(" / ")
@@ -118,13 +118,13 @@ impl fmt::Display for Comparison {
             self.threads.to_string(),
             format!(
                 "{} {}",
-                self.both(|run| self.amount / run.seconds),
+                self.format_medians(|run| self.amount / run.seconds),
                 self.unit
             ),
             format!("**{:.2}** ({least:.2} to {most:.2})", self.speed_ratio()),
-            self.both(|run| run.cpu_seconds),
+            self.format_medians(|run| run.cpu_seconds),
             format!("**{:.2}**", self.cpu_ratio()),
-            self.both(|run| run.disk_requests as f64 / self.operations as f64),
+            self.format_medians(|run| run.disk_requests as f64 / self.operations as f64),
             format!(
                 "{:.0} %",
                 100.0 * median_of(self.hadal.iter().map(|run| run.busiest_thread))
@@ -290,7 +290,7 @@ mod tests {
     use crate::hdfs::plan::CLEAN;
 
     #[test]
-    fn ratios_pair_the_runs_and_favor_the_cheaper_system() {
+    fn ratios_come_from_paired_runs_and_exceed_one_when_hadal_is_cheaper() {
         let runs = |costs: [(f64, f64); 3]| {
             costs
                 .map(|(seconds, cpu_seconds)| Measurement {
