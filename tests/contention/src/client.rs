@@ -147,7 +147,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                 78..86 => self.replace().await,
                 86..91 if self.operation_mix.cuts => self.cut().await,
                 91..94 if self.operation_mix.removes => self.delete().await,
-                94..98 => self.remove_one().await,
+                94..98 => self.remove_by_inode().await,
                 98 if self.operation_mix.recovers => self.recover().await,
                 _ => {}
             }
@@ -279,10 +279,10 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                 return Some(file);
             }
             Ok(()) if forgets => {}
-            Ok(()) => self.give_up(&file, session, is_creator).await,
+            Ok(()) => self.discard_file(&file, session, is_creator).await,
             Err(error) => {
                 self.ledger().check_lost_lease(session, path, &error);
-                self.give_up(&file, session, is_creator).await;
+                self.discard_file(&file, session, is_creator).await;
             }
         }
         None
@@ -309,7 +309,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
 
     /// Removes an unfinished file if this client created it. Removal is by inode, so a different
     /// file that has since taken the name is not affected.
-    async fn give_up(&self, file: &WrittenFile, session: SessionNumber, is_creator: bool) {
+    async fn discard_file(&self, file: &WrittenFile, session: SessionNumber, is_creator: bool) {
         if !is_creator {
             return;
         }
@@ -336,7 +336,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         if let Some(file) = self.write(stream, session, &temporary, true).await
             && !self.move_to(&inode_path(file.inode), &path).await
         {
-            self.give_up(&file, session, true).await;
+            self.discard_file(&file, session, true).await;
         }
     }
 
@@ -371,7 +371,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     }
 
     /// Looks up the file at a path and removes it by inode, regardless of which client wrote it.
-    async fn remove_one(&self) {
+    async fn remove_by_inode(&self) {
         let path = self.some_path();
         let Some(inode) = self.inode_of(&path).await else {
             return;
@@ -477,10 +477,10 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         let began = self.now();
         let files = self.dfs.list(DIR).await;
         let files = files.map_err(|error| format!("cannot list the directory: {error}"))?;
-        let mut there = BTreeSet::new();
+        let mut existing = BTreeSet::new();
         for file in &files {
             self.ledger().saw(file.inode, began);
-            there.insert(file.inode);
+            existing.insert(file.inode);
             let path = format!("{DIR}/{}", file.name);
             self.recover_until_closed(&path).await?;
             if !self.read_path(&path, Some(file.inode), 0).await {
@@ -493,7 +493,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             }
         }
         self.ledger().count("files in the end", files.len() as u64);
-        self.ledger().check_names(&there);
+        self.ledger().check_names(&existing);
         Ok(())
     }
 

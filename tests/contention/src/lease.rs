@@ -81,7 +81,8 @@ impl Ledger {
         };
         let since = session.opened;
         let disturbed = self.disturbed.get(&session.client);
-        let excused = disturbed.is_some_and(|at| *at > since) || self.was_taken(since);
+        let excused =
+            disturbed.is_some_and(|at| *at > since) || self.lease_may_have_been_recovered(since);
         if !excused {
             let message = format!(
                 "client {} is alive but lost its lease on {path} ({number}): {error}",

@@ -128,7 +128,7 @@ pub struct Ledger {
     moment: u64,
     clients: usize,
     sessions: Vec<Session>,
-    of_inode: BTreeMap<InodeId, Vec<SessionNumber>>,
+    sessions_by_inode: BTreeMap<InodeId, Vec<SessionNumber>>,
     /// When each file was last known to exist, which is the start of the call that observed it.
     seen: BTreeMap<InodeId, Moment>,
     /// Calls that remove whichever file is at a given path.
@@ -168,7 +168,7 @@ impl Ledger {
             moment: 0,
             clients: 0,
             sessions: Vec::new(),
-            of_inode: BTreeMap::new(),
+            sessions_by_inode: BTreeMap::new(),
             seen: BTreeMap::new(),
             removals: Vec::new(),
             removed: BTreeSet::new(),
@@ -269,7 +269,7 @@ impl Ledger {
     }
 
     pub(crate) fn sessions_of(&self, inode: InodeId) -> impl Iterator<Item = &Session> {
-        let numbers = self.of_inode.get(&inode).into_iter().flatten();
+        let numbers = self.sessions_by_inode.get(&inode).into_iter().flatten();
         numbers.filter_map(|number| self.session(*number))
     }
 
@@ -312,7 +312,10 @@ impl Ledger {
     /// Records that the session wrote to this inode.
     pub(crate) fn bind(&mut self, number: SessionNumber, inode: InodeId) {
         self.session_mut(number).inode = Some(inode);
-        self.of_inode.entry(inode).or_default().push(number);
+        self.sessions_by_inode
+            .entry(inode)
+            .or_default()
+            .push(number);
     }
 
     /// Returns the next `length` bytes for the session to write.
@@ -390,7 +393,7 @@ impl Ledger {
 
     /// Returns whether the lease on a file opened at `since` may have been recovered by another
     /// client.
-    pub(crate) fn was_taken(&self, since: Moment) -> bool {
+    pub(crate) fn lease_may_have_been_recovered(&self, since: Moment) -> bool {
         self.recoveries.iter().any(|it| it.until > since)
     }
 
@@ -459,7 +462,7 @@ impl Ledger {
     /// Checks that the reader saw everything that was acknowledged before it opened the file.
     pub(crate) fn check_kept(&mut self, inode: InodeId, reading: &Reading) {
         let mut checked = 0;
-        for number in self.of_inode.get(&inode).into_iter().flatten() {
+        for number in self.sessions_by_inode.get(&inode).into_iter().flatten() {
             let Some(session) = self.session(*number) else {
                 continue;
             };
@@ -494,22 +497,22 @@ impl Ledger {
 
     /// Returns whether the file's creator discarded it and no later session had any bytes
     /// acknowledged in it.
-    fn is_given_up(&self, inode: InodeId) -> bool {
-        let numbers = self.of_inode.get(&inode).into_iter().flatten();
+    fn is_discarded(&self, inode: InodeId) -> bool {
+        let numbers = self.sessions_by_inode.get(&inode).into_iter().flatten();
         let (creators, others): (Vec<&SessionNumber>, Vec<_>) =
             numbers.partition(|number| self.discarded.contains(number));
         let mut others = others.into_iter().filter_map(|it| self.session(*it));
         !creators.is_empty() && others.all(|session| session.acks.is_empty())
     }
 
-    /// Checks that every file that has vanished is explained by a removal. `there` holds the files
+    /// Checks that every file that has vanished is explained by a removal. `existing` holds the files
     /// that still exist. Call this after all clients have stopped.
-    pub fn check_names(&mut self, there: &BTreeSet<InodeId>) {
-        self.check_failed_readings(there);
-        let excused = |inode: &InodeId| self.removed.contains(inode) || self.is_given_up(*inode);
+    pub fn check_names(&mut self, existing: &BTreeSet<InodeId>) {
+        self.check_failed_readings(existing);
+        let excused = |inode: &InodeId| self.removed.contains(inode) || self.is_discarded(*inode);
         let vanished = self.seen.iter();
         let mut vanished: Vec<(Moment, InodeId)> = vanished
-            .filter(|(inode, _)| !there.contains(inode) && !excused(inode))
+            .filter(|(inode, _)| !existing.contains(inode) && !excused(inode))
             .map(|(inode, seen)| (*seen, *inode))
             .collect();
         vanished.sort_unstable_by(|one, other| other.cmp(one));
@@ -535,7 +538,7 @@ impl Ledger {
     }
 
     /// Checks the errors that readers got when they could not read a file.
-    fn check_failed_readings(&mut self, there: &BTreeSet<InodeId>) {
+    fn check_failed_readings(&mut self, existing: &BTreeSet<InodeId>) {
         for failed in &self.failed_readings {
             let FailedReading {
                 path,
@@ -543,7 +546,7 @@ impl Ledger {
                 message,
                 ..
             } = failed;
-            let is_there = there.contains(inode);
+            let exists = existing.contains(inode);
             // A truncation explains the error. So does a recent NameNode restart, because the
             // NameNode does not know the replica locations yet.
             if self.was_truncated_between(failed.began, failed.until)
@@ -551,13 +554,13 @@ impl Ledger {
             {
                 continue;
             }
-            if is_there {
+            if exists {
                 let message = format!(
                     "a read of {path} (inode {inode}) failed even though the file still exists: {message}"
                 );
                 return self.broken(ViolationKind::Unreadable, path, &message);
             }
-            if !is_there && !failed.is_gone {
+            if !exists && !failed.is_gone {
                 let message = format!(
                     "a reader of {path} (inode {inode}) got an error that does not say the file was removed: {message}"
                 );

@@ -51,9 +51,9 @@ impl Scene {
         ledger.truncation_ended(cut, outcome);
     }
 
-    fn only(&self, inode: InodeId) {
-        let there = BTreeSet::from([inode]);
-        self.ledger.borrow_mut().check_names(&there);
+    fn check_only_remaining(&self, inode: InodeId) {
+        let existing = BTreeSet::from([inode]);
+        self.ledger.borrow_mut().check_names(&existing);
     }
 
     fn broken(&self) -> Vec<ViolationKind> {
@@ -124,7 +124,7 @@ fn file_may_vanish_only_if_it_was_removed() {
             let removal = ledger.removal_begins();
             ledger.removal_ended(removal, outcome);
         }
-        scene.only(ONE);
+        scene.check_only_remaining(ONE);
         assert_eq!(scene.broken(), lost, "{removals} {outcome:?}");
     }
 }
@@ -134,9 +134,9 @@ fn creator_may_remove_only_its_own_bytes() {
     let scene = Scene::new();
     let (creator, _) = scene.write(ONE, 0, 8);
     scene.ledger.borrow_mut().gives_up(creator);
-    scene.only(OTHER);
+    scene.check_only_remaining(OTHER);
     assert_eq!(scene.broken(), []);
     scene.write(ONE, 8, 8);
-    scene.only(OTHER);
+    scene.check_only_remaining(OTHER);
     assert_eq!(scene.broken(), [ViolationKind::LostBytes]);
 }

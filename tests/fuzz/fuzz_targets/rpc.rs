@@ -63,13 +63,13 @@ fuzz_target!(|bytes: &[u8]| {
     // The result must not depend on how the input is split.
     let (first, second) = bytes.split_at(bytes.len() / 2);
     let mut parts = BytesMut::from(first);
-    let (mut again, mut rest) = frames(&mut parts);
+    let (mut reparsed, mut rest) = frames(&mut parts);
     if rest != usize::MAX {
         parts.extend_from_slice(second);
         let (more, end) = frames(&mut parts);
-        again.extend(more);
+        reparsed.extend(more);
         rest = end;
     }
-    assert_eq!(again.len(), found.len());
+    assert_eq!(reparsed.len(), found.len());
     assert_eq!(rest, left);
 });

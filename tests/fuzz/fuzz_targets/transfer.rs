@@ -31,9 +31,9 @@ fuzz_target!(|bytes: &[u8]| {
         _ => {}
     }
     // Anything that parses must round-trip.
-    let mut again = BytesMut::new();
-    put_operation(&mut again, &operation);
+    let mut encoded = BytesMut::new();
+    put_operation(&mut encoded, &operation);
     if !matches!(operation, Operation::Unsupported(_)) {
-        assert_eq!(take_operation(&mut again), Ok(Some(operation)));
+        assert_eq!(take_operation(&mut encoded), Ok(Some(operation)));
     }
 });

@@ -22,8 +22,8 @@ mod exception {
             Self
         }
 
-        pub(crate) fn parameter(name: &str, why: impl std::fmt::Display) -> Self {
-            Self::new(ILLEGAL_ARGUMENT, format!("{name}: {why}"))
+        pub(crate) fn parameter(name: &str, reason: impl std::fmt::Display) -> Self {
+            Self::new(ILLEGAL_ARGUMENT, format!("{name}: {reason}"))
         }
     }
 }
@@ -47,6 +47,6 @@ fuzz_target!(|url: &str| {
     drop(parameters.path("destination"));
     drop(parameters.paths("sources"));
     // Parameters must survive a redirect unchanged.
-    let again = Parameters::parse(&parameters.query(&[], &[])).unwrap();
-    assert_eq!(again, parameters);
+    let reparsed = Parameters::parse(&parameters.query(&[], &[])).unwrap();
+    assert_eq!(reparsed, parameters);
 });

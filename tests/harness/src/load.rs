@@ -22,7 +22,7 @@ pub(crate) struct Seen {
     /// When each acknowledged change was requested, and when it was acknowledged.
     changes: Vec<(Instant, Instant)>,
     /// The exact set of paths that must exist.
-    there: BTreeSet<String>,
+    expected_paths: BTreeSet<String>,
     /// Calls that failed.
     errors: Vec<String>,
 }
@@ -51,8 +51,8 @@ impl<'a> Load<'a> {
         for caller in 0..CALLERS {
             let dfs = client.dfs();
             let own = format!("{base}/c{caller}");
-            let made = client.block_on(dfs.mkdirs(&own, 0o755, true));
-            made.expect("cannot create a caller's directory");
+            let created = client.block_on(dfs.mkdirs(&own, 0o755, true));
+            created.expect("cannot create a caller's directory");
             let work = call(dfs, own, Arc::clone(&seen), Arc::clone(&stop));
             callers.spawn_on(work, client.runtime().handle());
         }
@@ -130,9 +130,9 @@ impl<'a> Load<'a> {
         );
         let dfs = self.client.dfs();
         let found = self.client.block_on(tree(&dfs, &self.base));
-        let lost: Vec<_> = seen.there.difference(&found).take(5).collect();
+        let lost: Vec<_> = seen.expected_paths.difference(&found).take(5).collect();
         assert!(lost.is_empty(), "acknowledged paths are missing: {lost:?}");
-        let extra: Vec<_> = found.difference(&seen.there).take(5).collect();
+        let extra: Vec<_> = found.difference(&seen.expected_paths).take(5).collect();
         assert!(
             extra.is_empty(),
             "paths exist that were never acknowledged: {extra:?}"
@@ -186,10 +186,10 @@ async fn step(
     let wrong = |what: String| lock(seen).errors.push(what);
     let path = format!("{own}/d{number}");
     let start = Instant::now();
-    let made = dfs.mkdirs(&path, 0o755, false).await;
-    made.map_err(context(format!("mkdirs {path}")))?;
+    let created = dfs.mkdirs(&path, 0o755, false).await;
+    created.map_err(context(format!("mkdirs {path}")))?;
     changed(start);
-    lock(seen).there.insert(path.clone());
+    lock(seen).expected_paths.insert(path.clone());
     let status = dfs.try_file_status(&path).await;
     if status.map_err(context(format!("status {path}")))?.is_none() {
         wrong(format!("{path} is missing even though it was acknowledged"));
@@ -214,7 +214,7 @@ async fn step(
     let renamed = dfs.rename(&new, &kept, false).await;
     renamed.map_err(context(format!("rename {new}")))?;
     changed(start);
-    lock(seen).there.insert(kept.clone());
+    lock(seen).expected_paths.insert(kept.clone());
     let mut file = dfs
         .open(&kept)
         .await
@@ -232,7 +232,7 @@ async fn step(
             wrong(format!("{kept} was already gone before it was deleted"));
         }
         changed(start);
-        lock(seen).there.remove(&kept);
+        lock(seen).expected_paths.remove(&kept);
     }
     Ok(())
 }

@@ -118,9 +118,9 @@ mod tests {
         }
         let dir = tempfile::tempdir().unwrap();
         let this = "reaper::tests::what_names_the_directory_ends_when_the_test_is_gone";
-        let mut again = Command::new(std::env::current_exe().unwrap());
-        again.args(["--exact", this, "--nocapture"]);
-        let status = again.env(DIR, dir.path()).status().unwrap();
+        let mut subprocess = Command::new(std::env::current_exe().unwrap());
+        subprocess.args(["--exact", this, "--nocapture"]);
+        let status = subprocess.env(DIR, dir.path()).status().unwrap();
         assert_eq!(
             status.signal(),
             Some(6),

@@ -63,15 +63,16 @@ impl TestCluster {
             found.retain(|replica| located.blocks.iter().any(|b| b.block.id.0 == replica.block));
             found.sort();
             for block in located.blocks.iter().map(|located| located.block) {
-                let of_it: Vec<_> = found.iter().filter(|r| r.block == block.id.0).collect();
+                let block_replicas: Vec<_> =
+                    found.iter().filter(|r| r.block == block.id.0).collect();
                 let matches_block = |replica: &&Replica| {
                     replica.stamp == block.generation_stamp.0
                         && replica.length == block.length
                         && replica.state.eq_ignore_ascii_case("FINALIZED")
                 };
-                if of_it.len() != count || !of_it.iter().all(matches_block) {
+                if block_replicas.len() != count || !block_replicas.iter().all(matches_block) {
                     return Err(format!(
-                        "the NameNode has {block}, but the DataNodes have {of_it:?}"
+                        "the NameNode has {block}, but the DataNodes have {block_replicas:?}"
                     ));
                 }
             }

@@ -30,11 +30,12 @@ impl<'a> Roles<'a> {
         self.client.states(&self.dfs)
     }
 
-    /// Waits until a NameNode that is not listed in `but` is active, and returns its ID.
-    pub fn active_but(&self, but: &[&str]) -> String {
+    /// Waits until a NameNode that is not listed in `excluded` is active, and returns its ID.
+    pub fn active_except(&self, excluded: &[&str]) -> String {
         eventually("a NameNode is active", SOON, || {
             let states = self.states();
-            let is_new = |id: &str, state| state == Some(HaState::Active) && !but.contains(&id);
+            let is_new =
+                |id: &str, state| state == Some(HaState::Active) && !excluded.contains(&id);
             let found = states.iter().find(|(id, state)| is_new(id, *state));
             found
                 .map(|(id, _)| id.clone())

@@ -12,8 +12,8 @@ impl TestCluster {
     pub fn configure(&self, id: &str, settings: &[(&str, &str)]) {
         let mut config = self.config(id);
         for (key, value) in settings {
-            let is_it = |line: &&str| line.split(" =").next() == Some(*key);
-            let old = config.lines().find(is_it);
+            let has_key = |line: &&str| line.split(" =").next() == Some(*key);
+            let old = config.lines().find(has_key);
             let old = old.unwrap_or_else(|| panic!("no {key} in the configuration of {id}"));
             config = config.replace(&format!("{old}\n"), &format!("{key} = {value}\n"));
         }

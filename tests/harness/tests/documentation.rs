@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 /// Returns the repository root.
 fn root() -> PathBuf {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    here.ancestors()
+    let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    manifest_dir
+        .ancestors()
         .nth(2)
         .expect("the repository root is two levels up")
         .to_owned()

@@ -188,7 +188,7 @@ impl Handle {
         );
     }
 
-    fn end(&self, node: NodeId, status: Status, why: &str) {
+    fn end(&self, node: NodeId, status: Status, reason: &str) {
         assert_ne!(node, HOST, "the host node cannot crash");
         let shared = &self.shared;
         let (old, machine) = {
@@ -204,7 +204,7 @@ impl Handle {
             (old, entry.machine)
         };
         shared.note(Tag::Node, u64::from(node.0), 1, || {
-            format!("{} stops: {why}", self.name(node))
+            format!("{} stops: {reason}", self.name(node))
         });
         let cell = Rc::clone(&shared.machines.borrow()[machine].disk);
         cell.process_ended(node, old);
@@ -245,7 +245,7 @@ impl Handle {
         self.shared.note(Tag::Node, u64::from(node.0), 3, || {
             format!("{} pauses", self.name(node))
         });
-        crate::network::hearing_changed(&self.shared);
+        crate::network::update_all_idle_timers(&self.shared);
     }
 
     /// Resumes a paused process.
@@ -262,7 +262,7 @@ impl Handle {
             format!("{} resumes", self.name(node))
         });
         self.shared.executor.borrow_mut().make_ready(parked);
-        crate::network::hearing_changed(&self.shared);
+        crate::network::update_all_idle_timers(&self.shared);
     }
 
     /// Sets the drift of a node's monotonic clock in parts per million, up to 5% in either

@@ -48,12 +48,12 @@ mod tests {
 
     #[test]
     fn a_line_is_captured_even_if_another_thread_reached_it_first() {
-        let say = || tracing::info!("the disk is full");
+        let log_line = || tracing::info!("the disk is full");
         let ((), log) = logged(|| {
-            std::thread::spawn(say)
+            std::thread::spawn(log_line)
                 .join()
                 .expect("the thread does not panic");
-            say();
+            log_line();
         });
         assert_eq!(log.matches("the disk is full").count(), 1, "{log}");
     }

@@ -40,7 +40,7 @@ mod tests;
 
 pub use conn::SimConn;
 pub(crate) use events::{
-    REFUSED_WITHIN, end_refused, happen, hearing_changed, node_ended, node_started,
+    REFUSED_WITHIN, end_refused, handle_event, node_ended, node_started, update_all_idle_timers,
 };
 pub(crate) use state::{NetEvent, NetState};
 pub use stream::{SimRecv, SimSend};
@@ -112,7 +112,7 @@ pub struct SimNet {
 enum Attempt {
     Silence,
     Refused(NetError),
-    Made(ConnKey),
+    Connected(ConnKey),
 }
 
 impl SimNet {
@@ -166,7 +166,7 @@ impl SimNet {
                 format!("{addr}: the dial failed (injected)"),
             ));
         }
-        if let Err(message) = fits(&principal, expect) {
+        if let Err(message) = check_identity(&principal, expect) {
             net.counters.refused += 1;
             return Attempt::Refused(NetError::new(
                 NetErrorKind::Untrusted,
@@ -178,10 +178,10 @@ impl SimNet {
             || net.valid_until(self.node) <= shared.wall_ms(peer);
         if is_revoked || has_expired {
             net.counters.refused += 1;
-            let why = if is_revoked { "revoked" } else { "expired" };
+            let reason = if is_revoked { "revoked" } else { "expired" };
             return Attempt::Refused(NetError::new(
                 NetErrorKind::Untrusted,
-                format!("{addr}: certificate {why}"),
+                format!("{addr}: certificate {reason}"),
             ));
         }
         let (ours, theirs) = (net.formats_of(self.node), net.formats_of(peer));
@@ -192,10 +192,10 @@ impl SimNet {
         if net.endpoints[endpoint].accept.len() >= net.config.backlog {
             return Attempt::Silence;
         }
-        let (my_end, peers_end) = (net.valid_until(self.node), net.valid_until(peer));
-        let dialler = Side::new(self.node, self.incarnation, self.endpoint, mine, my_end);
-        let listener = Side::new(peer, incarnation, endpoint, principal, peers_end);
-        let key = net.add_conn(dialler, listener, version);
+        let (our_expiry, peer_expiry) = (net.valid_until(self.node), net.valid_until(peer));
+        let dialer = Side::new(self.node, self.incarnation, self.endpoint, mine, our_expiry);
+        let listener = Side::new(peer, incarnation, endpoint, principal, peer_expiry);
+        let key = net.add_conn(dialer, listener, version);
         let entry = &mut net.endpoints[endpoint];
         entry.accept.push_back(key);
         wake_all(&mut entry.waiting);
@@ -203,11 +203,11 @@ impl SimNet {
         shared.note(Tag::Link, u64::from(self.node.0), u64::from(peer.0), || {
             format!("{:?} connects to {peer:?}", self.node)
         });
-        Attempt::Made(key)
+        Attempt::Connected(key)
     }
 }
 
-fn fits(principal: &Principal, expect: &Expect) -> Result<(), String> {
+fn check_identity(principal: &Principal, expect: &Expect) -> Result<(), String> {
     if expect.is_met_by(principal) {
         return Ok(());
     }
@@ -239,10 +239,10 @@ impl Net for SimNet {
             };
             self.sleep(delay).await;
             match self.attempt(addr, expect) {
-                Attempt::Made(key) => {
-                    let made = SimConn::new(&self.shared, key, 0);
+                Attempt::Connected(key) => {
+                    let connection = SimConn::new(&self.shared, key, 0);
                     self.sleep(delay).await;
-                    return made.ok_or_else(|| {
+                    return connection.ok_or_else(|| {
                         NetError::new(
                             NetErrorKind::Lost,
                             format!("{addr}: connection lost during the handshake"),

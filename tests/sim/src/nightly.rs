@@ -51,19 +51,19 @@ impl Nightly {
         let Some(cluster) = registry().first().copied() else {
             return false;
         };
-        let mut good = is_deterministic(cluster, self.share(DETERMINISM));
-        good &= finds_planted(self.threads);
+        let mut all_passed = is_deterministic(cluster, self.share(DETERMINISM));
+        all_passed &= finds_planted(self.threads);
         for (name, seeds) in OTHER_SCENARIOS {
             let scenario = find(Some(name)).expect("the scenario is registered");
-            good &= sweep_and_record(scenario, self.share(seeds), 1, self.threads);
+            all_passed &= sweep_and_record(scenario, self.share(seeds), 1, self.threads);
         }
         let mut from = self.seeds.start;
         while from < self.seeds.end && started.elapsed() < self.budget {
             let range = from..self.seeds.end.min(from + CHUNK);
             from = range.end;
-            good &= sweep_and_record(cluster, range, self.minutes, self.threads);
+            all_passed &= sweep_and_record(cluster, range, self.minutes, self.threads);
         }
-        good
+        all_passed
     }
 }
 
@@ -114,15 +114,15 @@ fn hash_of(scenario: &dyn Scenario, seed: u64) -> u64 {
 fn is_deterministic(scenario: &dyn Scenario, seeds: Range<u64>) -> bool {
     let range = format!("{}..{}", seeds.start, seeds.end);
     let seeds_arg = range.clone();
-    let elsewhere = std::thread::spawn(move || {
+    let subprocess = std::thread::spawn(move || {
         Command::new(std::env::current_exe()?)
             .args(["--hashes", "--minutes", "1", "--seeds", &seeds_arg])
             .output()
     });
-    let here: Vec<(u64, u64, u64)> = seeds
+    let local_hashes: Vec<(u64, u64, u64)> = seeds
         .map(|seed| (seed, hash_of(scenario, seed), hash_of(scenario, seed)))
         .collect();
-    let elsewhere = match elsewhere
+    let subprocess = match subprocess
         .join()
         .expect("the thread that runs the subprocess should not panic")
     {
@@ -132,13 +132,13 @@ fn is_deterministic(scenario: &dyn Scenario, seeds: Range<u64>) -> bool {
             return false;
         }
     };
-    let mut lines = elsewhere.lines();
-    let differing: Vec<u64> = here
+    let mut lines = subprocess.lines();
+    let differing: Vec<u64> = local_hashes
         .into_iter()
-        .filter(|(seed, once, again)| {
-            let expected = format!("seed {seed} trace hash {once:#018x} ");
+        .filter(|(seed, first_hash, second_hash)| {
+            let expected = format!("seed {seed} trace hash {first_hash:#018x} ");
             let line = lines.next();
-            once != again || !line.is_some_and(|line| line.starts_with(&expected))
+            first_hash != second_hash || !line.is_some_and(|line| line.starts_with(&expected))
         })
         .map(|(seed, _, _)| seed)
         .collect();

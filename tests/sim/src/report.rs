@@ -122,12 +122,12 @@ pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
 fn install_hook() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| {
-        let usual = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
             if CAUGHT.get() {
                 PANIC_MESSAGES.with_borrow_mut(|all| all.push(info.to_string()));
             } else {
-                usual(info);
+                previous_hook(info);
             }
         }));
     });

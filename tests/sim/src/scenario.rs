@@ -26,7 +26,7 @@ impl<'a> Run<'a> {
     /// Creates a run with no event log.
     #[must_use]
     pub fn new(scenario: &str, seed: u64, minutes: u64, planted: Option<&'a str>) -> Self {
-        let with = if cfg!(planted_faults) {
+        let prefix = if cfg!(planted_faults) {
             ".ci/planted "
         } else {
             ""
@@ -40,7 +40,7 @@ impl<'a> Run<'a> {
             "--release"
         };
         let mut repeat = format!(
-            "{with}cargo run {build} -p sim -- --scenario {scenario} --seeds {seed}..{} --minutes {minutes}",
+            "{prefix}cargo run {build} -p sim -- --scenario {scenario} --seeds {seed}..{} --minutes {minutes}",
             seed + 1
         );
         if let Some(name) = planted {

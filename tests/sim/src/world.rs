@@ -418,7 +418,7 @@ impl Handle {
         match fire {
             Fire::Wake(waker) => waker.wake(),
             Fire::Disk { cell, op } => crate::disk::complete(self, &cell, op),
-            Fire::Net(event) => crate::network::happen(&self.shared, event),
+            Fire::Net(event) => crate::network::handle_event(&self.shared, event),
             Fire::Call(action) => action(self),
         }
     }

@@ -225,8 +225,8 @@ fn call_is_retried_after_namenode_startup_fails() {
     let options = ClientOptions::new([("nn1", address)]);
     let (dfs, background) = Dfs::new(world.env_of(client), options);
     world.spawn_on(client, "background", background.run());
-    let made = world.block_on(client, async move { dfs.mkdirs("/a", 0o755, true).await });
-    assert!(made.expect("the call should succeed after the second startup"));
+    let created = world.block_on(client, async move { dfs.mkdirs("/a", 0o755, true).await });
+    assert!(created.expect("the call should succeed after the second startup"));
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn dead_namenode_does_not_delay_calling_its_peer() {
 }
 
 #[test]
-fn client_leaves_paused_namenode_once_peer_is_active() {
+fn client_fails_over_from_paused_namenode_once_peer_is_active() {
     let scene = scene(&[Behavior::Active, Behavior::Standby("nn1")]);
     scene.succeeds_within(20);
     scene.world.pause(scene.nodes[0]);
@@ -284,7 +284,7 @@ fn content_summary_is_retried_only_once() {
 }
 
 #[test]
-fn client_abandons_long_calls_that_bring_down_namenodes() {
+fn client_stops_retrying_calls_that_bring_down_namenodes() {
     for behavior in [Behavior::LosesActiveRole, Behavior::Overloaded] {
         let scene = scene(&[behavior.clone(), behavior]);
         let calls = || -> usize {
@@ -467,8 +467,8 @@ fn dropping_client_closes_all_connections() {
         ..
     } = scene(&[Behavior::Active]);
     let using = dfs.clone();
-    let made = world.block_on(client, async move { using.mkdirs("/a", 0o755, true).await });
-    assert!(made.expect("the call should succeed on the active NameNode"));
+    let created = world.block_on(client, async move { using.mkdirs("/a", 0o755, true).await });
+    assert!(created.expect("the call should succeed on the active NameNode"));
     assert_eq!(fakes[0].connections.get(), 1);
     drop(dfs);
     world.run_for(Duration::from_millis(50));

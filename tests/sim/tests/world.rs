@@ -38,26 +38,29 @@ fn hash_of(seed: u64) -> u64 {
 /// Different seeds produce different traces.
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let here: Vec<u64> = (0..4).map(hash_of).collect();
+    let local_hashes: Vec<u64> = (0..4).map(hash_of).collect();
     // Run the seeds again on a different thread and in reverse order, after other worlds have run.
-    let again = std::thread::spawn(|| {
+    let rerun = std::thread::spawn(|| {
         let mut hashes: Vec<u64> = (0..4).rev().map(hash_of).collect();
         hashes.reverse();
         hashes
     });
-    assert_eq!(here, again.join().expect("the thread should not panic"));
+    assert_eq!(
+        local_hashes,
+        rerun.join().expect("the thread should not panic")
+    );
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
         .args(["--hashes", "--seeds", "0..4", "--minutes", "1"])
         .output();
     let text = String::from_utf8(output.expect("failed to run the simulator").stdout)
         .expect("the output should be valid UTF-8");
-    let expected: String = here
+    let expected: String = local_hashes
         .iter()
         .enumerate()
         .map(|(seed, hash)| format!("seed {seed} trace hash {hash:#018x} passed\n"))
         .collect();
     assert_eq!(text, expected);
-    let mut distinct = here;
+    let mut distinct = local_hashes;
     distinct.sort_unstable();
     distinct.dedup();
     assert_eq!(distinct.len(), 4);
@@ -187,7 +190,7 @@ const FENCED: &str = "fenced writes";
 /// Overlapping claims on the journal and the active role leave exactly one writer and lose no
 /// acknowledged edit. Takes about 15 CPU seconds.
 #[test]
-fn duels_leave_one_writer_and_every_acknowledged_edit() {
+fn duels_leave_one_writer_and_lose_no_edits() {
     let duel = find(Some("duel")).expect("the duel scenario exists");
     let summary = sweep(duel, 1000..1004, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
@@ -426,7 +429,7 @@ fn command_line_output_and_exit_codes_are_stable() {
 }
 
 #[test]
-fn timers_fire_in_order_and_time_jumps_to_them() {
+fn timers_fire_in_deadline_order() {
     let world = World::new(1);
     let node = idle(&world, "dn1", 1);
     let order: Rc<RefCell<Vec<u64>>> = Rc::default();
@@ -485,8 +488,8 @@ fn machine_clocks_drift_independently() {
 #[test]
 fn processes_stop_crash_restart_and_pause() {
     let world = World::new(4);
-    let lives: Rc<RefCell<Vec<u64>>> = Rc::default();
-    let log = Rc::clone(&lives);
+    let wakeups: Rc<RefCell<Vec<u64>>> = Rc::default();
+    let log = Rc::clone(&wakeups);
     let node = world.add_node("nn1", Role::Namenode, addr(1), move |env: SimEnv| {
         let log = Rc::clone(&log);
         Box::pin(async move {
@@ -506,9 +509,9 @@ fn processes_stop_crash_restart_and_pause() {
     world.run_for(Duration::from_secs(5));
     world.restart(node);
     world.run_for(Duration::from_millis(100));
-    assert_eq!(*lives.borrow(), [0, 1, 4, 10]);
+    assert_eq!(*wakeups.borrow(), [0, 1, 4, 10]);
     let env = world.env_of(node);
-    let after = Rc::clone(&lives);
+    let after = Rc::clone(&wakeups);
     world.spawn_on(node, "stopper", async move {
         env.stop(7, "enough");
         env.spawn("never", async {
@@ -527,7 +530,7 @@ fn processes_stop_crash_restart_and_pause() {
         }
     );
     assert_eq!(
-        lives.borrow().len(),
+        wakeups.borrow().len(),
         4,
         "a stopped process must not run any code"
     );

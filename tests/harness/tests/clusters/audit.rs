@@ -13,8 +13,8 @@ fn audit_log_records_user_operation_address_and_outcome() {
     cluster.dfs(&["-chmod", "700", "/private"]).ok();
     let ann = TestClient::of_user(&cluster, "ann");
     let dfs = ann.dfs();
-    let made = ann.block_on(dfs.mkdirs("/private/a", 0o755, true));
-    assert!(made.is_err(), "only the superuser may write to /private");
+    let created = ann.block_on(dfs.mkdirs("/private/a", 0o755, true));
+    assert!(created.is_err(), "only the superuser may write to /private");
     for (user, status) in [("bob", 403), (superuser, 200)] {
         let head = format!("GET /webhdfs/v1/private?op=LISTSTATUS&user.name={user}");
         let answer =
@@ -23,18 +23,18 @@ fn audit_log_records_user_operation_address_and_outcome() {
     }
 
     let owner = format!("{superuser}:supergroup");
-    let line = |allowed: bool, user: &str, known_by: &str, done: &str, proto: &str| {
+    let line = |allowed: bool, user: &str, auth: &str, done: &str, proto: &str| {
         format!(
-            "INFO FSNamesystem.audit: allowed={allowed}\tugi={user} (auth:{known_by})\tip=/127.0.0.1\t{done}\tproto={proto}\n"
+            "INFO FSNamesystem.audit: allowed={allowed}\tugi={user} (auth:{auth})\tip=/127.0.0.1\t{done}\tproto={proto}\n"
         )
     };
     let (certificate, simple) = ("CERTIFICATE", "SIMPLE");
-    let made = format!("cmd=mkdirs\tsrc=/private\tdst=null\tperm={owner}:rwxr-xr-x");
+    let created = format!("cmd=mkdirs\tsrc=/private\tdst=null\tperm={owner}:rwxr-xr-x");
     let closed = format!("cmd=setPermission\tsrc=/private\tdst=null\tperm={owner}:rwx------");
     let refused = "cmd=mkdirs\tsrc=/private/a\tdst=null\tperm=null";
     let listed = "cmd=listStatus\tsrc=/private\tdst=null\tperm=null";
     let expected = [
-        line(true, superuser, certificate, &made, "hadal"),
+        line(true, superuser, certificate, &created, "hadal"),
         line(true, superuser, certificate, &closed, "hadal"),
         line(false, "ann", certificate, refused, "hadal"),
         line(false, "bob", simple, listed, "webhdfs"),

@@ -25,8 +25,8 @@ fn reported(cluster: &TestCluster, id: &str) -> Value {
 fn await_rack(cluster: &TestCluster, id: &str, rack: &str) {
     eventually("the DataNode is on the expected rack", SOON, || {
         let reported = reported(cluster, id);
-        let is_there = reported["rack"] == rack;
-        is_there.then_some(()).ok_or_else(|| reported.to_string())
+        let is_on_rack = reported["rack"] == rack;
+        is_on_rack.then_some(()).ok_or_else(|| reported.to_string())
     });
 }
 
@@ -118,12 +118,16 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     assert_eq!(output["result"], "balanced", "{output}");
     assert!(output["moves"].as_u64() >= Some(4), "{output}");
     assert!(output["bytes_moved"].as_u64() >= Some(4 << 20), "{output}");
-    let again = balancer(&["-threshold", "15"]);
+    let second_run = balancer(&["-threshold", "15"]);
     assert_eq!(
-        again.code, 0,
-        "the lock should have been released: {again:?}"
+        second_run.code, 0,
+        "the lock should have been released: {second_run:?}"
     );
-    assert!(again.stdout.contains("The cluster is balanced. Exiting..."));
+    assert!(
+        second_run
+            .stdout
+            .contains("The cluster is balanced. Exiting...")
+    );
 
     cluster.await_healthy("/", SOON);
     let mut moved = 0;
@@ -204,9 +208,16 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
         let known = capacities.iter().all(|it| *it == Some(256 << 20));
         known.then_some(()).ok_or(format!("{capacities:?}"))
     });
-    let balance = |least: &str| {
-        let least = format!("balancer.min_block_size={least}");
-        let words = ["balancer", "-D", &least, "-threshold", "1", "--json"];
+    let balance = |min_block_size: &str| {
+        let min_block_size = format!("balancer.min_block_size={min_block_size}");
+        let words = [
+            "balancer",
+            "-D",
+            &min_block_size,
+            "-threshold",
+            "1",
+            "--json",
+        ];
         let done = cluster.run(&words);
         assert_eq!(done.code, 254, "{done:?}");
         let output: Value = serde_json::from_str(&done.stdout).expect("JSON");
@@ -227,8 +238,8 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
 
     let (moves, _) = balance("1m");
     assert!((2..=4).contains(&moves), "{moves} of 5 blocks were moved");
-    let (again, reason) = balance("1m");
-    assert_eq!(again, 0, "the second run moved blocks");
+    let (second_run, reason) = balance("1m");
+    assert_eq!(second_run, 0, "the second run moved blocks");
     assert!(reason.contains("too large"), "{reason}");
 
     // With an empty DataNode and very little bandwidth, the balancer would run for minutes.
@@ -242,8 +253,10 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
         .spawn()
         .expect("the balancer starts");
     eventually("the balancer holds the lock", SOON, || {
-        let there = cluster.dfs(&["-test", "-e", "/system/balancer.id"]);
-        (there.code == 0).then_some(()).ok_or(there.stderr)
+        let lock_check = cluster.dfs(&["-test", "-e", "/system/balancer.id"]);
+        (lock_check.code == 0)
+            .then_some(())
+            .ok_or(lock_check.stderr)
     });
     let pid = i32::try_from(slow.id()).expect("the process ID fits in an i32");
     kill(Pid::from_raw(pid), Signal::SIGTERM).expect("the balancer is running");

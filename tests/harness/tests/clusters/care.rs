@@ -78,7 +78,7 @@ fn scanners_replace_corrupt_and_missing_replicas() {
         .flat_map(|id| replicas(&cluster, id))
         .collect();
     let is_large = |(path, _): &&(PathBuf, u64)| path.to_string_lossy().contains("/blk_");
-    let (rotten, offset) = all
+    let (corrupt_path, offset) = all
         .iter()
         .find(|replica| !is_large(replica))
         .expect("a replica is stored in a slot");
@@ -88,7 +88,7 @@ fn scanners_replace_corrupt_and_missing_replicas() {
         .expect("a replica is stored in its own file");
     let file = std::fs::File::options()
         .write(true)
-        .open(rotten)
+        .open(corrupt_path)
         .expect("open the replica's file");
     file.write_all_at(&[0; 512], offset + 1024)
         .expect("corrupt the replica");

@@ -105,7 +105,7 @@ impl Putter<'_> {
             }
         }
         drop(input);
-        let succeeded = ended(&mut process).await;
+        let succeeded = wait_for_exit(&mut process).await;
         let mut ledger = self.ledger.borrow_mut();
         ledger.note(format!("{session} (hadal dfs -put) of {path}: {succeeded}"));
         ledger.left(session, self.machine.wall_ms());
@@ -133,7 +133,7 @@ impl Putter<'_> {
 }
 
 /// Waits for a process to exit and returns whether it succeeded.
-async fn ended(process: &mut Child) -> bool {
+async fn wait_for_exit(process: &mut Child) -> bool {
     loop {
         if let Some(status) = process.try_wait().expect("the child's status is available") {
             return status.success();
@@ -163,8 +163,8 @@ fn contending_clients_never_lose_or_mix_up_data() {
         assert!(broken == ViolationKind::Lease, "{broken:?}: {words}");
     });
     let admin = client.dfs();
-    let made = client.block_on(admin.mkdirs(DIR, 0o777, true));
-    made.expect("the directory is created");
+    let created = client.block_on(admin.mkdirs(DIR, 0o777, true));
+    created.expect("the directory is created");
 
     let stop = Rc::new(Cell::new(false));
     let clients: Vec<_> = (0..CLIENTS)

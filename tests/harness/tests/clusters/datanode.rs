@@ -22,7 +22,7 @@ fn find(cluster: &TestCluster, id: &str, block: u64, pattern: &[u8]) -> Option<(
 /// A dead DataNode's replicas are re-replicated to other nodes. Every file is still intact after
 /// all DataNodes are killed and restarted.
 #[test]
-fn blocks_outlive_their_datanodes() {
+fn blocks_survive_datanode_crashes() {
     let _turn = take_turn();
     let cluster = TestCluster::start(4);
     let mut random = Random::default();
@@ -31,7 +31,7 @@ fn blocks_outlive_their_datanodes() {
         cluster.write_local(&format!("f{n}"), content);
         cluster.dfs(&["-put", &format!("f{n}"), "/"]).ok();
     }
-    let same = |when: &str| {
+    let assert_intact = |when: &str| {
         for (n, content) in contents.iter().enumerate() {
             let bytes = cluster.dfs(&["-cat", &format!("/f{n}")]).ok().bytes;
             assert!(bytes == *content, "/f{n} differs {when}");
@@ -39,10 +39,10 @@ fn blocks_outlive_their_datanodes() {
     };
     cluster.await_healthy("/", SOON);
     cluster.kill_node("dn2");
-    same("with a DataNode down");
+    assert_intact("with a DataNode down");
     cluster.await_live(3, SOON);
     cluster.await_fsck("/", &["Average block replication:\t3.0"], SOON);
-    same("after replication");
+    assert_intact("after replication");
     for id in ["dn1", "dn3", "dn4"] {
         cluster.kill_node(id);
     }
@@ -50,7 +50,7 @@ fn blocks_outlive_their_datanodes() {
         cluster.start_datanode(&id);
     }
     cluster.await_healthy("/", SOON);
-    same("after all DataNodes died");
+    assert_intact("after all DataNodes died");
 }
 
 /// Corrupts one or two of a block's three replicas on disk. Readers still get the correct data. The
@@ -76,7 +76,7 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
     });
     let client = TestClient::new(&cluster);
     let dfs = client.dfs();
-    for ((name, length, rotten), content) in plan.iter().zip(&contents) {
+    for ((name, length, corrupted), content) in plan.iter().zip(&contents) {
         let path = format!("/{name}");
         let replicas = cluster.await_equal_replicas(&client, &dfs, &path, 3, SOON);
         let block = replicas[0].block;
@@ -89,7 +89,7 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
         };
         let before = holders();
         assert_eq!(before.len(), 3, "{name}");
-        for (path, at) in &before[..*rotten] {
+        for (path, at) in &before[..*corrupted] {
             let file = std::fs::File::options().write(true).open(path).unwrap();
             let flipped = [pattern[0] ^ 0x10];
             file.write_all_at(&flipped, *at as u64).unwrap();
@@ -97,7 +97,10 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
         }
         let left = holders();
         let is_left = |place| left.contains(place);
-        assert!(!before[..*rotten].iter().any(is_left), "{name}: {left:?}");
+        assert!(
+            !before[..*corrupted].iter().any(is_left),
+            "{name}: {left:?}"
+        );
         eventually("there are three good replicas again", SOON, || {
             let read = cluster.dfs(&["-cat", &path]).ok();
             assert!(read.bytes == *content, "read incorrect data from {path}");
@@ -115,7 +118,7 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
         let done = none("corrupt") && none("missing") && none("pending_deletion");
         done.then_some(()).ok_or_else(|| stats.to_string())
     });
-    let rotten: usize = plan.iter().map(|(_, _, rotten)| rotten).sum();
+    let corrupted: usize = plan.iter().map(|(_, _, corrupted)| corrupted).sum();
     // Any of the NameNodes may be active.
     let ids = cluster.ids();
     let namenodes = ids.iter().filter(|id| id.starts_with("nn"));
@@ -123,7 +126,7 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
         .map(|id| cluster.log(id).matches("is corrupt").count())
         .sum();
     assert!(
-        reported >= rotten,
-        "only {reported} of {rotten} corrupt replicas were reported"
+        reported >= corrupted,
+        "only {reported} of {corrupted} corrupt replicas were reported"
     );
 }

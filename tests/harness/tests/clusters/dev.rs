@@ -84,12 +84,12 @@ fn restarted_cluster_keeps_its_nodes_and_configuration() {
     let cluster = TestCluster::start_with(2, 4);
     cluster.configure("dn4", &[("rack", "\"/by-hand\"")]);
     cluster.dev(&["down"]).ok();
-    let contradictions: [(&[&str], &str); 3] = [
+    let conflicting_options: [(&[&str], &str); 3] = [
         (&["--datanodes", "3"], "has 4 DataNodes"),
         (&["--port-base", "1024"], "uses ports starting at"),
         (&["--namenodes", "1"], "has 2 NameNodes"),
     ];
-    for (arguments, message) in contradictions {
+    for (arguments, message) in conflicting_options {
         let refused = cluster.dev(&[&["--detach"], arguments].concat());
         refused.fails(1, &[arguments[0], message, "--fresh"]);
     }

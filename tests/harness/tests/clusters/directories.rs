@@ -50,10 +50,10 @@ fn datanode_rejects_directory_from_another_cluster_or_version() {
     cluster.dfs(&["-put", "hello", "/hello"]).ok();
     cluster.kill_node("dn1");
     let version = cluster.data("dn1").join("current/VERSION");
-    let mine = std::fs::read_to_string(&version).unwrap();
+    let original = std::fs::read_to_string(&version).unwrap();
     let config = cluster.config_file("dn1");
     let dir = cluster.data("dn1").display().to_string();
-    let (body, _) = mine.rsplit_once("crc32c=").unwrap();
+    let (body, _) = original.rsplit_once("crc32c=").unwrap();
     for (key, value, message) in [
         ("cluster", "CID-of-another", "Cluster ID mismatch"),
         ("block_pool", "BP-of-another", "Blockpool ID mismatch"),
@@ -77,9 +77,9 @@ fn datanode_rejects_directory_from_another_cluster_or_version() {
         assert_eq!(std::fs::read_to_string(&version).unwrap(), text);
     }
     // Edit the file without updating its checksum.
-    std::fs::write(&version, mine.replace("format=", "format=9")).unwrap();
+    std::fs::write(&version, original.replace("format=", "format=9")).unwrap();
     daemon("datanode", "dn1", &config).fails(1, &[&dir, "VERSION", "corrupt"]);
-    std::fs::write(&version, &mine).unwrap();
+    std::fs::write(&version, &original).unwrap();
     for (role, id) in NODES {
         if id != "dn1" {
             cluster.kill_node(id);

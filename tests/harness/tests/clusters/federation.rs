@@ -83,9 +83,9 @@ fn nameservices_share_datanodes_and_nothing_else() {
         assert!(page.contains(&shown), "{page}");
     }
 
-    let (there, back) = (format!("{POND}/from-the-lake"), "/back");
-    cluster.dfs(&["-cp", "/water", &there]).ok();
-    cluster.dfs(&["-cp", &there, back]).ok();
+    let (in_pond, back) = (format!("{POND}/from-the-lake"), "/back");
+    cluster.dfs(&["-cp", "/water", &in_pond]).ok();
+    cluster.dfs(&["-cp", &in_pond, back]).ok();
     assert_eq!(
         cluster.dfs(&["-cat", back]).ok().stdout,
         "water of the lake\n"

@@ -144,11 +144,11 @@ fn full_namenode_keeps_serving_and_saves_once_space_is_freed() {
     safe_mode("leave");
     cluster.dfs(&["-mkdir", "/full"]).ok();
     let expected = "/before\n/full\n/while\n";
-    let same = || assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, expected);
-    same();
+    let assert_listing = || assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, expected);
+    assert_listing();
     cluster.kill_node("nn1");
     cluster.start_node("nn1");
-    same();
+    assert_listing();
     std::fs::remove_file(filler).unwrap();
     safe_mode("enter");
     save().ok();
@@ -157,6 +157,6 @@ fn full_namenode_keeps_serving_and_saves_once_space_is_freed() {
     assert!(stats["last_checkpoint"].as_u64() > Some(0), "{stats}");
     cluster.kill_node("nn1");
     cluster.start_node("nn1");
-    same();
+    assert_listing();
     cluster.dev(&["down"]).ok();
 }

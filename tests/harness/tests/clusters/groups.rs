@@ -58,8 +58,8 @@ fn others_are_served_while_bob_waits(shards: &str) {
     run(&mut start).ok();
 
     let bob = TestClient::of_user(&cluster, "bob");
-    let his = bob.dfs();
-    let waiting = bob.runtime().spawn(async move { his.list("/").await });
+    let bob_dfs = bob.dfs();
+    let waiting = bob.runtime().spawn(async move { bob_dfs.list("/").await });
     eventually("the lookup for bob has started", SOON, || {
         asked.exists().then_some(()).ok_or_else(String::new)
     });
@@ -67,8 +67,8 @@ fn others_are_served_while_bob_waits(shards: &str) {
     let dfs = admin.dfs();
     for number in 0..100 {
         let path = format!("/{number}");
-        let made = dfs.mkdirs(&path, 0o755, true);
-        admin.block_on(made).expect("other users are served");
+        let call = dfs.mkdirs(&path, 0o755, true);
+        admin.block_on(call).expect("other users are served");
     }
     assert!(
         !waiting.is_finished(),

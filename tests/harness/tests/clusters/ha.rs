@@ -46,7 +46,7 @@ fn no_call_fails_when_the_active_namenode_is_killed() {
         load.await_changes(BUSY);
         let (changes, longest) = load.end(at);
         print_timings(&format!("kill {round}, {active}"), changes, longest, first);
-        let new = roles.active_but(&[&active]);
+        let new = roles.active_except(&[&active]);
         let log = cluster.log(&new);
         let split = log.lines().rev().find(|line| line.contains("claim "));
         println!(
@@ -119,9 +119,9 @@ fn namenode_deposed_while_paused_serves_nothing() {
     let (old, _) = roles.settled();
     let load = Load::start(&client, "/paused");
     // Connect in advance, so that requests queue up in the NameNode's socket while it is paused.
-    let only = client.dfs_of(&old, Duration::from_secs(10));
+    let old_client = client.dfs_of(&old, Duration::from_secs(10));
     client
-        .block_on(only.mkdirs("/seen", 0o755, true))
+        .block_on(old_client.mkdirs("/seen", 0o755, true))
         .expect("the call succeeds while the NameNode is active");
     load.await_changes(BUSY);
     let epoch = promised_epoch(&cluster);
@@ -129,20 +129,20 @@ fn namenode_deposed_while_paused_serves_nothing() {
     cluster.signal(&old, Signal::SIGSTOP);
     let first = load.await_change_after(at) - at;
     // The other NameNode now holds the lease and is serving.
-    let new = roles.active_but(&[&old]);
+    let new = roles.active_except(&[&old]);
     assert!(
         promised_epoch(&cluster) > epoch,
         "{new} should have a later epoch"
     );
     load.await_changes(BUSY);
     let asked = |number: usize| {
-        let only = only.clone();
+        let old_client = old_client.clone();
         client.runtime().spawn(async move {
             match number % 2 {
-                0 => only.try_file_status("/seen").await.map(|_| ()),
+                0 => old_client.try_file_status("/seen").await.map(|_| ()),
                 _ => {
                     let path = format!("/of-the-old-{number}");
-                    only.mkdirs(&path, 0o755, true).await.map(|_| ())
+                    old_client.mkdirs(&path, 0o755, true).await.map(|_| ())
                 }
             }
         })
@@ -161,7 +161,7 @@ fn namenode_deposed_while_paused_serves_nothing() {
     // still discovering that it was deposed and reloading the namespace. That is acceptable too,
     // since those calls were not served.
     let refused = |error: &ClientError| error.class() == Some(FaultClass::Standby);
-    let given_up = |error: &ClientError| match error.class() {
+    let is_timeout = |error: &ClientError| match error.class() {
         Some(class) => matches!(class, FaultClass::Retry | FaultClass::JournalUnavailable),
         None => matches!(error, ClientError::Unreachable { .. }),
     };
@@ -170,7 +170,7 @@ fn namenode_deposed_while_paused_serves_nothing() {
         match client.block_on(call).expect("the task does not panic") {
             Ok(()) => panic!("{old} served a call after {new} had become active"),
             Err(error) if refused(&error) => refusals += 1,
-            Err(error) => assert!(given_up(&error), "{}: {error}", refusal(&error)),
+            Err(error) => assert!(is_timeout(&error), "{}: {error}", refusal(&error)),
         }
     }
     assert!(refusals > 0, "{old} did not reject any calls");

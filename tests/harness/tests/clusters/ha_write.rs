@@ -89,13 +89,13 @@ fn write_through_failure(with_datanode: bool) {
 /// The active NameNode dies during a 200 MiB write. The write completes without errors and the
 /// content is correct.
 #[test]
-fn a_long_write_outlives_the_active_namenode() {
+fn long_write_survives_namenode_crash() {
     write_through_failure(false);
 }
 
 /// The active NameNode and a DataNode in the pipeline die at the same time, and the write still
 /// completes.
 #[test]
-fn a_long_write_outlives_the_active_namenode_and_a_datanode() {
+fn long_write_survives_namenode_and_datanode_crash() {
     write_through_failure(true);
 }

@@ -18,12 +18,12 @@ fn jars() -> &'static Path {
 
 fn make_jars() -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("hadoop-clients");
-    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/hadoop");
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/hadoop");
     if !dir.join("complete").exists() {
         let mut maven = Command::new("mvn");
         maven
             .args(["-q", "-B", "dependency:copy-dependencies", "-f"])
-            .arg(here.join("pom.xml"))
+            .arg(sources.join("pom.xml"))
             .arg(format!("-DoutputDirectory={}", dir.display()));
         run(&mut maven).ok();
         let mut compiler = Command::new("javac");
@@ -32,7 +32,7 @@ fn make_jars() -> PathBuf {
             .arg(dir.join("*"))
             .arg("-d")
             .arg(&dir)
-            .arg(here.join("Client.java"));
+            .arg(sources.join("Client.java"));
         run(&mut compiler).ok();
         std::fs::write(dir.join("complete"), "").expect("the marker file is written");
     }
@@ -163,7 +163,7 @@ fn a_java_writer_does_not_notice_a_failover() {
 /// fail, because there is no spare node to replace it.
 #[test]
 #[ignore = "requires Java and Maven"]
-fn a_java_writer_outlasts_paused_datanodes() {
+fn java_writer_survives_paused_datanodes() {
     /// The length of the pause, which exceeds the test cluster's `cluster.connection_timeout`.
     const PAUSE: Duration = Duration::from_millis(4_500);
     let _turn = take_turn();

@@ -39,12 +39,12 @@ fn expired_or_foreign_certificate_fails_at_startup() {
     let (other_dir, now) = (cluster.local("other-ca"), SystemTime::now());
     std::fs::create_dir_all(&other_dir).unwrap();
     let other = ClusterCa::init(&other_dir, "other").unwrap();
-    let over = Validity {
+    let expired = Validity {
         not_before: now - 2 * DAY,
         not_after: now - DAY,
     };
     for (name, ca, validity, texts) in [
-        ("expired", &own, over, ["expired", "hadal tls renew"]),
+        ("expired", &own, expired, ["expired", "hadal tls renew"]),
         ("foreign", &other, Validity::days(1), ["ca.pem", "CA"]),
     ] {
         let dir = cluster.local(name);

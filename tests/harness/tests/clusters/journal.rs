@@ -40,8 +40,8 @@ fn writes_require_a_majority_of_journalnodes() {
     let names = cluster.dfs(&["-ls", "-C", "-R", "/"]).ok().stdout;
     let acknowledged = ["/before", "/one", "/one/a", "/one/b", "/three"];
     // The unacknowledged directory may or may not exist.
-    let there: Vec<&str> = names.lines().filter(|name| *name != "/two").collect();
-    assert_eq!(there, acknowledged);
+    let existing: Vec<&str> = names.lines().filter(|name| *name != "/two").collect();
+    assert_eq!(existing, acknowledged);
     // The listing must be the same after the NameNode restarts and recovers the journal.
     cluster.start_node("jn3");
     cluster.kill_node("nn1");
@@ -53,7 +53,7 @@ fn writes_require_a_majority_of_journalnodes() {
 /// edits a stopped JournalNode is missing. After a NameNode restart, that lag is reported as
 /// unknown, because the NameNode has not written to the JournalNode since.
 #[test]
-fn edits_in_the_quorum_outlive_restarts_and_lag_is_reported() {
+fn journaled_edits_survive_restarts_and_lag_is_reported() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let restart = || {

@@ -42,8 +42,8 @@ fn counting_and_deleting_large_trees_causes_no_failover() {
     let owner = ann.dfs();
     ann.block_on(async {
         for first in (0..CHAINS).step_by(50) {
-            let made = (first..first + 50).map(|at| make(&owner, at));
-            futures_util::future::try_join_all(made).await.unwrap();
+            let calls = (first..first + 50).map(|at| create_chain(&owner, at));
+            futures_util::future::try_join_all(calls).await.unwrap();
         }
     });
     let (active, _) = roles.settled();
@@ -81,7 +81,7 @@ fn counting_and_deleting_large_trees_causes_no_failover() {
     assert_eq!((roles.settled().0, epoch(&cluster)), (active, before));
 }
 
-async fn make(dfs: &Dfs, number: usize) -> Result<bool, ClientError> {
+async fn create_chain(dfs: &Dfs, number: usize) -> Result<bool, ClientError> {
     let chain = "/d".repeat(CHAIN - 1);
     dfs.mkdirs(&format!("/big/{number}{chain}"), 0o755, true)
         .await

@@ -67,7 +67,7 @@ fn put(cluster: &TestCluster, path: &str) {
     });
 }
 
-fn reads(cluster: &TestCluster, path: &str) {
+fn await_content(cluster: &TestCluster, path: &str) {
     eventually("a file is read", SOON, || {
         let read = cluster.dfs(&["-cat", path]);
         (read.stdout == "content\n")
@@ -92,7 +92,7 @@ fn one_of_three_journalnodes_is_enough_to_begin_a_new_journal() {
     cluster.kill_node("nn1");
     lose(&cluster, &["jn3"]);
     begin_new_journal(&cluster);
-    reads(&cluster, "/kept");
+    await_content(&cluster, "/kept");
     put(&cluster, "/new");
     // Any two of the three JournalNodes are sufficient again.
     for id in JOURNALNODES {
@@ -120,7 +120,7 @@ fn namespace_is_restored_from_an_image_and_version_file() {
     std::fs::copy(version, own.join("VERSION")).expect("VERSION is restored");
     std::fs::rename(cluster.local("backup"), own.join("images")).expect("the image is restored");
     begin_new_journal(&cluster);
-    reads(&cluster, "/kept");
+    await_content(&cluster, "/kept");
     put(&cluster, "/new");
     assert_ne!(cluster.dfs(&["-ls", "/newer"]).code, 0);
 }

@@ -56,18 +56,18 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
         });
     }
     cluster.kill_node("dn1");
-    let missed = |dirs: &[&Path]| {
+    let assert_reported_missing = |dirs: &[&Path]| {
         let dirs: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
         let mut texts: Vec<&str> = dirs.iter().map(String::as_str).collect();
         texts.extend(["is its disk mounted?", "-acceptVolume"]);
         daemon("datanode", "dn1", &config).fails(1, &texts);
     };
     let away = Unmounted::at(&second);
-    missed(&[&second]);
+    assert_reported_missing(&[&second]);
     // With both disks unmounted, no volume is left to record which volumes the DataNode should
     // have.
     let all_away = Unmounted::at(&first);
-    missed(&[&first, &second]);
+    assert_reported_missing(&[&first, &second]);
     assert!(
         away.is_empty() && all_away.is_empty(),
         "nothing should be created in the mount points"
@@ -89,10 +89,10 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     accept(&second).ok();
     cluster.start_node("dn1");
     eventually("the new disk has a volume", SOON, || {
-        let made = second.join("current/VERSION").exists();
-        made.then_some(()).ok_or_else(|| cluster.log("dn1"))
+        let has_volume = second.join("current/VERSION").exists();
+        has_volume.then_some(()).ok_or_else(|| cluster.log("dn1"))
     });
     cluster.kill_node("dn1");
     let _away_again = Unmounted::at(&second);
-    missed(&[&second]);
+    assert_reported_missing(&[&second]);
 }

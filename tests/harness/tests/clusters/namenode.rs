@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const KILLS: u32 = 50;
 /// Maximum number of acknowledged operations between kills. Each file takes three or four
 /// operations.
-const MOST_BETWEEN: u64 = 12;
+const MAX_OPERATIONS_BETWEEN_KILLS: u64 = 12;
 
 /// A record of the acknowledged operations.
 #[derive(Default)]
@@ -26,7 +26,7 @@ struct Acknowledged {
 /// operations.
 fn write(cluster: &TestCluster, home: &str, acknowledged: &Acknowledged, stop: &AtomicBool) -> u32 {
     let mut failed = 0;
-    let know = |path: &str, content: Option<&str>| {
+    let record = |path: &str, content: Option<&str>| {
         let mut known = acknowledged.known.lock().unwrap();
         known.insert(path.into(), content.map(str::to_owned));
     };
@@ -57,21 +57,21 @@ fn write(cluster: &TestCluster, home: &str, acknowledged: &Acknowledged, stop: &
         if !done(&["-mkdir", &dir]) {
             continue;
         }
-        know(&dir, Some("dir"));
+        record(&dir, Some("dir"));
         if !done(&["-put", &local, &file]) {
             continue;
         }
-        know(&file, Some(&content));
+        record(&file, Some(&content));
         forget(&file);
         if !done(&["-mv", &file, &moved]) {
             continue;
         }
-        know(&file, None);
-        know(&moved, Some(&content));
+        record(&file, None);
+        record(&moved, Some(&content));
         if n % 3 == 0 {
             forget(&moved);
             if done(&["-rm", &moved]) {
-                know(&moved, None);
+                record(&moved, None);
             }
         }
     }
@@ -95,7 +95,7 @@ fn check(cluster: &TestCluster, acknowledged: &Acknowledged) {
 /// Every acknowledged operation survives 50 NameNode crashes (override the count with
 /// `HADAL_KILLS`), and client retries hide all of the crashes.
 #[test]
-fn acknowledged_operations_outlive_sigkill() {
+fn acknowledged_operations_survive_sigkill() {
     let _turn = take_turn();
     let kills = std::env::var("HADAL_KILLS").map_or(KILLS, |text| {
         text.parse().expect("HADAL_KILLS must be a number")
@@ -122,7 +122,7 @@ fn acknowledged_operations_outlive_sigkill() {
         let stopper = StopAtEnd(&stop);
         for _ in 0..kills {
             let done = || acknowledged.operations.load(Ordering::Relaxed);
-            let wanted = done() + 1 + random.below(MOST_BETWEEN);
+            let wanted = done() + 1 + random.below(MAX_OPERATIONS_BETWEEN_KILLS);
             eventually("more operations are acknowledged", SOON, || {
                 let now = done();
                 (now >= wanted)

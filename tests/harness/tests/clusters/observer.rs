@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const WINDOW_MS: u64 = 2_000;
 
-async fn written(dfs: &Dfs, path: &str, content: &[u8]) {
+async fn write_file(dfs: &Dfs, path: &str, content: &[u8]) {
     let mut out = dfs
         .create(path, &CreateOptions::default())
         .await
@@ -80,7 +80,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     assert_ne!(refused.code, 0, "failover to an observer must fail");
 
     let writer = client.dfs();
-    client.block_on(written(&writer, "/seen", b"before"));
+    client.block_on(write_file(&writer, "/seen", b"before"));
     let reader = client.dfs_with(
         |_| true,
         |options| {
@@ -91,7 +91,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     // The first read makes the observer catch up (msync), so it sees what the other client just
     // wrote.
     assert_eq!(await_content(&client, &reader, "/seen"), b"before");
-    client.block_on(written(&writer, "/synced", b"after"));
+    client.block_on(write_file(&writer, "/synced", b"after"));
     eventually("the active NameNode responds", SOON, || {
         client.block_on(reader.msync()).map_err(|it| it.to_string())
     });
@@ -117,17 +117,17 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     client
         .block_on(reader.msync())
         .expect_err("msync requires an active NameNode");
-    let only = client.dfs_of(observer, Duration::from_millis(WINDOW_MS));
+    let observer_only = client.dfs_of(observer, Duration::from_millis(WINDOW_MS));
     // This client has not opted in to observer reads.
     await_refusal(FaultClass::Standby, || {
-        client.block_on(only.file_status("/seen"))
+        client.block_on(observer_only.file_status("/seen"))
     });
 
     cluster
         .run(&["haadmin", "-transitionToStandby", observer])
         .ok();
-    assert_eq!(roles.active_but(&[&active, other]), *observer);
-    client.block_on(written(&writer, "/later", b"on"));
+    assert_eq!(roles.active_except(&[&active, other]), *observer);
+    client.block_on(write_file(&writer, "/later", b"on"));
     cluster.start_node(&active);
     cluster.start_node(other);
     roles.settled();
@@ -159,10 +159,10 @@ fn fetches_images(cluster: &TestCluster, roles: &Roles<'_>) {
         .expect("the output has the image's path");
     let fetched = std::fs::read(cluster.local(name)).expect("the fetched image is readable");
     let name = name.rsplit('/').next().expect("the path has a file name");
-    let here = walk(&cluster.data(&active), name).expect("the NameNode has the same image");
+    let original = walk(&cluster.data(&active), name).expect("the NameNode has the same image");
     assert_eq!(
         fetched,
-        std::fs::read(here).expect("the NameNode's image is readable")
+        std::fs::read(original).expect("the NameNode's image is readable")
     );
 }
 

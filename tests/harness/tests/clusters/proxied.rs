@@ -26,8 +26,8 @@ fn node_may_act_for_users_but_for_the_superuser_only_if_allowed() {
             client: None,
         };
         let dfs = client.dfs_with(|_| true, |options| options.proxied = Some(proxied));
-        let made = client.block_on(dfs.mkdirs("/made", 0o755, true));
-        made.map_err(|error| error.class())
+        let created = client.block_on(dfs.mkdirs("/made", 0o755, true));
+        created.map_err(|error| error.class())
     };
     let denied = Err(Some(FaultClass::AccessDenied));
     assert_eq!(outcome(&node, "ann", true), denied, "the root is not hers");

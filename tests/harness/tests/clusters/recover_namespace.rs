@@ -60,7 +60,7 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
     cluster.kill_node("nn1");
 
     // A minority of the JournalNodes may have been lagging when the NameNode died.
-    let ended = |id: &str| {
+    let finalized_segments = |id: &str| {
         let mut segments = Vec::new();
         find(&cluster.data(id), "edits_0", &mut segments);
         let names = segments.iter().map(|path| path.file_name().map(Into::into));
@@ -69,7 +69,7 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
         names
     };
     eventually("all JournalNodes have the same segments", SOON, || {
-        let all = JOURNALNODES.map(ended);
+        let all = JOURNALNODES.map(finalized_segments);
         let equal = all.iter().all(|it| *it == all[0] && it.len() >= 3);
         equal.then_some(()).ok_or_else(|| format!("{all:?}"))
     });
@@ -85,7 +85,7 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
     for id in JOURNALNODES {
         cluster.start_node(id);
     }
-    the_viewer_shows_a_segment(&cluster);
+    check_edits_viewer(&cluster);
     let declined = recover(&cluster, &["-nonInteractive"]);
     assert_eq!(declined.code, 1, "{}{}", declined.stdout, declined.stderr);
     for text in [
@@ -116,12 +116,12 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
     );
     let again = recover(&cluster, &[]);
     assert!(again.stderr.contains("in use"), "{}", again.stderr);
-    the_viewer_shows_an_image(&cluster);
+    check_image_viewer(&cluster);
 }
 
 /// Checks that `oiv` displays a saved image, even under a different file name, and reports an error
 /// for a file that is corrupt or not an image.
-fn the_viewer_shows_an_image(cluster: &TestCluster) {
+fn check_image_viewer(cluster: &TestCluster) {
     cluster.write_local("f", "thirteen byte");
     cluster.dfs(&["-put", "f", "/kept-0/f"]).ok();
     cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
@@ -152,10 +152,10 @@ fn the_viewer_shows_an_image(cluster: &TestCluster) {
     let counts = cluster.run(&["oiv", "-i", "image", "-p", "FileDistribution"]);
     let counts = counts.ok().stdout;
     assert!(counts.contains("totalFiles = 1\n"), "{counts}");
-    let mut rotten = image;
-    let middle = rotten.len() / 2;
-    rotten[middle] ^= 1;
-    cluster.write_local("rotten-image", rotten);
+    let mut corrupt = image;
+    let middle = corrupt.len() / 2;
+    corrupt[middle] ^= 1;
+    cluster.write_local("rotten-image", corrupt);
     let refused = cluster.run(&["oiv", "-i", "rotten-image"]);
     refused.fails(1, &["rotten-image", "is unreadable: invalid"]);
     assert_eq!(refused.stdout, "");
@@ -164,7 +164,7 @@ fn the_viewer_shows_an_image(cluster: &TestCluster) {
 }
 
 /// Checks that `oev` displays every edit in a segment and reports where the first corruption is.
-fn the_viewer_shows_a_segment(cluster: &TestCluster) {
+fn check_edits_viewer(cluster: &TestCluster) {
     let mut segments = Vec::new();
     find(&cluster.data("jn1"), "edits_0", &mut segments);
     segments.sort();
@@ -182,8 +182,8 @@ fn the_viewer_shows_a_segment(cluster: &TestCluster) {
         .lines()
         .map(|line| serde_json::from_str(line).expect("each line is valid JSON"))
         .collect();
-    let made = opcodes.iter().filter(|edit| edit["OPCODE"] == "OP_MKDIR");
-    assert_eq!(made.count(), 5, "{json}");
+    let mkdirs = opcodes.iter().filter(|edit| edit["OPCODE"] == "OP_MKDIR");
+    assert_eq!(mkdirs.count(), 5, "{json}");
     let counts = cluster
         .run(&["oev", "-i", &file, "-p", "stats", "-o", "counts"])
         .ok();
@@ -195,8 +195,8 @@ fn the_viewer_shows_a_segment(cluster: &TestCluster) {
     let mut bytes = std::fs::read(&segments[0]).expect("the segment is readable");
     bytes[4096 + 24] ^= 1;
     cluster.write_local("rotten", bytes);
-    let rotten = cluster.run(&["oev", "-i", "rotten"]);
-    rotten.fails(1, &["rotten", "txid 0", "checksum"]);
+    let corrupt = cluster.run(&["oev", "-i", "rotten"]);
+    corrupt.fails(1, &["rotten", "txid 0", "checksum"]);
     let other = cluster.run(&["oev", "-i", "counts"]);
     other.fails(1, &["counts", "not an edit log segment"]);
 }

@@ -65,7 +65,7 @@ async fn write(out: &mut DfsOutputStream<TokioRuntime>, pattern: Pattern, mib: u
 /// turn. The client sees no errors, and each lost DataNode is replaced under a higher generation
 /// stamp. In the end, the content is correct and every block has three identical replicas.
 #[test]
-fn a_long_write_outlives_every_member_of_its_pipeline() {
+fn long_write_survives_failure_of_each_pipeline_node() {
     let _turn = take_turn();
     let cluster = TestCluster::start(5);
     let client = TestClient::new(&cluster);
@@ -76,12 +76,12 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
         .block_on(dfs.create(path, &CreateOptions::default()))
         .expect("create the file");
     let mut raised = 0;
-    for strike in 0..FAULTS {
+    for fault in 0..FAULTS {
         client.block_on(write(&mut out, pattern, part - 1));
         let (block, stamp, pipeline) = last_block(&client, &dfs, path);
         assert_eq!(pipeline.len(), 3, "{pipeline:?}");
-        let victim = pipeline[strike % 3].clone();
-        let killed = strike < FAULTS / 2;
+        let victim = pipeline[fault % 3].clone();
+        let killed = fault < FAULTS / 2;
         let at = Instant::now();
         let signal = if killed {
             Signal::SIGKILL
@@ -91,7 +91,7 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
         cluster.signal(&victim, signal);
         client.block_on(write(&mut out, pattern, 1));
         println!(
-            "fault {strike}: sent {signal} to {victim} in {pipeline:?}, flushed after {} ms",
+            "fault {fault}: sent {signal} to {victim} in {pipeline:?}, flushed after {} ms",
             at.elapsed().as_millis()
         );
         let (same, newer, members) = last_block(&client, &dfs, path);
@@ -171,8 +171,8 @@ fn a_write_survives_an_eviction_and_an_announced_restart() {
     let length = client.block_on(check(&dfs, path, pattern, 0));
     assert_eq!(length, flushed);
     cluster.await_equal_replicas(&client, &dfs, path, 2, SOON);
-    let no_word = cluster.run(&["dfsadmin", "-shutdownDatanode", left, "soon"]);
-    assert_eq!(no_word.code, 255, "{no_word:?}");
+    let invalid_argument = cluster.run(&["dfsadmin", "-shutdownDatanode", left, "soon"]);
+    assert_eq!(invalid_argument.code, 255, "{invalid_argument:?}");
 }
 
 /// Uses the CLI to recover the lease on a dead writer's file.
@@ -186,7 +186,7 @@ fn recover_lease(cluster: &TestCluster, path: &str) {
 /// everything that was flushed and nothing that was never written, and has identical replicas.
 /// Synced bytes also survive DataNode crashes before or after the recovery.
 #[test]
-fn flushed_bytes_outlive_a_killed_writer() {
+fn flushed_bytes_survive_a_killed_writer() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 4);
     let client = TestClient::new(&cluster);
@@ -229,7 +229,7 @@ fn flushed_bytes_outlive_a_killed_writer() {
     let (active, _) = roles.settled();
     writer.kill();
     cluster.signal(&active, Signal::SIGKILL);
-    roles.active_but(&[&active]);
+    roles.active_except(&[&active]);
     recover_lease(&cluster, "/failover");
     checked("/failover", 13, flushed, written);
     cluster.start_node(&active);
@@ -265,25 +265,25 @@ fn tailing_reader_sees_flushed_bytes_and_they_never_disappear() {
     let dfs = client.dfs_quick(|_| {});
     let (path, pattern) = ("/tail", Pattern(21));
     let mut writer = Writer::create(WRITER, &cluster, path, pattern.0);
-    let over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     // One reader polls continuously, and another polls after each flush.
     let seen = std::thread::scope(|scope| {
         let poller = scope.spawn(|| {
             let dfs = client.dfs_quick(|_| {});
             let mut most = 0;
-            while !over.load(Ordering::Relaxed) {
+            while !stop.load(Ordering::Relaxed) {
                 most = client.block_on(check(&dfs, path, pattern, most)).max(most);
             }
             most
         });
         // The reader must stop even if a check fails.
-        struct OverAtEnd<'a>(&'a AtomicBool);
-        impl Drop for OverAtEnd<'_> {
+        struct StopOnDrop<'a>(&'a AtomicBool);
+        impl Drop for StopOnDrop<'_> {
             fn drop(&mut self) {
                 self.0.store(true, Ordering::Relaxed);
             }
         }
-        let at_end = OverAtEnd(&over);
+        let stop_guard = StopOnDrop(&stop);
         let mut seen = 0;
         for round in 0..60_usize {
             match round {
@@ -305,7 +305,7 @@ fn tailing_reader_sees_flushed_bytes_and_they_never_disappear() {
         }
         writer.command("write 1000000").expect("the write succeeds");
         writer.kill();
-        drop(at_end);
+        drop(stop_guard);
         seen.max(poller.join().expect("the polling reader does not panic"))
     });
     recover_lease(&cluster, path);

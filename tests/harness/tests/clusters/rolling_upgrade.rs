@@ -226,8 +226,8 @@ fn rollback_restores_deleted_and_truncated_files() {
     let await_file = |file, content: &str| {
         eventually("the file has its original content", SOON, || {
             let read = cluster.dfs(&["-cat", file]);
-            let is_it = read.code == 0 && read.stdout == content;
-            is_it.then_some(()).ok_or(read.stderr)
+            let is_restored = read.code == 0 && read.stdout == content;
+            is_restored.then_some(()).ok_or(read.stderr)
         });
     };
     for file in files {

@@ -147,7 +147,7 @@ fn stuck_shard_is_logged_and_triggers_a_failover() {
         let (active, _) = roles.settled();
         let shard = format!("{active} {thread}");
         let _frozen = freeze(&active, &shard, &shard);
-        roles.active_but(&[&active]);
+        roles.active_except(&[&active]);
         cluster.dfs(&["-mkdir", &format!("/{thread}")]).ok();
     }
 }

@@ -114,8 +114,8 @@ name = "{USER}"
     }
 
     fn pid(&self, id: &str) -> u32 {
-        let of = self.running.iter().rfind(|(name, _)| *name == id);
-        of.expect("the NameNode was started").1.id()
+        let latest = self.running.iter().rfind(|(name, _)| *name == id);
+        latest.expect("the NameNode was started").1.id()
     }
 
     fn signal(&self, id: &str, signal: nix::sys::signal::Signal) {

@@ -27,7 +27,7 @@ fn arguments_are_interpreted_as_in_hdfs() {
 }
 
 #[track_caller]
-fn refused(output: &Output, words: &[&str]) {
+fn assert_fails_with(output: &Output, words: &[&str]) {
     assert_ne!(output.code, 0, "{}", output.stdout);
     for word in words {
         assert!(output.stderr.contains(word), "{word}: {}", output.stderr);
@@ -37,15 +37,15 @@ fn refused(output: &Output, words: &[&str]) {
 fn uris_for_another_cluster_are_rejected(cluster: &TestCluster) {
     cluster.dfs(&["-put", "one", "/precious"]).ok();
     let other = "hdfs://another-cluster.invalid:8020";
-    let there = format!("{other}/precious");
+    let foreign_path = format!("{other}/precious");
     for args in [
-        &["dfs", "-rm", &there][..],
-        &["dfs", "-rm", "-f", "-r", &there],
-        &["dfs", "-ls", &there],
-        &["dfs", "-put", "one", &there],
-        &["dfs", "-cp", "/precious", &there],
-        &["dfs", "-mv", &there, "/gone"],
-        &["dfs", "-appendToFile", "one", &there],
+        &["dfs", "-rm", &foreign_path][..],
+        &["dfs", "-rm", "-f", "-r", &foreign_path],
+        &["dfs", "-ls", &foreign_path],
+        &["dfs", "-put", "one", &foreign_path],
+        &["dfs", "-cp", "/precious", &foreign_path],
+        &["dfs", "-mv", &foreign_path, "/gone"],
+        &["dfs", "-appendToFile", "one", &foreign_path],
         &["dfs", "-fs", other, "-rm", "/precious"],
         &[
             "dfs",
@@ -55,12 +55,12 @@ fn uris_for_another_cluster_are_rejected(cluster: &TestCluster) {
             "/precious",
         ],
         &["dfsadmin", "-fs", other, "-safemode", "get"],
-        &["dfsadmin", "-listOpenFiles", "-path", &there],
-        &["debug", "recoverLease", "-path", &there],
-        &["fsck", &there],
+        &["dfsadmin", "-listOpenFiles", "-path", &foreign_path],
+        &["debug", "recoverLease", "-path", &foreign_path],
+        &["fsck", &foreign_path],
         &["fsck", "-fs", other, "/"],
     ] {
-        refused(
+        assert_fails_with(
             &cluster.run(args),
             &[other, "is not the configured cluster"],
         );
@@ -104,7 +104,7 @@ fn file_uris_mix_with_cluster_paths(cluster: &TestCluster) {
         assert_eq!(cluster.dfs(args).ok().stdout, text, "{args:?}");
     }
     let moved = cluster.dfs(&["-mv", &uri("merged"), "/mixed"]);
-    refused(&moved, &["Does not match target filesystem"]);
+    assert_fails_with(&moved, &["Does not match target filesystem"]);
 }
 
 fn hadoop_settings_are_accepted(cluster: &TestCluster) {
@@ -130,9 +130,9 @@ fn hadoop_settings_are_accepted(cluster: &TestCluster) {
         ("client.replicaton=1", "did you mean `client.replication'"),
     ] {
         let put = cluster.dfs(&["-D", setting, "-put", "one", "/never"]);
-        refused(&put, &[word]);
+        assert_fails_with(&put, &[word]);
     }
-    refused(&cluster.dfs(&["-cat", "/never"]), &["No such file"]);
+    assert_fails_with(&cluster.dfs(&["-cat", "/never"]), &["No such file"]);
 }
 
 /// `/w/a\*b` must match only the file `a*b`.
@@ -178,7 +178,7 @@ fn escaped_globs_match_one_file_in_every_command(cluster: &TestCluster) {
     }
     cluster.dfs(&["-touchz", "/w/ayb"]).ok();
     let several = cluster.dfs(&["-appendToFile", "one", "/w/a?b"]);
-    refused(&several, &["`/w/a?b': Too many matches"]);
+    assert_fails_with(&several, &["`/w/a?b': Too many matches"]);
 }
 
 fn reserved_names_cannot_be_created(cluster: &TestCluster) {
@@ -189,11 +189,11 @@ fn reserved_names_cannot_be_created(cluster: &TestCluster) {
         &["-put", "one", "/w/.snapshot"],
         &["-mv", "/w/axb", "/w/.snapshot"],
     ] {
-        refused(&cluster.dfs(args), &["is a reserved name"]);
+        assert_fails_with(&cluster.dfs(args), &["is a reserved name"]);
     }
-    refused(&cluster.dfs(&["-mkdir", "/.reserved"]), &["File exists"]);
+    assert_fails_with(&cluster.dfs(&["-mkdir", "/.reserved"]), &["File exists"]);
     let put = cluster.dfs(&["-put", "one", "/.reserved"]);
-    refused(&put, &["Invalid path name /.reserved/one"]);
+    assert_fails_with(&put, &["Invalid path name /.reserved/one"]);
     assert_eq!(cluster.dfs(&["-test", "-e", "/w/.snapshot"]).code, 1);
     cluster.dfs(&["-mkdir", "/w/.reserved"]).ok();
 }
@@ -224,7 +224,7 @@ fn downloads_write_through_links_pipes_and_devices(cluster: &TestCluster) {
     let null = std::fs::metadata("/dev/null").expect("/dev/null exists");
     assert!(!null.is_file());
     let refused_without_force = cluster.dfs(&["-get", "/precious", "file"]);
-    refused(&refused_without_force, &["`file': File exists"]);
+    assert_fails_with(&refused_without_force, &["`file': File exists"]);
 }
 
 fn pipes_can_be_uploaded(cluster: &TestCluster) {
@@ -242,7 +242,7 @@ fn pipes_can_be_uploaded(cluster: &TestCluster) {
     // A pipe inside a directory tree is skipped, because it might never get a writer.
     std::fs::create_dir(cluster.local("tree")).expect("create the directory");
     run(Command::new("mkfifo").arg(cluster.local("tree/pipe"))).ok();
-    refused(&cluster.dfs(&["-put", "tree", "/"]), &["tree/pipe"]);
+    assert_fails_with(&cluster.dfs(&["-put", "tree", "/"]), &["tree/pipe"]);
 }
 
 fn each_preserve_flag_keeps_only_its_attribute(cluster: &TestCluster) {
@@ -272,18 +272,18 @@ fn each_preserve_flag_keeps_only_its_attribute(cluster: &TestCluster) {
     }
     for option in ["-pa", "-ptopx"] {
         let copied = cluster.dfs(&["-cp", option, "/source", "/never"]);
-        refused(&copied, &["UnsupportedOperation"]);
+        assert_fails_with(&copied, &["UnsupportedOperation"]);
     }
     assert_eq!(cluster.dfs(&["-test", "-e", "/never"]).code, 1);
 }
 
 fn setrep_does_not_wait_for_impossible_replication(cluster: &TestCluster) {
     let set = cluster.dfs(&["-setrep", "-w", "5", "/precious"]);
-    refused(&set, &["5 replicas", "the cluster has only 3"]);
+    assert_fails_with(&set, &["5 replicas", "the cluster has only 3"]);
     let set = cluster.dfs(&["-setrep", "-w", "2", "/precious"]).ok();
     assert!(set.stdout.ends_with("done\n"), "{}", set.stdout);
     // `-w` does not wait if the change was rejected.
-    refused(
+    assert_fails_with(
         &cluster.dfs(&["-setrep", "-w", "513", "/precious"]),
         &["512"],
     );
@@ -292,7 +292,7 @@ fn setrep_does_not_wait_for_impossible_replication(cluster: &TestCluster) {
 fn concat_explains_its_failure(cluster: &TestCluster) {
     cluster.dfs(&["-touchz", "/void"]).ok();
     let joined = cluster.dfs(&["-concat", "/precious", "/void"]);
-    refused(&joined, &["source file /void is invalid or empty"]);
+    assert_fails_with(&joined, &["source file /void is invalid or empty"]);
 }
 
 fn rm_safely_prompts_before_deleting_many_files(cluster: &TestCluster) {

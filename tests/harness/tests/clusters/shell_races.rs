@@ -119,7 +119,7 @@ fn with_force_the_last_put_wins(cluster: &TestCluster) {
 }
 
 /// Runs both commands concurrently and returns their exit codes.
-fn at_once(cluster: &TestCluster, one: &[&str], other: &[&str]) -> [i32; 2] {
+fn run_concurrently(cluster: &TestCluster, one: &[&str], other: &[&str]) -> [i32; 2] {
     std::thread::scope(|scope| {
         let both = [one, other].map(|args| scope.spawn(|| cluster.dfs(args).code));
         both.map(|one| one.join().expect("the thread does not panic"))
@@ -135,7 +135,7 @@ fn concurrent_copies_do_not_interleave(cluster: &TestCluster) {
         cluster.dfs(&["-put", name, "/copies"]).ok();
     }
     for _ in 0..5 {
-        let codes = at_once(
+        let codes = run_concurrently(
             cluster,
             &["-cp", "-f", "/copies/a", "/copies/same"],
             &["-cp", "-f", "/copies/b", "/copies/same"],
@@ -153,7 +153,7 @@ fn concurrent_gets_do_not_interleave(cluster: &TestCluster) {
         std::fs::read(cluster.local(name)).expect("the local file was written earlier")
     });
     for _ in 0..5 {
-        let codes = at_once(
+        let codes = run_concurrently(
             cluster,
             &["-get", "/copies/a", "got"],
             &["-get", "/copies/b", "got"],
@@ -260,7 +260,7 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
 }
 
 fn a_signal_leaves_nothing_on_the_local_disk(cluster: &TestCluster) {
-    let stop_datanodes = |signal| {
+    let signal_datanodes = |signal| {
         for id in cluster.datanode_ids() {
             let file = cluster.root().join("run").join(format!("{id}.pid"));
             let pid = std::fs::read_to_string(file).expect("the pid file is readable");
@@ -277,7 +277,7 @@ fn a_signal_leaves_nothing_on_the_local_disk(cluster: &TestCluster) {
     };
     for subcommand in ["-get", "-getmerge"] {
         // Pause the DataNodes so that the command cannot complete before the signal arrives.
-        stop_datanodes(Signal::SIGSTOP);
+        signal_datanodes(Signal::SIGSTOP);
         let get = RunningCommand::start(cluster, &[subcommand, "/copies/a", "stopped"]);
         eventually("the download is in progress", SOON, || {
             let hidden = hidden(cluster);
@@ -288,7 +288,7 @@ fn a_signal_leaves_nothing_on_the_local_disk(cluster: &TestCluster) {
         });
         get.signal(Signal::SIGTERM);
         let (code, _) = get.end();
-        stop_datanodes(Signal::SIGCONT);
+        signal_datanodes(Signal::SIGCONT);
         assert_eq!(code, 143);
         assert_eq!(hidden(cluster), [""; 0]);
         assert!(!cluster.local("stopped").exists());

@@ -167,7 +167,7 @@ fn a_reader_with_a_token_gets_exactly_its_block_and_cannot_write() {
 }
 
 #[test]
-fn a_reader_learns_of_every_change_and_never_sees_another_block() {
+fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let (mut socket, mut holder, mut random) = (

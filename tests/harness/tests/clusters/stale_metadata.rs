@@ -43,7 +43,7 @@ fn put(cluster: &TestCluster, path: &str) {
 }
 
 /// Waits until a file has its original content.
-fn reads(cluster: &TestCluster, path: &str) {
+fn await_content(cluster: &TestCluster, path: &str) {
     eventually("the file is readable", SOON, || {
         let read = cluster.dfs(&["-cat", path]);
         if read.stdout == format!("{}\n", path.trim_start_matches('/')) {
@@ -85,7 +85,7 @@ fn restoring_an_old_backup_deletes_nothing_and_can_be_undone() {
         output.contains("hadal dfsadmin -safemode forceExit"),
         "{output}"
     );
-    reads(&cluster, "/old");
+    await_content(&cluster, "/old");
     let refused = cluster.dfs(&["-mkdir", "/x"]);
     assert!(refused.stderr.contains("metadata is stale"), "{refused:?}");
     let checked = cluster.run(&["fsck", "/"]);
@@ -97,7 +97,7 @@ fn restoring_an_old_backup_deletes_nothing_and_can_be_undone() {
     // The operator believes that no newer metadata exists.
     cluster.run(&["dfsadmin", "-safemode", "forceExit"]).ok();
     put(&cluster, "/newest");
-    reads(&cluster, "/newest");
+    await_content(&cluster, "/newest");
     assert_ne!(cluster.dfs(&["-ls", "/new"]).code, 0);
 
     // The newer metadata turns up after all.
@@ -105,6 +105,6 @@ fn restoring_an_old_backup_deletes_nothing_and_can_be_undone() {
         cluster.kill_node(id);
     }
     restore(&cluster, "today");
-    reads(&cluster, "/new");
-    reads(&cluster, "/old");
+    await_content(&cluster, "/new");
+    await_content(&cluster, "/old");
 }

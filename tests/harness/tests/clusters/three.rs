@@ -15,13 +15,13 @@ use std::time::Instant;
 
 const NAMENODES: [&str; 3] = ["nn1", "nn2", "nn3"];
 /// Settings that make a standby checkpoint constantly and upload each image immediately.
-const EAGER: [(&str, &str); 3] = [
+const FREQUENT_CHECKPOINTS: [(&str, &str); 3] = [
     ("checkpoint_txns", "100"),
     ("checkpoint_period", "\"3s\""),
     ("checkpoint_check_period", "\"1s\""),
 ];
 /// Settings that effectively disable checkpoints.
-const CALM: [(&str, &str); 2] = [
+const RARE_CHECKPOINTS: [(&str, &str); 2] = [
     ("checkpoint_txns", "1000000"),
     ("checkpoint_period", "\"1h\""),
 ];
@@ -50,7 +50,7 @@ fn three_namenodes_survive_crashes_and_corruption() {
     let roles = Roles::new(&cluster, &client);
     // These settings take effect when each NameNode is killed and restarted.
     for id in NAMENODES {
-        cluster.configure(id, &EAGER);
+        cluster.configure(id, &FREQUENT_CHECKPOINTS);
     }
     for id in roles.settled().1 {
         cluster.kill_node(&id);
@@ -73,7 +73,7 @@ fn three_namenodes_survive_crashes_and_corruption() {
         println!("killed {active}: longest wait {longest} ms, {changes} changes");
     }
     let (active, _) = roles.settled();
-    no_other_daemon(&cluster);
+    assert_only_configured_daemons_run(&cluster);
     images_reach_all_namenodes(&cluster, &active);
     roles.await_equal_digests(&NAMENODES);
     corrupt_images_are_not_installed(&cluster, &roles);
@@ -84,7 +84,7 @@ fn three_namenodes_survive_crashes_and_corruption() {
 /// Checks that a failing test kills every process it started.
 fn a_panic_leaves_no_process(cluster: TestCluster) {
     let root = cluster.root();
-    no_other_daemon(&cluster);
+    assert_only_configured_daemons_run(&cluster);
     let panicked = std::panic::catch_unwind(AssertUnwindSafe(move || {
         let _cluster = cluster;
         panic!("intentional panic");
@@ -95,7 +95,7 @@ fn a_panic_leaves_no_process(cluster: TestCluster) {
 
 /// Checks that only the configured daemons are running, since leader election needs no extra
 /// process.
-fn no_other_daemon(cluster: &TestCluster) {
+fn assert_only_configured_daemons_run(cluster: &TestCluster) {
     let mut running: Vec<String> = cluster
         .processes()
         .iter()
@@ -175,7 +175,7 @@ fn images_reach_all_namenodes(cluster: &TestCluster, active: &str) {
 }
 
 /// Flips a bit in the middle of a file.
-fn rot(path: &PathBuf) {
+fn flip_bit(path: &PathBuf) {
     let mut bytes = std::fs::read(path).expect("the image is readable");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -188,7 +188,7 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, standby) = roles.settled();
     for id in &standby {
         cluster.kill_node(id);
-        cluster.configure(id, &CALM);
+        cluster.configure(id, &RARE_CHECKPOINTS);
         cluster.start_node(id);
     }
     roles.settled();
@@ -200,11 +200,11 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     };
     save();
     save();
-    let here = images(cluster, &active);
-    let (newest, path) = here
+    let active_images = images(cluster, &active);
+    let (newest, path) = active_images
         .last_key_value()
         .expect("the active NameNode has an image");
-    let (older, _) = here
+    let (older, _) = active_images
         .first_key_value()
         .expect("the active NameNode has an image");
     assert_ne!(newest, older);
@@ -216,7 +216,7 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
         std::fs::create_dir_all(&fetched).expect("the directory is created");
         cluster.run(&["dfsadmin", "-fetchImage", "fetched"])
     };
-    rot(path);
+    flip_bit(path);
     fetch().ok();
     assert!(fetched.join(older).exists());
     assert!(
@@ -224,21 +224,21 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
         "the corrupt image was fetched"
     );
     // If no intact image is left, nothing is installed and the error explains why.
-    rot(&here[older]);
+    flip_bit(&active_images[older]);
     let refused = fetch();
     assert_ne!(refused.code, 0, "{}", refused.stdout);
     assert!(refused.stderr.contains("image"), "{}", refused.stderr);
     let left = std::fs::read_dir(&fetched).expect("the directory is readable");
     assert_eq!(left.count(), 0, "the failed fetch left files behind");
-    for path in here.values() {
-        rot(path);
+    for path in active_images.values() {
+        flip_bit(path);
     }
 
     // A standby whose latest image is corrupt logs the problem and starts from the previous image.
     let own = images(cluster, &standby[0]);
     let (name, path) = own.last_key_value().expect("the standby has an image");
     cluster.kill_node(&standby[0]);
-    rot(path);
+    flip_bit(path);
     cluster.start_node(&standby[0]);
     roles.settled();
     roles.await_equal_digests(&NAMENODES);

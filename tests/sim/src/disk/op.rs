@@ -101,7 +101,7 @@ impl Request {
 
     /// Returns whether the operation is counted and eligible for faults. Only queries that do not
     /// touch the medium are exempt.
-    fn counts(&self) -> bool {
+    fn is_fault_eligible(&self) -> bool {
         !matches!(
             self,
             Self::Exists { .. } | Self::Space | Self::Length { .. } | Self::Lock { .. }
@@ -200,7 +200,7 @@ impl DiskState {
         request: Request,
         buf: Option<SimBuf>,
     ) -> (OpKey, u64) {
-        let fault = if request.counts() {
+        let fault = if request.is_fault_eligible() {
             self.draw_fault(request.op())
         } else {
             None
@@ -288,12 +288,12 @@ impl DiskState {
         }
         let by = (op.node, op.incarnation);
         let op = self.ops.release(key.slot)?;
-        self.undo_unwanted(op.reply.as_ref().and_then(|reply| reply.as_ref().ok()), by);
+        self.release_uncollected(op.reply.as_ref().and_then(|reply| reply.as_ref().ok()), by);
         op.buf
     }
 
     /// Releases the lock or closes the file that an abandoned operation acquired.
-    fn undo_unwanted(&mut self, reply: Option<&Reply>, by: (NodeId, u32)) {
+    fn release_uncollected(&mut self, reply: Option<&Reply>, by: (NodeId, u32)) {
         match reply {
             Some(Reply::Locked(path)) => {
                 let path = path.clone();
@@ -343,7 +343,7 @@ impl DiskState {
         };
         let op = self.ops.get(key)?;
         if op.abandoned || crash.is_some() {
-            self.undo_unwanted(result.as_ref().ok(), (node, incarnation));
+            self.release_uncollected(result.as_ref().ok(), (node, incarnation));
             let buf = self.ops.release(key.slot).and_then(|op| op.buf).or(buf);
             return Some(Completed {
                 waker: None,
@@ -389,7 +389,7 @@ impl DiskState {
                         }
                     };
                     for part in parts {
-                        let _ = self.write_plainly(inode, part, false);
+                        let _ = self.write_without_fault(inode, part, false);
                     }
                 }
                 Some(Request::Read { .. } | Request::Open { .. } | Request::Lock { .. }) | None => {

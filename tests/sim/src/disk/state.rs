@@ -259,7 +259,7 @@ impl DiskState {
                     take
                 });
                 for part in parts {
-                    let _ = self.write_plainly(inode, part, durably);
+                    let _ = self.write_without_fault(inode, part, durably);
                 }
                 return Err(if fault == Some(DiskFault::Full) {
                     full()
@@ -293,7 +293,7 @@ impl DiskState {
             }
             _ => {}
         }
-        self.write_plainly(inode, write, durably)
+        self.write_without_fault(inode, write, durably)
     }
 
     fn charge_write(&mut self, inode: u64, write: &WriteOp) -> io::Result<()> {
@@ -304,7 +304,7 @@ impl DiskState {
         }
     }
 
-    pub(super) fn write_plainly(
+    pub(super) fn write_without_fault(
         &mut self,
         inode: u64,
         write: WriteOp,

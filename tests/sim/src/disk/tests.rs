@@ -158,7 +158,7 @@ fn writes_are_reordered_but_older_never_overwrites_newer() {
 }
 
 #[test]
-fn dsync_writes_are_durable_and_direct_ones_alone_are_not() {
+fn direct_writes_are_durable_only_with_dsync() {
     let mut direct_lost = false;
     for seed in 0..60 {
         for dsync in [false, true] {
@@ -322,7 +322,7 @@ fn crashes_can_be_planned_before_and_after_an_operation() {
 }
 
 #[test]
-fn space_runs_out_and_comes_back() {
+fn full_disk_rejects_growth_until_space_is_freed() {
     let (world, node) = world(3);
     let disk = world.disk_of(node);
     disk.set_capacity(10_000);
@@ -357,7 +357,7 @@ fn space_runs_out_and_comes_back() {
 }
 
 #[test]
-fn files_grow_where_space_cannot_be_reserved() {
+fn allocate_grows_the_file_if_reservations_are_unsupported() {
     let (world, node) = world(9);
     world.disk_of(node).refuse_reservations();
     on(&world, node, |env| async move {
@@ -381,7 +381,7 @@ fn files_grow_where_space_cannot_be_reserved() {
 
 #[test]
 #[should_panic(expected = "must be multiples of 4096")]
-fn unaligned_direct_io_is_a_bug() {
+fn unaligned_direct_io_panics() {
     let (world, node) = world(4);
     on(&world, node, |env| async move {
         let file = create(&env, OpenOptions::create().direct()).await;
@@ -513,7 +513,7 @@ fn bit_rot_lost_writes_wipes_and_restores_work() {
 }
 
 #[test]
-fn omissions_make_syncs_lie() {
+fn omitted_sync_reports_success_but_loses_data() {
     let mut lost = false;
     for seed in 0..30 {
         let (world, node) = world(seed);

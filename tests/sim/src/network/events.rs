@@ -47,7 +47,7 @@ pub(super) fn send(
 }
 
 /// Handles an event.
-pub(crate) fn happen(shared: &WorldState, event: NetEvent) {
+pub(crate) fn handle_event(shared: &WorldState, event: NetEvent) {
     let mut net = shared.net.borrow_mut();
     match event {
         NetEvent::Deliver { conn, stream, side } => deliver(shared, &mut net, conn, stream, side),
@@ -113,10 +113,10 @@ pub(crate) fn happen(shared: &WorldState, event: NetEvent) {
     }
 }
 
-fn lose(shared: &WorldState, net: &mut NetState, conn: ConnKey, side: usize, why: &str) {
+fn lose(shared: &WorldState, net: &mut NetState, conn: ConnKey, side: usize, reason: &str) {
     let Some(state) = net.conn(conn) else { return };
     if state.sides[side].ended.is_none() {
-        let detail = format!("{}: {why}", state.sides[1 - side].principal);
+        let detail = format!("{}: {reason}", state.sides[1 - side].principal);
         net.counters.lost += 1;
         end_side(
             shared,
@@ -200,7 +200,7 @@ pub(super) fn end_side(
             stream.pipes[1 - side].wake_reader();
         }
     }
-    listen(shared, net, key);
+    update_idle_timers(shared, net, key);
 }
 
 /// The maximum delay before a connection with an expired certificate is closed. Nodes close such
@@ -246,7 +246,7 @@ pub(super) fn close(
         return;
     }
     let (from, to) = (conn.sides[side].node, conn.sides[1 - side].node);
-    let (here, there) = (
+    let (local, remote) = (
         conn.sides[side].principal.clone(),
         conn.sides[1 - side].principal.clone(),
     );
@@ -267,12 +267,12 @@ pub(super) fn close(
         side,
         NetError::new(
             NetErrorKind::Closed,
-            format!("{there}: closed by this side: {message}"),
+            format!("{remote}: closed by this side: {message}"),
         ),
     );
     let error = NetError::new(
         NetErrorKind::Closed,
-        format!("{here}: closed by the peer: {message}"),
+        format!("{local}: closed by the peer: {message}"),
     );
     shared.arm_in(
         delay,
@@ -286,7 +286,7 @@ pub(super) fn close(
 
 /// Starts or stops the idle timer on each side of a connection, depending on whether packets from
 /// the peer can reach that side.
-fn listen(shared: &WorldState, net: &mut NetState, key: ConnKey) {
+fn update_idle_timers(shared: &WorldState, net: &mut NetState, key: ConnKey) {
     let now = shared.now.get();
     let idle = net.config.idle_timeout_ms * 1_000_000;
     for side in 0..2 {
@@ -297,15 +297,15 @@ fn listen(shared: &WorldState, net: &mut NetState, key: ConnKey) {
         }
         let (to, from, incarnation, peer_ended) =
             (me.node, peer.node, peer.incarnation, peer.ended.is_some());
-        let speaks = !peer_ended && {
+        let peer_is_sending = !peer_ended && {
             let nodes = shared.nodes.borrow();
             let peer = &nodes[from.index()];
             peer.incarnation == incarnation && peer.status == Status::Up
         };
-        let hears = speaks && !net.is_cut(from, to);
+        let is_receiving = peer_is_sending && !net.is_cut(from, to);
         let Some(conn) = net.conn(key) else { return };
         let me = &mut conn.sides[side];
-        if hears {
+        if is_receiving {
             me.silent_since = None;
         } else if me.silent_since.is_none() {
             me.silent_since = Some(now);
@@ -322,10 +322,10 @@ fn listen(shared: &WorldState, net: &mut NetState, key: ConnKey) {
 }
 
 /// Updates the idle timers of all connections after a link or node changes state.
-pub(crate) fn hearing_changed(shared: &WorldState) {
+pub(crate) fn update_all_idle_timers(shared: &WorldState) {
     let mut net = shared.net.borrow_mut();
     for key in net.keys() {
-        listen(shared, &mut net, key);
+        update_idle_timers(shared, &mut net, key);
     }
 }
 
@@ -334,7 +334,7 @@ pub(super) fn links_healed(shared: &WorldState) {
     {
         let mut net = shared.net.borrow_mut();
         for key in net.keys() {
-            let mut again = Vec::new();
+            let mut to_resend = Vec::new();
             for side in 0..2 {
                 let Some(conn) = net.conn(key) else { continue };
                 let (from, to) = (conn.sides[side].node, conn.sides[1 - side].node);
@@ -352,7 +352,7 @@ pub(super) fn links_healed(shared: &WorldState) {
                     if pipe.stalled && !cut {
                         pipe.stalled = false;
                         pipe.scheduled = true;
-                        again.push((
+                        to_resend.push((
                             StreamKey {
                                 index: index as u32,
                                 generation: slot.generation,
@@ -362,7 +362,7 @@ pub(super) fn links_healed(shared: &WorldState) {
                     }
                 }
             }
-            for (stream, side) in again {
+            for (stream, side) in to_resend {
                 let wait = net.rng.range(1_000_000, 300_000_000);
                 shared.arm_in(
                     wait,
@@ -375,7 +375,7 @@ pub(super) fn links_healed(shared: &WorldState) {
             }
         }
     }
-    hearing_changed(shared);
+    update_all_idle_timers(shared);
 }
 
 /// Handles a process exit. The seed decides when peers notice: either immediately, because the host
@@ -416,7 +416,7 @@ pub(crate) fn node_ended(shared: &WorldState, node: NodeId) {
             net.forget_if_gone(key);
         }
     }
-    hearing_changed(shared);
+    update_all_idle_timers(shared);
 }
 
 /// Handles a process start. The new process does not know the old connections, so it resets them.

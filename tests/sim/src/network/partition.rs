@@ -1,6 +1,6 @@
 //! Controls for network faults.
 
-use super::events::{end_refused, end_side, hearing_changed, links_healed};
+use super::events::{end_refused, end_side, links_healed, update_all_idle_timers};
 use crate::node::NodeId;
 use crate::report::Counters;
 use crate::trace::Tag;
@@ -35,10 +35,10 @@ impl Handle {
                 || format!("cut {from:?} to {to:?}"),
             );
         }
-        hearing_changed(&self.shared);
+        update_all_idle_timers(&self.shared);
     }
 
-    fn everyone(&self) -> Vec<NodeId> {
+    fn all_nodes(&self) -> Vec<NodeId> {
         (0..self.shared.nodes.borrow().len())
             .map(|index| NodeId(index as u16))
             .collect()
@@ -58,7 +58,7 @@ impl Handle {
     /// Cuts a node off from all others.
     pub fn isolate(&self, node: NodeId) {
         let pairs: Vec<_> = self
-            .everyone()
+            .all_nodes()
             .into_iter()
             .flat_map(|other| [(node, other), (other, node)])
             .collect();
@@ -68,7 +68,7 @@ impl Handle {
     /// Cuts this group off from all other nodes. Nodes within the group can still reach each other.
     pub fn split(&self, group: &[NodeId]) {
         let others: Vec<_> = self
-            .everyone()
+            .all_nodes()
             .into_iter()
             .filter(|node| !group.contains(node))
             .collect();

@@ -53,7 +53,7 @@ pub(super) struct Pipe {
 }
 
 /// The result of a read.
-pub(super) enum Found {
+pub(super) enum ReadOutcome {
     Bytes(Bytes),
     End,
     Reset(u64),
@@ -116,18 +116,18 @@ impl Pipe {
     }
 
     /// Reads at most `max` bytes.
-    pub(super) fn take(&mut self, max: usize) -> Found {
+    pub(super) fn take(&mut self, max: usize) -> ReadOutcome {
         if let Some(code) = self.reset_arrived {
-            return Found::Reset(code);
+            return ReadOutcome::Reset(code);
         }
         match self.arrived.front_mut() {
-            Some(front) if front.len() > max => Found::Bytes(front.split_to(max)),
+            Some(front) if front.len() > max => ReadOutcome::Bytes(front.split_to(max)),
             Some(_) => self
                 .arrived
                 .pop_front()
-                .map_or(Found::Nothing, Found::Bytes),
-            None if self.fin_arrived => Found::End,
-            None => Found::Nothing,
+                .map_or(ReadOutcome::Nothing, ReadOutcome::Bytes),
+            None if self.fin_arrived => ReadOutcome::End,
+            None => ReadOutcome::Nothing,
         }
     }
 
@@ -151,11 +151,11 @@ impl Pipe {
         self.writer.is_some()
     }
 
-    pub(super) fn reader_waits(&mut self, waker: &Waker) {
+    pub(super) fn set_reader_waker(&mut self, waker: &Waker) {
         self.reader = Some(waker.clone());
     }
 
-    pub(super) fn writer_waits(&mut self, waker: &Waker) {
+    pub(super) fn set_writer_waker(&mut self, waker: &Waker) {
         self.writer = Some(waker.clone());
     }
 

@@ -335,7 +335,7 @@ impl NetState {
 
     pub(super) fn add_conn(
         &mut self,
-        dialler: Side,
+        dialer: Side,
         listener: Side,
         version: FormatVersion,
     ) -> ConnKey {
@@ -348,7 +348,7 @@ impl NetState {
         });
         let slot = &mut self.conns[index as usize];
         slot.conn = Some(ConnState {
-            sides: [dialler, listener],
+            sides: [dialer, listener],
             version,
             is_tcp: false,
             streams: Vec::new(),

@@ -2,7 +2,7 @@
 
 use super::conn::{ConnHandle, release_half};
 use super::events::send;
-use super::pipe::{Found, Item};
+use super::pipe::{Item, ReadOutcome};
 use super::state::{NetEvent, NetState, StreamKey};
 use crate::world::Fire;
 use bytes::Bytes;
@@ -79,7 +79,7 @@ impl SimSend {
                 }
                 let room = pipe.room(window);
                 if room == 0 {
-                    pipe.writer_waits(cx.waker());
+                    pipe.set_writer_waker(cx.waker());
                     return Poll::Pending;
                 }
                 let part = if chunk.len() <= room {
@@ -189,19 +189,19 @@ impl SimRecv {
             )));
         }
         match pipe.take(max) {
-            Found::Bytes(bytes) => {
+            ReadOutcome::Bytes(bytes) => {
                 self.give_credit(&mut net, bytes.len());
                 Poll::Ready(Ok(Some(bytes)))
             }
-            Found::End => Poll::Ready(Ok(None)),
-            Found::Reset(code) => Poll::Ready(Err(NetError::new(
+            ReadOutcome::End => Poll::Ready(Ok(None)),
+            ReadOutcome::Reset(code) => Poll::Ready(Err(NetError::new(
                 NetErrorKind::Reset(code),
                 "reset by the peer",
             ))),
-            Found::Nothing => match ended {
+            ReadOutcome::Nothing => match ended {
                 Some(error) => Poll::Ready(Err(error)),
                 None => {
-                    pipe.reader_waits(cx.waker());
+                    pipe.set_reader_waker(cx.waker());
                     Poll::Pending
                 }
             },
@@ -237,7 +237,7 @@ impl SimRecv {
         }
     }
 
-    fn refuse(&self, code: u64) {
+    fn send_stop(&self, code: u64) {
         let handle = &self.handle;
         if !handle.alive() {
             return;
@@ -274,14 +274,14 @@ impl RecvStream for SimRecv {
     }
 
     fn stop(&mut self, code: u64) {
-        self.refuse(code);
+        self.send_stop(code);
     }
 }
 
 impl Drop for SimRecv {
     fn drop(&mut self) {
         if self.handle.alive() {
-            self.refuse(0);
+            self.send_stop(0);
             release_half(&self.handle, self.stream);
         }
     }

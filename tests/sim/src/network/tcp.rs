@@ -44,14 +44,14 @@ impl SimStream {
         })
     }
 
-    /// Picks how many bytes a system call transfers. The result is usually `most`, but sometimes
+    /// Picks how many bytes a system call transfers. The result is usually `max_len`, but sometimes
     /// less.
-    fn portion(&self, most: usize) -> usize {
+    fn portion(&self, max_len: usize) -> usize {
         let draw = self.env.random_u64();
         if draw.is_multiple_of(8) {
-            1 + (draw >> 3) as usize % most
+            1 + (draw >> 3) as usize % max_len
         } else {
-            most
+            max_len
         }
     }
 }
@@ -64,8 +64,8 @@ impl TcpStream for SimStream {
     async fn read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
         let room = buffer.capacity() - buffer.len();
         assert!(room > 0, "the read buffer has no spare capacity");
-        let most = self.portion(room);
-        let bytes = poll_fn(|cx| self.recv.borrow().poll_read(most, cx)).await;
+        let max_len = self.portion(room);
+        let bytes = poll_fn(|cx| self.recv.borrow().poll_read(max_len, cx)).await;
         let bytes = bytes.map_err(reset)?.unwrap_or_default();
         buffer.extend_from_slice(&bytes);
         Ok(bytes.len())
@@ -154,15 +154,15 @@ impl SimEnv {
         );
         let conn = net.conn(key).expect("the connection was just added");
         conn.is_tcp = true;
-        let made = (key, conn.add_stream(0));
+        let keys = (key, conn.add_stream(0));
         let listening = &mut net.endpoints[endpoint];
         listening
             .tcp_backlog
             .get_or_insert_default()
-            .push_back(made);
+            .push_back(keys);
         wake_all(&mut listening.waiting);
         drop(net);
-        Ok(SimStream::new(self, made, 0).expect("the connection was just added"))
+        Ok(SimStream::new(self, keys, 0).expect("the connection was just added"))
     }
 
     /// Simulates a round trip to a host. Returns the host's node if a reply can get back.
@@ -194,7 +194,7 @@ impl Sockets for SimEnv {
             while self.shared.alive(self.node, self.incarnation) {
                 let mut net = self.shared.net.borrow_mut();
                 let endpoint = &mut net.endpoints[listener.endpoint];
-                let Some(made) = endpoint
+                let Some(keys) = endpoint
                     .tcp_backlog
                     .as_mut()
                     .and_then(|backlog| backlog.pop_front())
@@ -203,7 +203,7 @@ impl Sockets for SimEnv {
                     break;
                 };
                 drop(net);
-                if let Some(stream) = SimStream::new(self, made, 1) {
+                if let Some(stream) = SimStream::new(self, keys, 1) {
                     return Poll::Ready(Ok(stream));
                 }
             }

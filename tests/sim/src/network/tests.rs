@@ -72,7 +72,7 @@ async fn ping(send: &mut SimSend, recv: &mut SimRecv) {
 }
 
 #[test]
-fn streams_are_ordered_and_end() {
+fn stream_delivers_bytes_in_order_until_finished() {
     let (world, _, client) = world(1);
     on(&world, client, |env| async move {
         let conn = dial(&env).await;
@@ -99,7 +99,7 @@ fn streams_are_ordered_and_end() {
 }
 
 #[test]
-fn the_expected_peer_is_checked() {
+fn dial_verifies_the_peer_identity() {
     let (world, _, client) = world(2);
     on(&world, client, |env| async move {
         for expect in [
@@ -129,7 +129,7 @@ fn the_expected_peer_is_checked() {
 /// A certificate is valid until it is revoked or until it expires by the peer's clock. Either event
 /// also closes existing connections. The node is accepted again once it has a new certificate.
 #[test]
-fn certificates_expire_are_revoked_and_renewed() {
+fn expired_or_revoked_certificate_is_rejected_until_renewed() {
     const DAY: Duration = Duration::from_secs(24 * 3_600);
     let (world, server, client) = world(2);
     world.certify(server, DAY);
@@ -297,7 +297,7 @@ fn partitions_cut_the_expected_links() {
 /// When a link is cut in one direction, the side that receives nothing times out first. The other
 /// side times out one idle period later.
 #[test]
-fn a_one_way_cut_ends_the_deaf_side_first() {
+fn one_way_cut_times_out_the_receiving_side_first() {
     let (world, server, client) = world(6);
     on(&world, client, move |env| async move {
         let conn = dial(&env).await;
@@ -366,7 +366,7 @@ fn connection_to_a_paused_peer_times_out() {
 }
 
 #[test]
-fn resets_stops_and_closes_reach_the_peer() {
+fn peer_receives_reset_stop_and_close() {
     let world = World::new(8);
     world.add_node("jn1", Role::Journalnode, addr(1), |env| {
         Box::pin(async move {
@@ -493,7 +493,7 @@ fn open_streams_are_bounded() {
 }
 
 #[test]
-fn a_dropped_connection_closes_and_an_address_can_move() {
+fn connection_survives_address_change_and_closes_on_drop() {
     let (world, server, client) = world(11);
     on(&world, client, move |env| async move {
         let conn = dial(&env).await;

@@ -290,8 +290,8 @@ impl Scenario for WholeCluster {
             world.count(name, 0);
         }
         let mut rng = world.rng(Stream::Workload, 0);
-        let images = Images::of(&mut world.rng(Stream::Faults, 6));
-        let tempo = Intervals::of(run, &mut world.rng(Stream::Faults, 8));
+        let images = Images::from_rng(&mut world.rng(Stream::Faults, 6));
+        let tempo = Intervals::from_rng(run, &mut world.rng(Stream::Faults, 8));
         let settings = Settings::new(images.clone(), tempo);
         let cluster = Cluster::start(&world, &mut rng, namenodes(run), &settings);
         let ctx = Ctx::new(world.handle(), &cluster.datanodes);

@@ -147,7 +147,7 @@ async fn inject_faults(
             continue;
         };
         // The fault sometimes lasts long enough for other clients to take over this client's files.
-        let long = Duration::from_millis(rng.range(100, 3 * SOFT_LIMIT_MS));
+        let fault_duration = Duration::from_millis(rng.range(100, 3 * SOFT_LIMIT_MS));
         let wall_ms = world.env_of(node).wall_ms();
         match rng.below(10) {
             0..4 => {
@@ -155,7 +155,7 @@ async fn inject_faults(
                 scene.ledger.borrow_mut().client_stopped(number);
                 world.pause(node);
                 let ledger = Rc::clone(&scene.ledger);
-                world.at(long, move |world| {
+                world.at(fault_duration, move |world| {
                     ledger.borrow_mut().client_stopped(number);
                     world.resume(node);
                 });
@@ -164,14 +164,14 @@ async fn inject_faults(
                 world.count("clients killed", 1);
                 world.crash(node, Crash::Process);
                 scene.ledger.borrow_mut().client_ended(number, wall_ms);
-                world.at(long / 4, move |world| world.restart(node));
+                world.at(fault_duration / 4, move |world| world.restart(node));
             }
             7..9 => {
                 world.count("clients cut off", 1);
                 scene.ledger.borrow_mut().client_stopped(number);
                 world.cut(node, namenode);
                 let scene = scene.clone();
-                world.at(long, move |world| {
+                world.at(fault_duration, move |world| {
                     // The client may have restarted in the meantime.
                     let number = scene.numbers.borrow().get(&node).copied();
                     if let Some(number) = number {
@@ -184,7 +184,7 @@ async fn inject_faults(
                 world.count("NameNode killed", 1);
                 world.crash(namenode, Crash::Process);
                 let ledger = Rc::clone(&scene.ledger);
-                world.at(long / 8, move |world| {
+                world.at(fault_duration / 8, move |world| {
                     world.restart(namenode);
                     let wall_ms = world.env_of(namenode).wall_ms();
                     ledger.borrow_mut().namenode_started(wall_ms);

@@ -65,8 +65,8 @@ struct Certificates {
 }
 
 fn certificates() -> &'static Certificates {
-    static MADE: OnceLock<Certificates> = OnceLock::new();
-    MADE.get_or_init(|| {
+    static CERTIFICATES: OnceLock<Certificates> = OnceLock::new();
+    CERTIFICATES.get_or_init(|| {
         let ca = |name| {
             ClusterCa::generate(name, Validity::days(30))
                 .expect("a CA")

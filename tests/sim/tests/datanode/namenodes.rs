@@ -208,9 +208,9 @@ fn storage_creation_is_retried_after_failure() {
             .iter()
             .all(|namenode| namenode.count("dn1", "BlockReport") >= reports)
     };
-    let plain = Scene::ready(&plan);
-    let operations = plain.world.disk_of(plain.nodes[0]).operations();
-    let mut struck = 0;
+    let baseline = Scene::ready(&plan);
+    let operations = baseline.world.disk_of(baseline.nodes[0]).operations();
+    let mut faults_triggered = 0;
     for k in 0..operations {
         let scene = Scene::new(&plan);
         let disk = scene.world.disk_of(scene.nodes[0]);
@@ -220,7 +220,7 @@ fn storage_creation_is_retried_after_failure() {
             reported(scene, 1)
         });
         assert_eq!(scene.world.status(scene.nodes[0]), Status::Up, "{k}");
-        struck += usize::from(disk.forget_planned() == 0);
+        faults_triggered += usize::from(disk.forget_planned() == 0);
         let before: Vec<usize> = scene
             .namenodes
             .iter()
@@ -237,8 +237,8 @@ fn storage_creation_is_retried_after_failure() {
         });
     }
     assert!(
-        struck > 10,
-        "only {struck} of {operations} faults were triggered"
+        faults_triggered > 10,
+        "only {faults_triggered} of {operations} faults were triggered"
     );
 }
 
@@ -563,8 +563,8 @@ fn namenode_can_be_replaced_at_runtime() {
         ..Plan::new(1)
     };
     let scene = Scene::new(&plan);
-    let everyone = scene.list.borrow().clone();
-    *scene.list.borrow_mut() = vec![everyone[0].clone(), everyone[1].clone()];
+    let all_namenodes = scene.list.borrow().clone();
+    *scene.list.borrow_mut() = vec![all_namenodes[0].clone(), all_namenodes[1].clone()];
     // Restart the DataNode, because it started with the old list.
     scene.world.crash(scene.nodes[0], Crash::Process);
     scene.world.restart(scene.nodes[0]);
@@ -573,7 +573,7 @@ fn namenode_can_be_replaced_at_runtime() {
         reports(0) > 0 && reports(1) > 0
     });
     assert_eq!(scene.namenodes[2].count("dn1", "Register"), 0);
-    *scene.list.borrow_mut() = vec![everyone[0].clone(), everyone[2].clone()];
+    *scene.list.borrow_mut() = vec![all_namenodes[0].clone(), all_namenodes[2].clone()];
     for _ in 0..2 {
         let answer = scene.administer(0, admin::Request::RefreshNamenodes);
         assert_eq!(answer.map(|answer| answer.name()), Ok("Done"));

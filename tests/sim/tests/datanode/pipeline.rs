@@ -80,9 +80,9 @@ fn append_continues_from_unaligned_tail() {
             },
         );
         // Repeating the setup is rejected as stale and has no effect.
-        let again = scene.open(block(1, 2, length as u64), stage, &[0, 1]);
+        let repeated = scene.open(block(1, 2, length as u64), stage, &[0, 1]);
         assert_eq!(
-            again.err().map(|fault| fault.class),
+            repeated.err().map(|fault| fault.class),
             Some(FaultClass::StaleReplica)
         );
         assert_finalized(&scene, &[0, 1], 1, 2, &data);
@@ -91,7 +91,7 @@ fn append_continues_from_unaligned_tail() {
 
 /// An open replica rejects a plain append but accepts an append recovery.
 #[test]
-fn partially_set_up_append_is_recovered() {
+fn append_recovers_after_partial_pipeline_setup() {
     let scene = Scene::ready(&Plan::new(2));
     let data = content(3, 3_000);
     scene.put(block(1, 1, 0), &data[..1_000], &[0, 1]);
@@ -353,7 +353,7 @@ fn replacement_node_receives_acknowledged_unflushed_bytes() {
 /// The last node stalls while data is flowing. Its upstream neighbor then stops accepting frames
 /// and reports the last node as the cause.
 #[test]
-fn stalled_last_node_is_blamed() {
+fn stalled_last_node_is_reported_as_bad() {
     for seed in 0..5 {
         let plan = Plan {
             world: WorldConfig::new(seed),

@@ -72,7 +72,7 @@ fn committed(scene: &Scene, namenode: usize) -> Commit {
 }
 
 #[track_caller]
-fn recovered(scene: &Scene, nodes: &[usize], stamp: u64, data: &[u8]) {
+fn assert_recovered(scene: &Scene, nodes: &[usize], stamp: u64, data: &[u8]) {
     for node in nodes {
         let replica = scene.replica(*node, ID).expect("the replica should exist");
         assert_eq!(replica.block, block(ID, stamp, data.len() as u64));
@@ -97,10 +97,10 @@ fn recovery_synchronizes_open_replicas_and_stops_writer() {
         assert_eq!(commit.recovery_id, GenerationStamp(9));
         assert_eq!((commit.length, commit.delete), (length as u64, false));
         assert_eq!(commit.nodes.len(), 3);
-        recovered(&scene, &[0, 1, 2], 9, &data);
+        assert_recovered(&scene, &[0, 1, 2], 9, &data);
         let sent = scene.send(writer, &content(4, length + 600), length, FrameKind::Finish);
         assert!(sent.is_err(), "the frozen replica should reject the writer");
-        recovered(&scene, &[0, 1, 2], 9, &data);
+        assert_recovered(&scene, &[0, 1, 2], 9, &data);
     }
 }
 
@@ -116,7 +116,7 @@ fn recovery_skips_dead_and_unresponsive_nodes() {
     let commit = committed(&scene, 0);
     let names: Vec<&str> = commit.nodes.iter().map(|node| node.name.as_str()).collect();
     assert_eq!((names, commit.length), (vec!["dn1"], 3_000));
-    recovered(&scene, &[0], 9, &data);
+    assert_recovered(&scene, &[0], 9, &data);
 }
 
 /// If all nodes have restarted, the shortest replica determines the length. If any replica is still
@@ -148,7 +148,7 @@ fn restarted_replicas_are_used_only_if_none_is_open() {
         assert_eq!(commit.length, 3_000);
         let participants = if restarted.len() == 2 { 2 } else { 1 };
         assert_eq!(commit.nodes.len(), participants);
-        recovered(&scene, &[0], 9, &data);
+        assert_recovered(&scene, &[0], 9, &data);
     }
 }
 
@@ -182,7 +182,7 @@ fn preempted_recovery_commits_nothing() {
     assert!(commits(&scene.namenodes[0]).is_empty());
     recover(&scene, 0, 2, 21, None);
     assert_eq!(committed(&scene, 0).nodes.len(), 2);
-    recovered(&scene, &[0, 1], 21, &data);
+    assert_recovered(&scene, &[0, 1], 21, &data);
 }
 
 /// No node has any data for the block, so the block is removed.
@@ -207,7 +207,7 @@ fn truncate_shortens_every_replica() {
         recover(&scene, 0, 1, 9, Some(cut as u64));
         let commit = committed(&scene, 0);
         assert_eq!((commit.length, commit.nodes.len()), (cut as u64, 2));
-        recovered(&scene, &[0, 1], 9, &data[..cut]);
+        assert_recovered(&scene, &[0, 1], 9, &data[..cut]);
     }
 }
 

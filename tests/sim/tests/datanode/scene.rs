@@ -189,10 +189,10 @@ impl Namenode {
             }
             Request::Heartbeat { heartbeat } => {
                 let mut queued = self.queued.borrow_mut();
-                let mine = queued.extract_if(.., |(datanode, _)| datanode == from);
+                let due = queued.extract_if(.., |(datanode, _)| datanode == from);
                 Response::Heartbeat {
                     claim,
-                    commands: mine.map(|(_, command)| command).collect(),
+                    commands: due.map(|(_, command)| command).collect(),
                     report_slot: heartbeat.wants_report.first().copied(),
                     keys: self.keys.borrow().clone(),
                     format: FormatVersion::OLDEST,
@@ -220,7 +220,7 @@ impl Namenode {
     async fn serve(self, env: SimEnv) {
         while let Some(conn) = env.net().accept().await {
             let (namenode, env) = (self.clone(), env.clone());
-            let on = env.clone();
+            let conn_env = env.clone();
             env.spawn("connection", async move {
                 while let Ok(incoming) = accept(&conn).await {
                     let Incoming::Call(_, stream) = incoming else {
@@ -229,9 +229,9 @@ impl Namenode {
                     };
                     let from = hadal_env::Conn::peer(&conn).name.clone();
                     let (mut requests, answers) = stream.split::<DatanodeProtocol>();
-                    on.spawn("answers", answers);
-                    let (namenode, env) = (namenode.clone(), on.clone());
-                    on.spawn("calls", async move {
+                    conn_env.spawn("answers", answers);
+                    let (namenode, env) = (namenode.clone(), conn_env.clone());
+                    conn_env.spawn("calls", async move {
                         while let Some((request, responder)) = requests.next().await {
                             let answer = namenode.answer(&from, &request);
                             let is_notice = matches!(
@@ -240,9 +240,11 @@ impl Namenode {
                             );
                             let slow_ms = if is_notice { namenode.slow_ms.get() } else { 0 };
                             namenode.received.borrow_mut().push((from.clone(), request));
-                            let later = env.clone();
+                            let reply_env = env.clone();
                             env.spawn("answer", async move {
-                                later.sleep_until(later.now().after_ms(slow_ms)).await;
+                                reply_env
+                                    .sleep_until(reply_env.now().after_ms(slow_ms))
+                                    .await;
                                 responder.answer(answer);
                             });
                         }

@@ -34,7 +34,7 @@ fn set_aside() -> Scene {
 
 /// Returns the upgrades that still have replicas in the DataNode's trash, according to its last
 /// heartbeat.
-fn kept(scene: &Scene) -> Vec<TxId> {
+fn upgrades_in_trash(scene: &Scene) -> Vec<TxId> {
     let received = scene.namenodes[0].received.borrow();
     let last = received
         .iter()
@@ -88,7 +88,9 @@ fn rollback_restores_replicas_from_trash() {
         for (id, length) in (1..).zip(LENGTHS) {
             assert_eq!(scene.read(0, id), Ok(content(id, length)));
         }
-        scene.until("the trash is empty", |scene| kept(scene).is_empty());
+        scene.until("the trash is empty", |scene| {
+            upgrades_in_trash(scene).is_empty()
+        });
     }
 }
 
@@ -96,11 +98,13 @@ fn rollback_restores_replicas_from_trash() {
 fn emptied_trash_is_not_restored() {
     let scene = set_aside();
     scene.until("the heartbeat reports the trash", |scene| {
-        kept(scene) == [UPGRADE]
+        upgrades_in_trash(scene) == [UPGRADE]
     });
     let empty = Action::EmptyTrash { upgrade: UPGRADE };
     scene.namenodes[0].queue_command("dn1", 1, 2, empty);
-    scene.until("the trash is empty", |scene| kept(scene).is_empty());
+    scene.until("the trash is empty", |scene| {
+        upgrades_in_trash(scene).is_empty()
+    });
     roll_back(&scene);
     let before = scene.namenodes[0].count("dn1", "Register");
     scene.namenodes[0].queue_command("dn1", 1, 3, Action::Register);

@@ -9,10 +9,10 @@ use sim::Crash;
 use std::time::Duration;
 
 /// The maximum latency of a response that does not depend on another node, in virtual milliseconds.
-const AT_ONCE_MS: u64 = 150;
+const MAX_LATENCY_MS: u64 = 150;
 
 fn all_done<T>(started: &[Started<T>]) -> bool {
-    started.iter().all(|one| one.borrow().is_some())
+    started.iter().all(|call| call.borrow().is_some())
 }
 
 fn mkdirs(
@@ -34,12 +34,12 @@ fn many_calls_share_a_slow_sync() {
     cluster.mkdirs("/first");
     cluster.slow_journal(300);
     let dfs = cluster.dfs.clone();
-    let (one, alone_ms) = cluster.timed(cluster.admin, async move {
+    let (call, alone_ms) = cluster.timed(cluster.admin, async move {
         dfs.mkdirs("/alone", 0o755, true).await
     });
     assert!(
-        one.is_ok() && alone_ms >= 10,
-        "a single call should succeed, but slowly: {one:?} after {alone_ms} ms"
+        call.is_ok() && alone_ms >= 10,
+        "a single call should succeed, but slowly: {call:?} after {alone_ms} ms"
     );
     let began = cluster.world.now();
     let started: Vec<_> = (0..200)
@@ -52,9 +52,9 @@ fn many_calls_share_a_slow_sync() {
     assert!((cluster.world.now() - probed_at).as_millis() <= 20);
     cluster.until("all directories are created", |_| all_done(&started));
     let together_ms = (cluster.world.now() - began).as_millis() as u64;
-    for one in &started {
+    for call in &started {
         assert!(
-            one.borrow_mut()
+            call.borrow_mut()
                 .take()
                 .expect("the call should have finished")
                 .is_ok()
@@ -89,9 +89,10 @@ fn unreachable_caller_and_silent_journalnode_do_not_delay_others() {
     cluster.world.pause(cluster.journalnodes[2]);
     for at in 0..30 {
         let (dfs, path) = (bob.clone(), format!("/home/bob-{at}"));
-        let (made, ms) = cluster.timed(bob_at, async move { dfs.mkdirs(&path, 0o755, true).await });
-        assert!(made.expect("mkdirs should succeed with two healthy JournalNodes"));
-        assert!(ms <= AT_ONCE_MS, "bob waited {ms} ms");
+        let (created, ms) =
+            cluster.timed(bob_at, async move { dfs.mkdirs(&path, 0o755, true).await });
+        assert!(created.expect("mkdirs should succeed with two healthy JournalNodes"));
+        assert!(ms <= MAX_LATENCY_MS, "bob waited {ms} ms");
     }
     assert!(
         !all_done(&cut_off),
@@ -100,9 +101,9 @@ fn unreachable_caller_and_silent_journalnode_do_not_delay_others() {
     cluster.world.resume(cluster.journalnodes[2]);
     cluster.world.heal();
     cluster.until("alice receives her responses", |_| all_done(&cut_off));
-    for one in &cut_off {
+    for call in &cut_off {
         assert!(
-            one.borrow_mut()
+            call.borrow_mut()
                 .take()
                 .expect("the call should have finished")
                 .expect("mkdirs should succeed")
@@ -174,8 +175,8 @@ fn power_failure_of_entire_quorum_loses_no_edits() {
             );
         }
         cluster.until("the in-flight calls finish", |_| all_done(&in_flight));
-        for (at, one) in in_flight.iter().enumerate() {
-            if one
+        for (at, call) in in_flight.iter().enumerate() {
+            if call
                 .borrow_mut()
                 .take()
                 .expect("the call should have finished")
@@ -222,7 +223,7 @@ fn standby_responds_to_probes_while_catching_up() {
             let health = cluster.send_admin(1, Request::CheckHealth);
             assert!(matches!(health, Ok(Response::Health { .. })), "{health:?}");
             let ms = (cluster.world.now() - began).as_millis() as u64;
-            assert!(ms <= AT_ONCE_MS, "a probe took {ms} ms");
+            assert!(ms <= MAX_LATENCY_MS, "a probe took {ms} ms");
         }
         cluster.stats(1).last_applied >= end
     });

@@ -11,10 +11,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The maximum latency of a response that does not depend on another node, in virtual milliseconds.
-const AT_ONCE_MS: u64 = 100;
+const MAX_LATENCY_MS: u64 = 100;
 
 /// Returns settings that trigger a checkpoint every `txns` edits.
-fn every(txns: u64) -> CheckpointConfig {
+fn checkpoint_every(txns: u64) -> CheckpointConfig {
     CheckpointConfig {
         txns,
         check_ms: 1_000,
@@ -39,7 +39,7 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
     let cluster = Cluster::start(24, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
     let (mut made, mut arrived) = (BTreeSet::new(), BTreeSet::new());
-    let mut live = |name: &str, periods: u64| {
+    let mut run_periods = |name: &str, periods: u64| {
         made.clear();
         arrived.clear();
         let seconds = periods * PERIOD_MS / 1_000;
@@ -52,14 +52,14 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
         (made.clone(), arrived.clone())
     };
     cluster.world.crash(cluster.namenodes[2], Crash::Process);
-    let (made, arrived) = live("down", 10);
+    let (made, arrived) = run_periods("down", 10);
     assert!((8..=11).contains(&made.len()), "{made:?}");
     assert!(
         arrived.len() >= 6 && arrived.is_subset(&made),
         "received {arrived:?}, saved {made:?}"
     );
     cluster.world.restart(cluster.namenodes[2]);
-    let (made, arrived) = live("back", 5);
+    let (made, arrived) = run_periods("back", 5);
     assert!(made.len() <= 8, "{made:?}");
     assert!(!arrived.is_empty());
     let newest = |nn| cluster.images(nn).pop_last();
@@ -71,7 +71,7 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
 #[test]
 fn standby_rejects_reads_immediately_while_saving() {
     let setup = Setup {
-        checkpoint: every(40),
+        checkpoint: checkpoint_every(40),
         ..manual()
     };
     let cluster = Cluster::start(25, &setup);
@@ -79,7 +79,7 @@ fn standby_rejects_reads_immediately_while_saving() {
     let standby = cluster.namenodes[1];
     // Set the failover window to half the latency limit. The client retries until the window ends,
     // and then returns the last response it received.
-    let (reader, dfs) = cluster.client("alice", &[1], AT_ONCE_MS / 2);
+    let (reader, dfs) = cluster.client("alice", &[1], MAX_LATENCY_MS / 2);
     cluster.world.disk_of(standby).set_slow(50_000);
     for at in 0..50 {
         cluster.mkdirs(&format!("/{at}"));
@@ -96,11 +96,11 @@ fn standby_rejects_reads_immediately_while_saving() {
         );
         let error = refused.expect_err("a standby should reject reads");
         assert_eq!(error.class(), Some(FaultClass::Standby), "{error}");
-        assert!(ms <= AT_ONCE_MS, "the read was rejected after {ms} ms");
+        assert!(ms <= MAX_LATENCY_MS, "the read was rejected after {ms} ms");
         let began = cluster.world.now();
         let health = cluster.send_admin(1, Request::CheckHealth);
         assert!(matches!(health, Ok(Response::Health { healthy: true, .. })));
-        assert!((cluster.world.now() - began).as_millis() as u64 <= AT_ONCE_MS);
+        assert!((cluster.world.now() - began).as_millis() as u64 <= MAX_LATENCY_MS);
         assert!(
             cluster.images(1).is_empty(),
             "the save should still be in progress"
@@ -125,7 +125,7 @@ fn image_waits_for_in_flight_edits() {
         cluster.mkdirs("/a");
         cluster.slow_journal(8_000);
         let dfs = cluster.dfs.clone();
-        let making = cluster.begin(cluster.admin, async move {
+        let mkdirs_call = cluster.begin(cluster.admin, async move {
             dfs.mkdirs("/under-way", 0o755, true).await
         });
         cluster.world.run_for(Duration::from_millis(lead_ms));
@@ -138,7 +138,7 @@ fn image_waits_for_in_flight_edits() {
         cluster.world.run_for(Duration::from_millis(lead_ms));
         let saving = cluster.begin_request(0, Request::SaveNamespace);
         cluster.world.run_for(Duration::from_millis(300));
-        let made = making.borrow();
+        let made = mkdirs_call.borrow();
         assert!(
             made.is_none(),
             "the edit should still be in flight: {made:?}"
@@ -153,9 +153,11 @@ fn image_waits_for_in_flight_edits() {
         assert!(cluster.images(0).is_empty());
         cluster.slow_journal(1);
         cluster.until("all calls finish", |_| {
-            making.borrow().is_some() && saving.borrow().is_some() && safe_mode.borrow().is_some()
+            mkdirs_call.borrow().is_some()
+                && saving.borrow().is_some()
+                && safe_mode.borrow().is_some()
         });
-        let made = making
+        let made = mkdirs_call
             .borrow_mut()
             .take()
             .expect("the mkdirs call should have finished");
@@ -272,7 +274,7 @@ fn assert_segments_are_contiguous(cluster: &Cluster, image: TxId) {
 #[test]
 fn image_upload_does_not_delay_calls() {
     let setup = Setup {
-        checkpoint: every(300),
+        checkpoint: checkpoint_every(300),
         image_bytes_per_second: 1_500,
         ..manual()
     };
@@ -304,7 +306,7 @@ fn image_upload_does_not_delay_calls() {
         assert!(cluster.send_admin(0, Request::RollEdits).is_ok());
         assert!(cluster.exists("/0"));
         let ms = (cluster.world.now() - began).as_millis() as u64;
-        assert!(ms <= 3 * AT_ONCE_MS, "three calls took {ms} ms");
+        assert!(ms <= 3 * MAX_LATENCY_MS, "three calls took {ms} ms");
         calls += 1;
         assert!(calls < 10_000, "the image never arrived");
     }
@@ -327,11 +329,10 @@ fn image_never_contains_discarded_edits() {
     for jn in &cluster.journalnodes {
         cluster.world.cut(cluster.namenodes[old], *jn);
     }
-    let (node, only) = cluster.client("short", &[old], 100);
-    let lost = cluster.begin(
-        node,
-        async move { only.mkdirs("/a/lost", 0o755, true).await },
-    );
+    let (node, pinned_client) = cluster.client("short", &[old], 100);
+    let lost = cluster.begin(node, async move {
+        pinned_client.mkdirs("/a/lost", 0o755, true).await
+    });
     cluster.world.run_for(Duration::from_millis(10));
     let safe_mode = cluster.begin_request(
         old,

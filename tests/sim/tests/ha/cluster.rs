@@ -196,11 +196,12 @@ impl Cluster {
 
     pub(crate) fn mkdirs(&self, path: &str) {
         let (dfs, path) = (self.dfs.clone(), path.to_owned());
-        let made = self.world.block_on(
-            self.admin,
-            async move { dfs.mkdirs(&path, 0o755, true).await },
-        );
-        assert!(made.expect("mkdirs should succeed"));
+        let created =
+            self.world.block_on(
+                self.admin,
+                async move { dfs.mkdirs(&path, 0o755, true).await },
+            );
+        assert!(created.expect("mkdirs should succeed"));
     }
 
     pub(crate) fn exists(&self, path: &str) -> bool {
@@ -281,11 +282,12 @@ impl Cluster {
     /// Creates a world-writable directory.
     pub(crate) fn mkdirs_for_all(&self, path: &str) {
         let (dfs, path) = (self.dfs.clone(), path.to_owned());
-        let made = self.world.block_on(
-            self.admin,
-            async move { dfs.mkdirs(&path, 0o777, true).await },
-        );
-        assert!(made.expect("mkdirs should succeed"));
+        let created =
+            self.world.block_on(
+                self.admin,
+                async move { dfs.mkdirs(&path, 0o777, true).await },
+            );
+        assert!(created.expect("mkdirs should succeed"));
     }
 
     /// Makes the disks of all JournalNodes `factor` times slower.

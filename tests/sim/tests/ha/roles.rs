@@ -121,7 +121,7 @@ fn handover_finishes_when_journal_is_lost() {
         cluster.world.cut(cluster.namenodes[old], *jn);
     }
     let dfs = cluster.dfs.clone();
-    let making = cluster.begin(cluster.admin, async move {
+    let mkdirs_call = cluster.begin(cluster.admin, async move {
         dfs.mkdirs("/under-way", 0o755, true).await
     });
     cluster.world.run_for(Duration::from_millis(10));
@@ -141,10 +141,10 @@ fn handover_finishes_when_journal_is_lost() {
         cluster.state(old) == Some(HaState::Standby)
     });
     cluster.until("both calls get a response", |_| {
-        making.borrow().is_some() && handover.borrow().is_some()
+        mkdirs_call.borrow().is_some() && handover.borrow().is_some()
     });
     assert!(
-        making
+        mkdirs_call
             .borrow_mut()
             .take()
             .expect("the mkdirs call should have a response")

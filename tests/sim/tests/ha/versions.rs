@@ -95,14 +95,14 @@ fn cluster_upgrades_one_node_at_a_time() {
     assert!(refused.message.contains("finalize"), "{refused:?}");
 
     // A NameNode that is down when the upgrade is finalized learns about it from the journal.
-    let away = cluster.namenodes[1 - cluster.active().expect("a NameNode is active")];
-    cluster.world.crash(away, Crash::Process);
+    let stopped = cluster.namenodes[1 - cluster.active().expect("a NameNode is active")];
+    cluster.world.crash(stopped, Crash::Process);
     let ended = upgrade(&cluster, UpgradeAction::Finalize);
     assert!(ended.finalized_ms.is_some());
     assert_eq!(ended.format, FormatVersion::NEXT);
     assert_eq!(note(&cluster), Ok(Response::Done));
-    assert!(!cluster.files(away, "fsimage_rollback_").is_empty());
-    cluster.world.restart(away);
+    assert!(!cluster.files(stopped, "fsimage_rollback_").is_empty());
+    cluster.world.restart(stopped);
     cluster.until("all NameNodes have loaded their namespace", |cluster| {
         (0..cluster.namenodes.len()).all(|nn| cluster.state(nn).is_some())
     });

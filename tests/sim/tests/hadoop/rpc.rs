@@ -132,7 +132,7 @@ fn unauthorized_clients_are_rejected_before_reaching_namespace() {
         users: Some(BTreeSet::from(["ann".to_owned()])),
         ..Access::default()
     };
-    let elsewhere = Access {
+    let other_network = Access {
         networks: vec!["10.9.0.0/16".parse().unwrap()],
         ..Access::default()
     };
@@ -140,7 +140,7 @@ fn unauthorized_clients_are_rejected_before_reaching_namespace() {
         (&only_ann, "bob"),
         (&only_ann, "hdfs"),
         (&only_ann, ""),
-        (&elsewhere, "ann"),
+        (&other_network, "ann"),
     ] {
         let options = Options {
             access: access.clone(),
@@ -217,23 +217,23 @@ fn stalled_clients_are_dropped_without_delaying_others() {
         let silent = scene.connect(address).await;
         let halfway = scene.connect_as(address, "ann").await;
         halfway.send(&[0, 0, 1, 0, 7]).await.unwrap();
-        let deaf = scene.connect_as(address, "ann").await;
+        let not_reading = scene.connect_as(address, "ann").await;
         let before = scene.requests().await;
         let others = async {
             scene.env.world().sleep(Duration::from_secs(10)).await;
             assert!(scene.is_served().await);
         };
-        let (sent, ()) = futures_util::join!(flood(&deaf), others);
+        let (sent, ()) = futures_util::join!(flood(&not_reading), others);
         // The network buffers 1 MiB in each direction, and each response is 5 KB.
         let evaluated = scene.requests().await - before;
         assert!(
             sent > 5_000 && evaluated < 400,
             "the server should stop evaluating calls from a client that does not read: {sent} sent, {evaluated} evaluated"
         );
-        // Wait until well past the timeout, so that the reads below cannot unblock the `deaf`
+        // Wait until well past the timeout, so that the reads below cannot unblock the `not_reading`
         // connection before it is dropped.
         scene.env.world().sleep(Duration::from_secs(10)).await;
-        for mut stalled in [silent, halfway, deaf] {
+        for mut stalled in [silent, halfway, not_reading] {
             stalled.read_to_end().await.unwrap();
         }
     });

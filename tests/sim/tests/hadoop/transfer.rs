@@ -144,7 +144,7 @@ impl Scene {
 }
 
 #[test]
-fn one_connection_reads_any_range_of_blocks_on_any_shard() {
+fn single_connection_can_read_blocks_from_all_shards() {
     run(2, async |scene| {
         let mut reader = scene.connect(datanode_address(0)).await;
         for length in [1, 20_000, 700_001, BLOCK] {

@@ -78,13 +78,15 @@ fn every_node_rejects_invalid_certificates() {
         (Role::Datanode, datanode_name(0), datanode_address(0)),
     ];
     for (role, name, address) in &nodes {
-        let (who, address) = (node(*role, name), *address);
+        let (node_identity, address) = (node(*role, name), *address);
         match role {
-            Role::Journalnode => add(&world, &net, who, address, only_journalnode),
-            Role::Namenode => add(&world, &net, who, address, |env| {
+            Role::Journalnode => add(&world, &net, node_identity, address, only_journalnode),
+            Role::Namenode => add(&world, &net, node_identity, address, |env| {
                 only_namenode(env, 64 << 10)
             }),
-            _ => add(&world, &net, who, address, |env| datanode_of_one(env, 0)),
+            _ => add(&world, &net, node_identity, address, |env| {
+                datanode_of_one(env, 0)
+            }),
         };
     }
     world.run_for(Duration::from_secs(10));
@@ -110,7 +112,7 @@ fn every_node_rejects_invalid_certificates() {
         ("", identity(ca, &good, now)),
     ];
     let machine = world.add_client("mallory");
-    for (port, (wrong, caller)) in (50_000..).zip(callers) {
+    for (port, (expected_error, caller)) in (50_000..).zip(callers) {
         let address = SocketAddr::from(([10, 0, 3, 1], port));
         let options = TransportOptions::default();
         let env = net.env(&world.env_of(machine), address, &caller, &options, false);
@@ -124,15 +126,15 @@ fn every_node_rejects_invalid_certificates() {
                 world.run_for(Duration::from_secs(1));
                 outcome
             });
-            if wrong.is_empty() {
+            if expected_error.is_empty() {
                 outcome.expect("a valid certificate should be accepted");
                 continue;
             }
-            let error = outcome.expect_err(wrong);
+            let error = outcome.expect_err(expected_error);
             assert_eq!(error.kind, NetErrorKind::Untrusted, "{name}: {error}");
-            let expected = format!("our {wrong}");
+            let expected = format!("our {expected_error}");
             assert!(error.detail.contains(&expected), "{name}: {error}");
-            let expected = format!("the peer's {wrong}");
+            let expected = format!("the peer's {expected_error}");
             assert!(log.contains(&expected), "{name}: {log}");
         }
     }

@@ -1,7 +1,7 @@
 //! Runs the real daemons and the real client over QUIC, in a small cluster on an unreliable
 //! network.
 
-use crate::paths::{bad, identity};
+use crate::paths::{identity, unreliable_network};
 use hadal_client::{ClientOptions, CreateOptions, DistributedFileSystem};
 use hadal_env::Clock;
 use hadal_quic::{ClusterCa, Identity, TransportOptions, Validity};
@@ -23,15 +23,15 @@ const DATANODES: usize = 4;
 pub(crate) fn add<F: Future<Output = ()> + 'static>(
     world: &World,
     net: &Datagrams,
-    who: Identity,
+    node_identity: Identity,
     addr: SocketAddr,
     run: impl Fn(QuicEnv) -> F + 'static,
 ) -> NodeId {
-    let (net, holder) = (net.clone(), who.principal().clone());
+    let (net, holder) = (net.clone(), node_identity.principal().clone());
     world.add_node(&holder.name, holder.role, addr, move |env: SimEnv| {
         let options = TransportOptions::default();
         let env = net
-            .env(&env, addr, &who, &options, true)
+            .env(&env, addr, &node_identity, &options, true)
             .expect("failed to bind the endpoint");
         Box::pin(run(env))
     })
@@ -44,32 +44,42 @@ fn file_survives_daemon_restarts_over_quic() {
     let world = World::new(23);
     let net = Datagrams::new(&world);
     let (ca, _) = ClusterCa::generate("simulated", Validity::days(30)).expect("a CA");
-    let who = identity(&ca, Role::Journalnode, &journalnode_name(0));
-    add(&world, &net, who, journalnode_address(0), only_journalnode);
-    let who = identity(&ca, Role::Namenode, &namenode_name(0));
-    let nn = add(&world, &net, who, namenode_address(0), |env| {
+    let node_identity = identity(&ca, Role::Journalnode, &journalnode_name(0));
+    add(
+        &world,
+        &net,
+        node_identity,
+        journalnode_address(0),
+        only_journalnode,
+    );
+    let node_identity = identity(&ca, Role::Namenode, &namenode_name(0));
+    let nn = add(&world, &net, node_identity, namenode_address(0), |env| {
         only_namenode(env, 64 << 10)
     });
     let datanodes: Vec<NodeId> = (0..DATANODES)
         .map(|index| {
-            let who = identity(&ca, Role::Datanode, &datanode_name(index));
-            add(&world, &net, who, datanode_address(index), move |env| {
-                datanode_of_one(env, index)
-            })
+            let node_identity = identity(&ca, Role::Datanode, &datanode_name(index));
+            add(
+                &world,
+                &net,
+                node_identity,
+                datanode_address(index),
+                move |env| datanode_of_one(env, index),
+            )
         })
         .collect();
     let client = world.add_client(SUPERUSER);
-    let who = identity(&ca, Role::Client, SUPERUSER);
+    let node_identity = identity(&ca, Role::Client, SUPERUSER);
     let addr = SocketAddr::from(([10, 0, 3, 1], 40_000));
     let options = TransportOptions::default();
     let env = net
-        .env(&world.env_of(client), addr, &who, &options, false)
+        .env(&world.env_of(client), addr, &node_identity, &options, false)
         .expect("failed to bind the endpoint");
     let mut options = ClientOptions::new([(namenode_name(0), namenode_address(0))]);
     options.packet_bytes = 8 << 10;
     let (dfs, background) = DistributedFileSystem::new(env.clone(), options);
     world.spawn_on(client, "background", background.run());
-    net.set_faults(bad());
+    net.set_faults(unreliable_network());
     let handle = world.handle();
     let content: Rc<Vec<u8>> = Rc::new((0..300_000u32).map(|at| (at ^ (at >> 7)) as u8).collect());
     world.block_on(client, async move {

@@ -140,7 +140,7 @@ impl Scene {
 }
 
 /// Returns faults for a slow, lossy path that reorders datagrams.
-pub(crate) fn bad() -> DatagramFaults {
+pub(crate) fn unreliable_network() -> DatagramFaults {
     DatagramFaults {
         loss_ppm: 50_000,
         duplicate_ppm: 50_000,
@@ -326,7 +326,7 @@ fn stream_survives_address_change() {
 #[test]
 fn identities_are_verified_on_unreliable_network() {
     let scene = Scene::new(17);
-    scene.net.set_faults(bad());
+    scene.net.set_faults(unreliable_network());
     let (other, _) = ClusterCa::generate("another", Validity::days(30)).unwrap();
     let stranger = identity(&other, Role::Client, "alice");
     let ours = identity(&scene.ca, Role::Client, "alice");
@@ -337,8 +337,8 @@ fn identities_are_verified_on_unreliable_network() {
         (&ours, Expect::role(Role::Namenode), false),
         (&ours, dn1, true),
     ];
-    for (port, (who, expect, belongs)) in (50_000..).zip(cases) {
-        let env = scene.client_env(who, SocketAddr::from(([10, 0, 0, 2], port)));
+    for (port, (caller_identity, expect, should_succeed)) in (50_000..).zip(cases) {
+        let env = scene.client_env(caller_identity, SocketAddr::from(([10, 0, 0, 2], port)));
         let mut decided = 0;
         for _ in 0..20 {
             let (dialing, wanted) = (env.clone(), expect.clone());
@@ -349,10 +349,10 @@ fn identities_are_verified_on_unreliable_network() {
             });
             assert!(took_ms <= u64::from(options().handshake_timeout_ms) + 1);
             match outcome {
-                Ok(_) if belongs => decided += 1,
+                Ok(_) if should_succeed => decided += 1,
                 Ok(_) => panic!("a dial expecting {expect:?} succeeded but should have failed"),
                 Err(error) if error.kind == NetErrorKind::Untrusted => {
-                    assert!(!belongs, "{error}");
+                    assert!(!should_succeed, "{error}");
                     decided += 1;
                 }
                 Err(error) => assert_eq!(error.kind, NetErrorKind::Unreachable, "{error}"),
@@ -374,7 +374,7 @@ fn same_seed_reproduces_outcome() {
         let scene = Scene::new(seed);
         scene.net.set_faults(DatagramFaults {
             loss_ppm: 0,
-            ..bad()
+            ..unreliable_network()
         });
         let env = scene.alice();
         let conn = scene.connect(&env);

@@ -118,8 +118,8 @@ fn protocols_admit_only_permitted_roles() {
                 let mut open = ALLOWED.iter().filter(|(at, spoken, kinds, _)| {
                     at == role && *spoken == protocol && kinds.contains(&kind)
                 });
-                let may_enter = open.any(|(.., callers)| callers.contains(&caller));
-                assert_eq!(refused, !may_enter, "{caller} at {name}: {prelude:?}");
+                let is_allowed = open.any(|(.., callers)| callers.contains(&caller));
+                assert_eq!(refused, !is_allowed, "{caller} at {name}: {prelude:?}");
             }
         }
     }
@@ -192,7 +192,7 @@ fn journal_call(conn: SimConn, known: &ClusterFacts, body: qjournal::Call) -> Ca
 const USERS: &[Role] = &[Role::Client, Role::Admin];
 const NO_NAMENODES: &[Role] = &[Role::Datanode, Role::Client, Role::Admin];
 /// An epoch higher than the current writer's.
-const USURPER: Epoch = Epoch(1_000);
+const HIGHER_EPOCH: Epoch = Epoch(1_000);
 
 /// Calls that exceed the caller's privileges. Each entry holds a description, the target node, and
 /// the roles that may use the protocol but must be denied this call.
@@ -280,7 +280,7 @@ const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
         |conn, known| {
             let claim = qjournal::Call::NewEpoch {
                 info: known.info.clone(),
-                epoch: USURPER,
+                epoch: HIGHER_EPOCH,
                 claim: 1,
             };
             journal_call(conn, known, claim)
@@ -292,7 +292,7 @@ const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
         &[Role::Journalnode],
         |conn, known| {
             let purge = qjournal::Call::Purge {
-                epoch: USURPER,
+                epoch: HIGHER_EPOCH,
                 below: TxId(u64::MAX),
             };
             journal_call(conn, known, purge)

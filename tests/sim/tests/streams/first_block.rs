@@ -104,8 +104,8 @@ fn bytes_flushed_after_canceled_close_are_readable() {
             let path = format!("/f{step}");
             let mut file = create(&scene, &path).await;
             {
-                let over = pin!(scene.env.world().sleep(Duration::from_micros(40 * step)));
-                if let Either::Left((done, _)) = select(pin!(file.close()), over).await {
+                let timeout = pin!(scene.env.world().sleep(Duration::from_micros(40 * step)));
+                if let Either::Left((done, _)) = select(pin!(file.close()), timeout).await {
                     done.expect("close the file");
                     break;
                 }

@@ -12,8 +12,8 @@ fn few_locations(options: &mut ClientOptions) {
 fn reader_keeps_reading_renamed_file() {
     let cluster = Cluster::start(70, 3);
     cluster.run_with(few_locations, |scene| async move {
-        let (mine, other) = (content(4 * BLOCK, 70), content(4 * BLOCK, 71));
-        scene.make("/f", &mine).await;
+        let (original, other) = (content(4 * BLOCK, 70), content(4 * BLOCK, 71));
+        scene.make("/f", &original).await;
         scene.make("/other", &other).await;
         let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
         let first = file
@@ -28,7 +28,7 @@ fn reader_keeps_reading_renamed_file() {
             .read_to_end()
             .await
             .expect("the renamed file should still be readable");
-        assert!([&first[..], &rest[..]].concat() == mine);
+        assert!([&first[..], &rest[..]].concat() == original);
     });
 }
 
@@ -65,7 +65,7 @@ fn reading_deleted_file_returns_file_gone() {
 
 /// Every DataNode that the reader knew about is down, but other DataNodes have the block.
 #[test]
-fn a_reader_follows_replicas_that_moved() {
+fn reader_finds_new_replicas_when_known_ones_are_down() {
     let cluster = Cluster::start(72, 4);
     cluster.run(|scene| async move {
         let all = content(4 * BLOCK, 74);
@@ -193,16 +193,16 @@ fn short_forward_seek_reuses_open_stream() {
 #[test]
 fn writer_cannot_discard_file_after_losing_lease() {
     let cluster = Cluster::start(75, 3);
-    let theirs = cluster.dfs(|_| {});
+    let other_client = cluster.dfs(|_| {});
     cluster.run(|scene| async move {
         let mut slow = scene.create("/f", None).await;
         slow.write_all(&content(5_000, 77))
             .await
             .expect("write the file");
         slow.hflush().await.expect("flush the file");
-        let closed = theirs.recover_lease_and_wait("/f", 60_000).await;
+        let closed = other_client.recover_lease_and_wait("/f", 60_000).await;
         assert!(closed.expect("recover the lease"));
-        let mut file = theirs
+        let mut file = other_client
             .append("/f", &AppendOptions::default())
             .await
             .expect("append to the closed file");
@@ -214,12 +214,12 @@ fn writer_cannot_discard_file_after_losing_lease() {
         slow.close()
             .await
             .expect_err("the close should fail after the lease is lost");
-        let mine = slow.written_file();
+        let original = slow.written_file();
         drop(slow);
         assert!(
             !scene
                 .dfs
-                .discard(&mine)
+                .discard(&original)
                 .await
                 .expect("the discard call should get a response")
         );
@@ -239,12 +239,12 @@ fn client_reclaims_file_from_its_own_dropped_writer() {
             .await
             .expect("write the other file");
         let all = content(5_000, 79);
-        for how in ["append", "create", "truncate"] {
+        for operation in ["append", "create", "truncate"] {
             let mut file = scene.create("/f", None).await;
             file.write_all(&all).await.expect("write the file");
             file.hflush().await.expect("flush the file");
             drop(file);
-            match how {
+            match operation {
                 "append" => scene
                     .append("/f", b"more")
                     .await
@@ -262,12 +262,12 @@ fn client_reclaims_file_from_its_own_dropped_writer() {
                         .expect("truncate the file"),
                 ),
             }
-            let expected = match how {
+            let expected = match operation {
                 "append" => [&all[..], b"more"].concat(),
                 "create" => all.clone(),
                 _ => all[..5].to_vec(),
             };
-            assert!(scene.read("/f").await == expected, "{how}");
+            assert!(scene.read("/f").await == expected, "{operation}");
             scene
                 .dfs
                 .delete("/f", false)
@@ -301,14 +301,14 @@ fn second_concurrent_writer_is_rejected() {
 #[test]
 fn live_writer_keeps_its_lease() {
     let cluster = Cluster::start(78, 3);
-    let theirs = cluster.dfs(|_| {});
+    let other_client = cluster.dfs(|_| {});
     cluster.run(|scene| async move {
         let mut file = scene.create("/f", None).await;
         file.write_all(b"one").await.expect("write the file");
         file.hflush().await.expect("flush the file");
         for _ in 0..10 {
             scene.wait(7_000).await;
-            let taken = theirs.append("/f", &AppendOptions::default()).await;
+            let taken = other_client.append("/f", &AppendOptions::default()).await;
             let error = taken
                 .err()
                 .expect("the append should be rejected while the writer is alive");
@@ -325,7 +325,7 @@ fn live_writer_keeps_its_lease() {
 #[test]
 fn dropped_writer_lease_expires_while_client_writes_other_files() {
     let cluster = Cluster::start(79, 3);
-    let theirs = cluster.dfs(|_| {});
+    let other_client = cluster.dfs(|_| {});
     cluster.run(|scene| async move {
         let mut other = scene.create("/other", None).await;
         let mut file = scene.create("/f", None).await;
@@ -333,7 +333,7 @@ fn dropped_writer_lease_expires_while_client_writes_other_files() {
         file.hflush().await.expect("flush the file");
         drop(file);
         scene.wait(40_000).await;
-        let mut file = theirs
+        let mut file = other_client
             .append("/f", &AppendOptions::default())
             .await
             .expect("the dropped writer's lease should have expired");

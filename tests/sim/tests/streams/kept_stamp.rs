@@ -33,7 +33,7 @@ impl Scene {
         self.wait(DEATH_MS).await;
     }
 
-    async fn bring_back(&self, nodes: &[NodeId]) {
+    async fn restart_and_settle(&self, nodes: &[NodeId]) {
         for node in nodes {
             self.env.world().restart(*node);
         }
@@ -60,7 +60,7 @@ impl Scene {
     /// Restarts the NameNode, so that it loses all state that is not in the journal.
     async fn reboot_namenode(&self) {
         self.kill(self.only_namenode()).await;
-        self.bring_back(&[self.only_namenode()]).await;
+        self.restart_and_settle(&[self.only_namenode()]).await;
     }
 
     async fn is_readable(&self) -> bool {
@@ -118,11 +118,11 @@ fn replica_that_missed_appends_is_replaced_and_never_served() {
             scene.append_keeping_stamp(part).await;
         }
         scene.kill_until_dead(others).await;
-        scene.bring_back(stale).await;
+        scene.restart_and_settle(stale).await;
         assert!(!scene.is_readable().await);
         assert_eq!(scene.length("/f").await, 4_000);
 
-        scene.bring_back(others).await;
+        scene.restart_and_settle(others).await;
         scene.await_replacement().await;
         scene.kill_until_dead(others).await;
         assert!(
@@ -148,7 +148,7 @@ fn replica_that_missed_open_append_does_not_determine_length() {
                 false => (file.hflush().await, Crash::Process),
             };
             flushed.expect("flush the file");
-            scene.bring_back(stale).await;
+            scene.restart_and_settle(stale).await;
             if reboots {
                 scene.reboot_namenode().await;
             }
@@ -172,7 +172,7 @@ fn replica_that_missed_open_append_does_not_determine_length() {
                 "recovery should not finish while only the stale replica is left"
             );
 
-            scene.bring_back(others).await;
+            scene.restart_and_settle(others).await;
             assert!(scene.recovers().await);
             assert!(scene.read("/f").await == all);
             scene.await_replacement().await;

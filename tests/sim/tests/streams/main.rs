@@ -388,10 +388,10 @@ fn append_is_visible_after_flush_and_can_start_new_block() {
 fn replacement_node_receives_all_bytes() {
     for (seed, position) in [(6, 0), (7, 1), (8, 2)] {
         let cluster = Cluster::start(seed, 4);
-        let always = |options: &mut ClientOptions| {
+        let always_replace = |options: &mut ClientOptions| {
             options.replacement.policy = ReplacePolicy::Always;
         };
-        cluster.run_with(always, move |scene| async move {
+        cluster.run_with(always_replace, move |scene| async move {
             let all = content(BLOCK - 100, seed);
             let mut file = scene.create("/f", None).await;
             let (before, after) = all.split_at(9_001);

@@ -37,10 +37,10 @@ fn idle_writer_keeps_its_pipeline() {
 fn stalled_node_is_removed_instead_of_its_neighbor() {
     for position in 0..3 {
         let cluster = Cluster::start(21 + position as u64, 3);
-        let never = |options: &mut ClientOptions| {
+        let never_replace = |options: &mut ClientOptions| {
             options.replacement.policy = ReplacePolicy::Never;
         };
-        cluster.run_with(never, move |scene| async move {
+        cluster.run_with(never_replace, move |scene| async move {
             let all = content(20_000, 21);
             let mut file = scene.create("/f", None).await;
             file.write_all(&all[..7_000]).await.expect("write the file");
@@ -162,7 +162,7 @@ fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
     let cluster = Cluster::start(27, 3);
     cluster.run(|scene| async move {
         let all = content(3 * BLOCK, 27);
-        let mut left = 0;
+        let mut canceled = 0;
         for step in 0..30_u64 {
             let path = format!("/f{step}");
             let mut file = scene.create(&path, None).await;
@@ -170,7 +170,7 @@ fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
                 let at = file.position() as usize;
                 let piece = &all[at..(at + 5_003).min(all.len())];
                 let pause = Duration::from_micros(40 * step + 7 * round);
-                let mut over = pin!(scene.env.world().sleep(pause));
+                let mut timeout = pin!(scene.env.world().sleep(pause));
                 let work = async {
                     file.write_all(piece).await?;
                     match round % 3 {
@@ -179,9 +179,9 @@ fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
                         _ => Ok(()),
                     }
                 };
-                match select(pin!(work), over.as_mut()).await {
+                match select(pin!(work), timeout.as_mut()).await {
                     Either::Left((done, _)) => done.expect("write and flush the file"),
-                    Either::Right(_) => left += 1,
+                    Either::Right(_) => canceled += 1,
                 }
             }
             let written = file.position() as usize;
@@ -192,8 +192,9 @@ fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
             );
             {
                 let pause = Duration::from_micros(60 * step);
-                let mut over = pin!(scene.env.world().sleep(pause));
-                if let Either::Left((done, _)) = select(pin!(file.close()), over.as_mut()).await {
+                let mut timeout = pin!(scene.env.world().sleep(pause));
+                if let Either::Left((done, _)) = select(pin!(file.close()), timeout.as_mut()).await
+                {
                     done.expect("close the file");
                     continue;
                 }
@@ -204,7 +205,7 @@ fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
                 "wrong contents after the close at step {step}"
             );
         }
-        assert!(left > 100, "only {left} calls were canceled");
+        assert!(canceled > 100, "only {canceled} calls were canceled");
     });
 }
 

@@ -44,7 +44,7 @@ async fn restart(scene: &Scene, datanodes: &[NodeId]) {
 }
 
 #[test]
-fn one_call_closes_a_file_whose_block_was_never_written() {
+fn lease_recovery_closes_unwritten_file_in_one_call() {
     start(90, 3).run(|scene| async move {
         let options = CreateOptions {
             first_block: true,

@@ -40,10 +40,10 @@ impl Scene {
         let Ok(Response::Replicas { replicas, .. }) = answer.await else {
             panic!("expected a list of replicas");
         };
-        let is_it = |replica: &&ReplicaStatus| replica.block.id == block.block.id;
+        let is_same_block = |replica: &&ReplicaStatus| replica.block.id == block.block.id;
         let replica = replicas
             .iter()
-            .find(is_it)
+            .find(is_same_block)
             .expect("the replica should exist");
         let disk = self.env.world().disk_of(
             self.env

@@ -24,18 +24,21 @@ impl Scene {
         );
     }
 
-    /// Runs the equivalent of `dfsadmin -shutdownDatanode NAME upgrade`. If `back_ms` is given, the
+    /// Runs the equivalent of `dfsadmin -shutdownDatanode NAME upgrade`. If `restart_delay_ms` is given, the
     /// process restarts after that delay.
-    async fn upgrade(&self, name: &str, back_ms: Option<u64>) {
+    async fn upgrade(&self, name: &str, restart_delay_ms: Option<u64>) {
         let world = self.env.world();
         let node = world.node(name).expect("the DataNode exists");
         self.send_command(name, &Request::ShutdownDatanode { for_upgrade: true })
             .await;
-        if let Some(back_ms) = back_ms {
-            world.at(Duration::from_millis(2_000 + back_ms), move |world| {
-                assert!(!world.is_up(node), "the DataNode should have exited by now");
-                world.restart(node);
-            });
+        if let Some(restart_delay_ms) = restart_delay_ms {
+            world.at(
+                Duration::from_millis(2_000 + restart_delay_ms),
+                move |world| {
+                    assert!(!world.is_up(node), "the DataNode should have exited by now");
+                    world.restart(node);
+                },
+            );
         }
     }
 }
@@ -139,8 +142,8 @@ fn write_fails_when_only_datanode_stays_down() {
 #[test]
 fn open_replica_is_not_resumed_after_slow_restart() {
     let cluster = Cluster::start(44, 1);
-    let patient = |options: &mut ClientOptions| options.datanode_restart_timeout_ms = 600_000;
-    cluster.run_with(patient, |scene| async move {
+    let long_timeout = |options: &mut ClientOptions| options.datanode_restart_timeout_ms = 600_000;
+    cluster.run_with(long_timeout, |scene| async move {
         let mut file = scene.create("/f", Some(1)).await;
         file.write_all(&content(9_001, 44))
             .await
@@ -325,7 +328,7 @@ fn a_restarted_datanode_is_not_blamed_for_stale_connections() {
 /// After a restart with no image, safe mode must wait for the blocks of every edit in the journal.
 /// If it counted only the edits replayed so far, it would initially have no blocks to wait for.
 #[test]
-fn after_a_restart_safe_mode_waits_for_the_blocks_of_every_committed_edit() {
+fn safe_mode_waits_for_all_journaled_blocks_after_restart() {
     const FILES: u64 = 20;
     let cluster = Cluster::start(46, 3);
     cluster.run(|scene| async move {
@@ -514,7 +517,7 @@ fn resharded_last_datanode_stays_in_pipeline() {
 }
 
 #[test]
-fn new_block_keeps_resharded_datanode() {
+fn resharded_datanode_stays_in_new_block_pipeline() {
     for change in SHARD_CHANGES {
         for position in 0..2 {
             resharding(52, 2, change).run_with(on_dn1_host, move |scene| async move {
@@ -527,7 +530,7 @@ fn new_block_keeps_resharded_datanode() {
 }
 
 #[test]
-fn append_keeps_resharded_datanode() {
+fn resharded_datanode_stays_in_append_pipeline() {
     for change in SHARD_CHANGES {
         for position in 0..2 {
             resharding(53, 2, change).run_with(on_dn1_host, move |scene| async move {

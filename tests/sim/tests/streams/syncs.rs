@@ -47,8 +47,8 @@ fn hsync_at_block_boundary_is_durable() {
         let cluster = Cluster::start(70 + blocks, 3);
         cluster.run_with(disable_sync_on_close, move |scene| async move {
             let all = content(blocks * BLOCK, 70);
-            let made = scene.dfs.create("/f", &CreateOptions::default()).await;
-            let mut file = made.expect("create the file");
+            let created = scene.dfs.create("/f", &CreateOptions::default()).await;
+            let mut file = created.expect("create the file");
             for block in all.chunks(BLOCK as usize) {
                 file.write_all(block).await.expect("write the file");
                 file.hsync().await.expect("sync the file");
@@ -66,8 +66,8 @@ fn block_that_ends_between_two_hsyncs_is_durable() {
     let cluster = Cluster::start(73, 3);
     cluster.run_with(disable_sync_on_close, |scene| async move {
         let all = content(2 * BLOCK + 5_000, 73);
-        let made = scene.dfs.create("/f", &CreateOptions::default()).await;
-        let mut file = made.expect("create the file");
+        let created = scene.dfs.create("/f", &CreateOptions::default()).await;
+        let mut file = created.expect("create the file");
         file.write_all(&all[..9_000]).await.expect("write the file");
         file.hsync().await.expect("sync the file");
         file.write_all(&all[9_000..]).await.expect("write the file");

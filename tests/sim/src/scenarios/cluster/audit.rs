@@ -198,8 +198,8 @@ fn is_segment(path: &Path) -> bool {
         .file_name()
         .and_then(|name| name.to_str())
         .unwrap_or("");
-    let of_edits = path.parent() == Some(Path::new("/journal/edits"));
-    of_edits && name.starts_with("edits_") && !name.contains('.')
+    let in_edits_dir = path.parent() == Some(Path::new("/journal/edits"));
+    in_edits_dir && name.starts_with("edits_") && !name.contains('.')
 }
 
 /// Returns whether the segment file at `path` is finalized.
@@ -330,11 +330,11 @@ impl Audit {
             let writer = record.writer.0;
             self.writers.insert(writer);
         }
-        let enough = self.majority();
+        let quorum = self.majority();
         for writer in self.writers.iter().rev().take(1) {
             let bound = (0..promised.len())
                 .filter(|index| promised[*index] >= *writer || self.journals[*index].lost_data);
-            if bound.count() < enough {
+            if bound.count() < quorum {
                 self.violate(
                     Invariant::P3,
                     format!("a segment was started in epoch {writer}, but the promised epochs are {promised:?}"),
@@ -508,7 +508,7 @@ impl Audit {
             .iter()
             .filter(|journal| journal.lost_data)
             .count();
-        let enough = self.majority() - lost_data.min(1);
+        let quorum = self.majority() - lost_data.min(1);
         for txid in from..=frontier {
             let held: Vec<Edit> = self.journals.iter().flat_map(|j| j.edits(txid)).collect();
             let holders = |edit: &Edit| {
@@ -533,7 +533,7 @@ impl Audit {
                     format!("acknowledged edit {txid} is not on any JournalNode"),
                 );
             };
-            if holders(&edit) < enough && txid >= self.purgeable {
+            if holders(&edit) < quorum && txid >= self.purgeable {
                 let detail = format!(
                     "acknowledged edit {txid} is durable on only {} JournalNodes: {held:?}",
                     holders(&edit)

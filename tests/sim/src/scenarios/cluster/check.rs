@@ -216,11 +216,11 @@ async fn poll_until_healthy(
         // Check whether the clients have finished before fetching the statistics, because a client
         // may close its last file before the file is fully replicated.
         let clients_ended = ctx.ended.get() == ctx.trees.borrow().len();
-        let made = dfs.mkdirs(&format!("/healed{attempt}"), 0o755, true).await;
+        let mkdir_result = dfs.mkdirs(&format!("/healed{attempt}"), 0o755, true).await;
         if up.len() > 1 {
             wait_ms(&env, TAIL_WAIT_MS).await;
         }
-        let state = match (made, stats(&dfs, &up).await) {
+        let state = match (mkdir_result, stats(&dfs, &up).await) {
             _ if !clients_ended => "clients are still running".to_owned(),
             (Err(error), _) => format!("mkdir failed: {error}"),
             (_, Err(error)) => format!("cannot fetch statistics: {error}"),
@@ -435,7 +435,7 @@ async fn verify(
             );
         }
     };
-    let there = |name: &str| {
+    let exists = |name: &str| {
         shared
             .iter()
             .any(|entry| format!("{SHARED}/{}", entry.name) == name)
@@ -445,7 +445,7 @@ async fn verify(
             Some((_, round)) => format!("{SHARED}/won{round}by{winner}"),
             None => key.trim_start_matches("create ").to_owned(),
         };
-        if !there(&path) {
+        if !exists(&path) {
             world.violate(
                 Invariant::P2,
                 format!(
@@ -552,9 +552,9 @@ async fn recover_leases(
         let guaranteed = file.guaranteed_after_recovery(world, fault);
         let last_block = file.written.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;
         if guaranteed > last_block || (guaranteed > 0 && !fault.struck()) {
-            let why = reasons.get(path.as_str()).map_or("", String::as_str);
+            let reason = reasons.get(path.as_str()).map_or("", String::as_str);
             let detail = format!(
-                "the lease on {path} was not recovered within {LEASE_ATTEMPTS} s: {why}; {guaranteed} bytes are guaranteed ({} written, {} flushed, {} synced): {:?}, {fault:?}",
+                "the lease on {path} was not recovered within {LEASE_ATTEMPTS} s: {reason}; {guaranteed} bytes are guaranteed ({} written, {} flushed, {} synced): {:?}, {fault:?}",
                 file.written, file.flushed, file.synced, file.witness
             );
             world.violate(Invariant::P7, detail);

@@ -103,8 +103,8 @@ async fn poll_promises(
             handle.sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
         }
     };
-    let gone = handle.sleep(CALL_TIMEOUT);
-    select(pin!(polling), select(pin!(driver), pin!(gone))).await;
+    let timeout = handle.sleep(CALL_TIMEOUT);
+    select(pin!(polling), select(pin!(driver), pin!(timeout))).await;
 }
 
 impl Duel {
@@ -168,8 +168,8 @@ impl Duel {
             }
         }
         self.wait(0, 300).await;
-        let how = self.rng.below(4);
-        match how {
+        let silencing = self.rng.below(4);
+        match silencing {
             0 => handle.crash(one, Crash::Process),
             1 | 2 => handle.pause(one),
             _ => handle.cut(one, other),
@@ -189,7 +189,7 @@ impl Duel {
             }
         }
         self.audit.borrow_mut().check_all();
-        match how {
+        match silencing {
             0 => handle.restart(one),
             1 | 2 => handle.resume(one),
             _ => handle.heal_between(one, other),

@@ -23,7 +23,7 @@ struct Member {
 }
 
 impl Member {
-    fn of(world: &Handle, node: NodeId) -> Self {
+    fn snapshot(world: &Handle, node: NodeId) -> Self {
         Self {
             node,
             incarnation: world.incarnation(node),
@@ -84,7 +84,7 @@ impl FinalFault {
 impl Witness {
     /// Records the state of all DataNodes. Must be called before a flush.
     pub(super) fn before(world: &Handle, datanodes: &[NodeId]) -> Self {
-        let all = datanodes.iter().map(|node| Member::of(world, *node));
+        let all = datanodes.iter().map(|node| Member::snapshot(world, *node));
         Self {
             members: Vec::new(),
             all: all.collect(),
@@ -98,8 +98,8 @@ impl Witness {
     /// received the bytes before the restart, so it does not count as having kept running.
     pub(super) fn acknowledged(mut self, world: &Handle, pipeline: &[String]) -> Self {
         let nodes: Vec<_> = pipeline.iter().map(|name| world.node(name)).collect();
-        let is_one = |member: &&Member| nodes.contains(&Some(member.node));
-        self.members = self.all.iter().filter(is_one).copied().collect();
+        let is_in_pipeline = |member: &&Member| nodes.contains(&Some(member.node));
+        self.members = self.all.iter().filter(is_in_pipeline).copied().collect();
         self
     }
 
@@ -111,8 +111,8 @@ impl Witness {
     /// Returns whether synced bytes are guaranteed to survive.
     pub(super) fn guarantees_synced(&self, world: &Handle, fault: &FinalFault) -> bool {
         if self.is_known() {
-            let has_them = |member: &Member| fault.spared(member) && member.has_same_disk(world);
-            self.members.iter().any(has_them)
+            let has_bytes = |member: &Member| fault.spared(member) && member.has_same_disk(world);
+            self.members.iter().any(has_bytes)
         } else {
             // The pipeline is unknown. It may have shrunk to a single node, so a fault on any node
             // could have destroyed the bytes.

@@ -93,7 +93,7 @@ impl Images {
     }
 
     /// Returns random settings.
-    pub(super) fn of(rng: &mut Rng) -> Self {
+    pub(super) fn from_rng(rng: &mut Rng) -> Self {
         if rng.chance(1, 2) {
             return Self::never();
         }
@@ -294,7 +294,7 @@ impl Operator {
             self.handle.sleep(GAP_EVERY).await;
             for (index, seen) in seen.iter_mut().enumerate() {
                 let stats = self.send_command(index, &Request::NamenodeStats).await;
-                let lacks = match stats {
+                let has_gap = match stats {
                     Some(Ok(Response::NamenodeStats { stats }))
                         if stats.state == HaState::Standby =>
                     {
@@ -304,7 +304,7 @@ impl Operator {
                     }
                     _ => false,
                 };
-                *seen = if lacks { *seen + 1 } else { 0 };
+                *seen = if has_gap { *seen + 1 } else { 0 };
                 if *seen < GAP_CHECKS {
                     continue;
                 }

@@ -405,12 +405,12 @@ impl Tree {
         self.select(|other, entry| other != id && entry.parent == parent)
     }
 
-    /// Returns whether `id` is `above` or one of its descendants.
-    pub(super) fn is_within(&self, id: usize, above: usize) -> bool {
-        id == above
+    /// Returns whether `id` is `ancestor` or one of its descendants.
+    pub(super) fn is_within(&self, id: usize, ancestor: usize) -> bool {
+        id == ancestor
             || self.entries[id]
                 .parent
-                .is_some_and(|parent| self.is_within(parent, above))
+                .is_some_and(|parent| self.is_within(parent, ancestor))
     }
 
     /// Checks a listing of `dir`, located at `path`, against the model. Returns the listed entries
@@ -428,14 +428,14 @@ impl Tree {
         let mut found = Vec::new();
         for child in self.children(dir) {
             let entry = &self.entries[child];
-            let is_it = |status: &mut &FileStatus| entry.names.contains(&status.name);
-            let present: Vec<&FileStatus> = unexplained.extract_if(.., is_it).collect();
-            let least =
+            let has_matching_name = |status: &mut &FileStatus| entry.names.contains(&status.name);
+            let present: Vec<&FileStatus> = unexplained.extract_if(.., has_matching_name).collect();
+            let min_count =
                 usize::from(!entry.gone && !entry.maybe_absent && entry.moving_to.is_none());
-            let most = usize::from(!entry.gone);
-            if !(least..=most).contains(&present.len()) {
+            let max_count = usize::from(!entry.gone);
+            if !(min_count..=max_count).contains(&present.len()) {
                 return Err(format!(
-                    "{path} contains {} of an entry's possible names {:?}, expected {least} to {most}",
+                    "{path} contains {} of an entry's possible names {:?}, expected {min_count} to {max_count}",
                     present.len(),
                     entry.names
                 ));
@@ -477,8 +477,8 @@ impl Tree {
                 continue;
             };
             // The entry may have been deleted along with either directory.
-            let least = usize::from([from, to].iter().all(|dir| *dir == 0 || count(*dir) == 1));
-            if !(least..=1).contains(&count(id)) {
+            let min_count = usize::from([from, to].iter().all(|dir| *dir == 0 || count(*dir) == 1));
+            if !(min_count..=1).contains(&count(id)) {
                 let (path, count) = (self.path(id), count(id));
                 return Err(format!("{path} exists {count} times after a move"));
             }

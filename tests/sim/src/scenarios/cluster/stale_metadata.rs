@@ -194,8 +194,8 @@ impl Script {
                 .await;
         }
         self.check_no_replica_deleted(&before).await;
-        let gives_up = scope == RestoreScope::All && self.rng.chance(1, 2);
-        if gives_up {
+        let abandons = scope == RestoreScope::All && self.rng.chance(1, 2);
+        if abandons {
             self.abandon_newer_metadata().await;
         }
         self.stop(&metadata(&self.cluster));
@@ -203,7 +203,7 @@ impl Script {
         repair_all(&self.handle, &self.cluster.daemons());
         self.handle.count("newer metadata brought back", 1);
         self.read_back("after restoring the newer metadata").await;
-        if !gives_up {
+        if !abandons {
             self.must_write("after restoring the newer metadata").await;
         }
     }
@@ -265,12 +265,12 @@ impl Script {
         before: &Replicas,
     ) {
         let end = self.handle.now() + time;
-        let mut others = 1_000_000;
+        let mut next_file = 1_000_000;
         while self.handle.now() < end {
             for _ in 0..self.rng.range(0, 3) {
-                others += 1;
+                next_file += 1;
                 let length = self.rng.range(1, 100_000);
-                let written = self.write(others, length).await.is_ok();
+                let written = self.write(next_file, length).await.is_ok();
                 self.handle
                     .count("files written with old metadata", u64::from(written));
             }

@@ -45,7 +45,7 @@ impl Intervals {
     /// Chooses the intervals for a run. Long runs get random intervals. Short runs and runs with a
     /// planted fault get the shortest ones, because longer intervals would leave too little time to
     /// exercise anything.
-    pub(super) fn of(run: &Run<'_>, rng: &mut Rng) -> Self {
+    pub(super) fn from_rng(run: &Run<'_>, rng: &mut Rng) -> Self {
         if run.duration <= super::workload::BUSY_TIME || run.planted.is_some() {
             return QUICK;
         }
@@ -86,36 +86,36 @@ impl Intervals {
         self.lease_ttl_ms
     }
 
-    pub(super) fn ha(self, usual: HaSettings) -> HaSettings {
+    pub(super) fn ha(self, base: HaSettings) -> HaSettings {
         HaSettings {
             lease_ttl_ms: self.lease_ttl_ms,
             renew_interval_ms: u64::from(self.lease_ttl_ms / RENEWALS),
-            ..usual
+            ..base
         }
     }
 
-    pub(super) fn blocks(self, usual: BlockConfig) -> BlockConfig {
+    pub(super) fn blocks(self, base: BlockConfig) -> BlockConfig {
         BlockConfig {
             heartbeat_interval_ms: self.heartbeat_ms,
             stale_interval_ms: STALE_BEATS * self.heartbeat_ms,
             dead_interval_ms: DEAD_BEATS * self.heartbeat_ms,
             replication_interval_ms: self.heartbeat_ms,
-            ..usual
+            ..base
         }
     }
 
-    pub(super) fn actor(self, usual: ActorConfig) -> ActorConfig {
+    pub(super) fn actor(self, base: ActorConfig) -> ActorConfig {
         ActorConfig {
             heartbeat_interval_ms: self.heartbeat_ms,
-            ..usual
+            ..base
         }
     }
 
-    pub(super) fn scanner(self, usual: ScannerConfig) -> ScannerConfig {
+    pub(super) fn scanner(self, base: ScannerConfig) -> ScannerConfig {
         ScannerConfig {
             period_ms: self.scan_ms,
             directory_interval_ms: self.compare_ms,
-            ..usual
+            ..base
         }
     }
 }

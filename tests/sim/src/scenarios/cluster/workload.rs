@@ -69,13 +69,13 @@ impl Pace {
     fn wait_ms(&mut self, now: Duration) -> u64 {
         if now >= self.until {
             self.busy = !self.busy || self.quiet_percent == 0;
-            let spell = self.rng.range(2_000, 20_000);
-            let spell = if self.busy {
-                spell
+            let period_ms = self.rng.range(2_000, 20_000);
+            let period_ms = if self.busy {
+                period_ms
             } else {
-                spell * self.quiet_percent / 100
+                period_ms * self.quiet_percent / 100
             };
-            self.until = now + Duration::from_millis(spell);
+            self.until = now + Duration::from_millis(period_ms);
         }
         if self.busy {
             self.rng.below(400)
@@ -427,7 +427,7 @@ impl Client {
                 return None;
             }
             if self.rng.chance(1, 4) {
-                self.see_flushed(id, path).await;
+                self.check_flushed_bytes_visible(id, path).await;
             }
             if self.rng.chance(1, 12) {
                 self.leave_open(id, path, stream, written).await;

@@ -142,9 +142,9 @@ const FAULTS: [Fault; 11] = [
     Fault::ClockRate,
 ];
 /// How long faults are injected.
-const FAULTS_FOR: Duration = Duration::from_secs(15);
+const FAULT_DURATION: Duration = Duration::from_secs(15);
 /// The maximum delay before restarting a node that was killed by a fault.
-const FAULTS_END: Duration = Duration::from_secs(20);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(20);
 
 const NAMENODES: usize = 2;
 /// The maximum duration of a block recovery in a fault-free cluster.
@@ -210,7 +210,7 @@ impl Scenario for Year {
     fn run(&self, run: &mut Run<'_>) -> Result<Counters, Violation> {
         let world = world_of(run);
         let mut rng = world.rng(Stream::Workload, 0);
-        let tempo = Intervals::of(run, &mut world.rng(Stream::Faults, 8)).for_year_scenario();
+        let tempo = Intervals::from_rng(run, &mut world.rng(Stream::Faults, 8)).for_year_scenario();
         let settings = Settings::new(Images::regular(), tempo);
         let cluster = Cluster::start(&world, &mut rng, NAMENODES, &settings);
         let ctx = Ctx::new(world.handle(), &cluster.datanodes);
@@ -240,7 +240,7 @@ impl Scenario for Year {
             span: run.duration / EPISODES,
             day: 0,
             certificates: BTreeMap::new(),
-            has_new: BTreeSet::new(),
+            upgraded_nodes: BTreeSet::new(),
         };
         year.certify_all();
         for episode in plan(&mut year.rng) {
@@ -275,7 +275,7 @@ struct YearRun {
     /// The day on which each node's certificate expires.
     certificates: BTreeMap<NodeId, u32>,
     /// The daemons that run the next version.
-    has_new: BTreeSet<NodeId>,
+    upgraded_nodes: BTreeSet<NodeId>,
 }
 
 impl YearRun {
@@ -311,9 +311,9 @@ impl YearRun {
         self.world.violation().is_none()
     }
 
-    /// Lets the clients run for a random time of up to `most_ms`.
-    fn run_for_up_to(&mut self, most_ms: u64) {
-        let time = Duration::from_millis(self.rng.below(most_ms));
+    /// Lets the clients run for a random time of up to `max_ms`.
+    fn run_for_up_to(&mut self, max_ms: u64) {
+        let time = Duration::from_millis(self.rng.below(max_ms));
         self.world.run_for(time);
     }
 
@@ -329,7 +329,7 @@ impl YearRun {
             && (0..JOURNALNODES).all(|index| {
                 let name = journalnode_name(index);
                 let what = format!("{name} is voting and has all edits");
-                self.until(&what, HEAL_LIMIT, || self.is_caught_up(index))
+                self.wait_until(&what, HEAL_LIMIT, || self.is_caught_up(index))
             });
         self.ctx.clients_paused.set(false);
         healthy
@@ -402,9 +402,9 @@ impl YearRun {
 
     /// Waits for a condition that must eventually hold. On timeout, reports a violation and returns
     /// `false`.
-    fn until(&self, what: &str, limit: Duration, mut happens: impl FnMut() -> bool) -> bool {
+    fn wait_until(&self, what: &str, limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
         let end = self.world.now() + limit;
-        while !happens() {
+        while !condition() {
             if self.world.violation().is_some() {
                 return false;
             }
@@ -451,14 +451,14 @@ impl YearRun {
 
     /// Skips ahead by `days`, first renewing any certificates that are about to expire.
     fn pass_days(&mut self, days: u32) {
-        let then = self.day + days;
-        let mut ending = self.certificates.clone();
-        ending.retain(|_, end| *end <= then + RENEWAL_DAYS);
-        for node in ending.into_keys() {
+        let target_day = self.day + days;
+        let mut expiring = self.certificates.clone();
+        expiring.retain(|_, end| *end <= target_day + RENEWAL_DAYS);
+        for node in expiring.into_keys() {
             self.world.count("certificates renewed", 1);
             self.certify(node, VALID_DAYS);
         }
-        self.day = then;
+        self.day = target_day;
         self.set_clocks();
     }
 
@@ -478,14 +478,14 @@ impl YearRun {
             Role::Namenode => self.settings.images.falls_behind(index),
             _ => {}
         }
-        self.take_disk(node);
+        self.remove_disk(node);
         self.world.disk_of(node).set_dead(false);
         self.world.restart(node);
         self.world.count("disks replaced", 1);
     }
 
     /// Powers off a machine and removes its disk.
-    fn take_disk(&self, node: NodeId) {
+    fn remove_disk(&self, node: NodeId) {
         self.world.crash(node, Crash::Power);
         self.world.disk_of(node).wipe();
     }
@@ -493,7 +493,7 @@ impl YearRun {
     fn replace_datanode(&mut self) {
         let index = self.ctx.datanodes.borrow().len();
         let newcomer = add_datanode(&self.world, index, NAMENODES, self.settings.tempo);
-        if !self.has_new.is_empty() {
+        if !self.upgraded_nodes.is_empty() {
             self.install_version(newcomer, true);
         }
         self.certify(newcomer, VALID_DAYS);
@@ -512,20 +512,21 @@ impl YearRun {
                 self.send_command(namenode, &Request::RefreshNodes)
                     .is_some()
             };
-            self.until(
+            self.wait_until(
                 "the NameNodes reload their host lists",
                 OPERATOR_TIMEOUT,
                 is_read,
             );
         }
         let what = format!("{name} is decommissioned");
-        let may_go = self.until(&what, OPERATOR_TIMEOUT, || self.is_decommissioned(&name));
-        if may_go {
+        let decommissioned =
+            self.wait_until(&what, OPERATOR_TIMEOUT, || self.is_decommissioned(&name));
+        if decommissioned {
             self.world.count("DataNodes decommissioned", 1);
         }
-        self.take_disk(leaver);
+        self.remove_disk(leaver);
         self.certificates.remove(&leaver);
-        self.has_new.remove(&leaver);
+        self.upgraded_nodes.remove(&leaver);
     }
 
     fn is_decommissioned(&self, name: &str) -> bool {
@@ -573,9 +574,9 @@ impl YearRun {
         let (daemons, clients) = (self.cluster.daemons(), &self.clients);
         let rng = self.rng.fork();
         let nemesis = Nemesis::with(rng, &self.world, &daemons, clients, &FAULTS);
-        let end = self.world.now() + FAULTS_FOR;
+        let end = self.world.now() + FAULT_DURATION;
         self.world.spawn("nemesis", nemesis.run(end));
-        self.world.run_for(FAULTS_FOR + FAULTS_END);
+        self.world.run_for(FAULT_DURATION + MAX_RESTART_DELAY);
     }
 
     /// Sends a rolling upgrade command. Returns `None` if the active NameNode cannot execute it
@@ -588,10 +589,10 @@ impl YearRun {
     }
 
     fn prepare_upgrade(&self) {
-        self.until("an upgrade begins", OPERATOR_TIMEOUT, || {
+        self.wait_until("an upgrade begins", OPERATOR_TIMEOUT, || {
             self.upgrade(UpgradeAction::Prepare).is_some()
         });
-        self.until("a rollback image exists", OPERATOR_TIMEOUT, || {
+        self.wait_until("a rollback image exists", OPERATOR_TIMEOUT, || {
             let status = self.upgrade(UpgradeAction::Query);
             status.is_some_and(|status| status.has_image)
         });
@@ -602,10 +603,10 @@ impl YearRun {
     /// next starts.
     fn install_version(&mut self, node: NodeId, is_new: bool) {
         let formats = if is_new {
-            self.has_new.insert(node);
+            self.upgraded_nodes.insert(node);
             FormatRange::KNOWN
         } else {
-            self.has_new.remove(&node);
+            self.upgraded_nodes.remove(&node);
             FormatRange::default()
         };
         self.world.set_formats(node, formats);
@@ -613,7 +614,7 @@ impl YearRun {
 
     fn change_software(&mut self, is_new: bool, everywhere: bool) {
         let mut nodes = self.cluster.daemons();
-        nodes.retain(|node| self.has_new.contains(node) != is_new);
+        nodes.retain(|node| self.upgraded_nodes.contains(node) != is_new);
         self.rng.shuffle(&mut nodes);
         if !everywhere {
             nodes.truncate(nodes.len() / 2);
@@ -631,13 +632,13 @@ impl YearRun {
     /// support.
     fn finalize_upgrade(&self) {
         let mut daemons = self.cluster.daemons().into_iter();
-        let wanted = if daemons.all(|node| self.has_new.contains(&node)) {
+        let wanted = if daemons.all(|node| self.upgraded_nodes.contains(&node)) {
             FormatRange::KNOWN.newest
         } else {
             FormatRange::default().newest
         };
         let what = format!("the upgrade is finalized at version {wanted}");
-        self.until(&what, OPERATOR_TIMEOUT, || {
+        self.wait_until(&what, OPERATOR_TIMEOUT, || {
             let status = self.upgrade(UpgradeAction::Finalize);
             status.is_some_and(|status| status.format == wanted)
         });
@@ -646,7 +647,7 @@ impl YearRun {
         if wanted == hadal_types::FormatVersion::NEXT {
             let text = "of the next version".into();
             let request = Request::SetNote { text };
-            self.until(
+            self.wait_until(
                 "the new version's features are usable",
                 OPERATOR_TIMEOUT,
                 || self.send_to_active(&request).is_some(),

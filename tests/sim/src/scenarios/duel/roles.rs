@@ -9,7 +9,7 @@ use std::time::Duration;
 const LEASE_MS: u64 = hadal_failover::LEASE_TTL_MS as u64;
 /// How long a candidate's incoming messages are blocked. This is about one lease duration, so that
 /// the lease appears to have expired.
-const DEAF_MS: (u64, u64) = (LEASE_MS * 63 / 100, LEASE_MS * 107 / 100);
+const CUT_OFF_MS: (u64, u64) = (LEASE_MS * 63 / 100, LEASE_MS * 107 / 100);
 /// A range of pause durations that are long enough for a NameNode to lose its lease.
 const LAPSE_MS: (u64, u64) = (620, 1_500);
 /// How long to wait for the other NameNode to take over before skipping the step.
@@ -20,7 +20,7 @@ pub(super) async fn run(scene: Scene, rng: Rng, end: Duration) {
     let mut roles = Roles { scene, rng };
     while roles.scene.handle.now() < end {
         match roles.rng.below(4) {
-            0 => roles.deaf_candidate().await,
+            0 => roles.cut_off_candidate().await,
             1 | 2 => roles.paused_actives().await,
             _ => roles.crash().await,
         }
@@ -50,7 +50,7 @@ impl Roles {
     /// Blocks all messages from the JournalNodes to the candidate for about one lease duration. The
     /// candidate then believes that the lease is free, even though the active NameNode has renewed
     /// it.
-    async fn deaf_candidate(&mut self) {
+    async fn cut_off_candidate(&mut self) {
         let (active, other) = self.pair();
         let scene = self.scene.clone();
         scene.handle.count("schedule deaf candidate", 1);
@@ -61,7 +61,7 @@ impl Roles {
         for journalnode in scene.journalnodes.iter() {
             scene.handle.cut_one_way(*journalnode, candidate);
         }
-        scene.wait(&mut self.rng, DEAF_MS.0, DEAF_MS.1).await;
+        scene.wait(&mut self.rng, CUT_OFF_MS.0, CUT_OFF_MS.1).await;
         for journalnode in scene.journalnodes.iter() {
             scene.handle.heal_between(*journalnode, candidate);
         }

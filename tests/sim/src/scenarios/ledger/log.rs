@@ -120,8 +120,8 @@ impl<D: Disk> Log<D> {
         for number in numbers {
             let path = segment_path(dir, number);
             let bytes = read_all(&disk, &path).await?;
-            let (records, good) = Record::parse_all(&bytes, !bugs.trust_torn_tail);
-            if good < bytes.len() && number != last {
+            let (records, valid_len) = Record::parse_all(&bytes, !bugs.trust_torn_tail);
+            if valid_len < bytes.len() && number != last {
                 return Err(LogError::Corrupt(path));
             }
             segments.push(Segment {
@@ -129,7 +129,7 @@ impl<D: Disk> Log<D> {
                 records: records.iter().map(Record::id).collect(),
             });
             all.extend(records);
-            tail = (bytes, good);
+            tail = (bytes, valid_len);
         }
         if segments.is_empty() {
             segments.push(Segment {
@@ -156,7 +156,7 @@ impl<D: Disk> Log<D> {
         disk: &D,
         dir: &Path,
         number: u64,
-        (bytes, good): (Vec<u8>, usize),
+        (bytes, valid_len): (Vec<u8>, usize),
         dsync: bool,
         bugs: Bugs,
     ) -> Result<(D::File, u64), DiskError> {
@@ -169,9 +169,9 @@ impl<D: Disk> Log<D> {
             if bugs.keep_torn_tail {
                 return Ok((file, bytes.len() as u64));
             }
-            file.truncate(good as u64).await?;
+            file.truncate(valid_len as u64).await?;
             file.sync_data().await?;
-            return Ok((file, good as u64));
+            return Ok((file, valid_len as u64));
         }
         // The bytes just read may exist only in the page cache, because a sync that failed before
         // the restart may have marked them clean. A later sync is not guaranteed to write them, so
@@ -179,14 +179,14 @@ impl<D: Disk> Log<D> {
         let new = dir.join("tail.new");
         let file = disk.open(&new, OpenOptions::create()).await?;
         file.truncate(0).await?;
-        write_durably(disk, &file, &bytes[..good], 0, true).await?;
+        write_durably(disk, &file, &bytes[..valid_len], 0, true).await?;
         drop(file);
         disk.rename(&new, &path).await?;
         disk.sync_dir(dir).await?;
         let file = disk
             .open(&path, Self::options(dsync, OpenOptions::write()))
             .await?;
-        Ok((file, good as u64))
+        Ok((file, valid_len as u64))
     }
 
     /// Appends records and returns once they are durable.

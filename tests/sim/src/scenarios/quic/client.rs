@@ -38,8 +38,8 @@ async fn timed<T>(
     future: impl Future<Output = T>,
 ) -> Option<T> {
     let deadline = env.now().after_ms(limit.as_millis() as u64);
-    let late = pin!(env.sleep_until(deadline));
-    match select(pin!(future), late).await {
+    let timeout = pin!(env.sleep_until(deadline));
+    match select(pin!(future), timeout).await {
         Either::Left((outcome, _)) => Some(outcome),
         Either::Right(_) => {
             let detail = format!("{what} did not finish within {limit:?}");
@@ -73,7 +73,7 @@ pub(super) async fn work(ctx: Ctx, env: SimEnv, index: usize, until: Duration) {
             .await;
     }
     // The faults have stopped, but their effects may only surface after a timeout.
-    let through = async {
+    let final_session = async {
         loop {
             if let Ok(conn) = dial(&ctx, &env, &expect).await
                 && session(&ctx, &env, conn, &next).await
@@ -83,7 +83,7 @@ pub(super) async fn work(ctx: Ctx, env: SimEnv, index: usize, until: Duration) {
             env.sleep_until(env.now().after_ms(100)).await;
         }
     };
-    timed(&ctx, &env, "a session without faults", LIMIT, through).await;
+    timed(&ctx, &env, "a session without faults", LIMIT, final_session).await;
 }
 
 /// Makes calls and writes a stream concurrently. Returns whether both succeeded.
@@ -105,7 +105,7 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
     env.spawn("call stream", async move {
         driver.await;
     });
-    let one = async |id: u64| {
+    let call_once = async |id: u64| {
         let request_len = 12 + (env.random_u64() % 2_000) as usize;
         let response_len = (env.random_u64() % 20_000) as u32;
         let request = [
@@ -132,12 +132,12 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
             }
             Some(Err(error)) => {
                 let executed = ctx.log.borrow().executed.get(&id).copied();
-                let named = match &error {
+                let is_expected_error = match &error {
                     CallError::Fault(_) => executed == Some(1),
                     CallError::Net(error) => !error.detail.is_empty() && executed < Some(2),
                     CallError::BadResponse(_) => false,
                 };
-                if !named {
+                if !is_expected_error {
                     let detail = format!(
                         "call {id:#x} failed with {error} and was executed {executed:?} times"
                     );
@@ -150,7 +150,7 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
         }
     };
     for _ in 0..3 {
-        let batch = (0..6).map(|_| one(id(next)));
+        let batch = (0..6).map(|_| call_once(id(next)));
         if !join_all(batch).await.into_iter().all(|good| good) {
             return false;
         }
@@ -248,9 +248,9 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
 /// the wrong peer. Every attempt must fail. Stops at time `until`.
 pub(super) async fn dial_untrusted(ctx: Ctx, env: SimEnv, addr: SocketAddr, until: Duration) {
     debug_assert_eq!(addr, client_addr(CLIENTS));
-    let elsewhere = SocketAddr::new(addr.ip(), addr.port() + 1);
+    let second_addr = SocketAddr::new(addr.ip(), addr.port() + 1);
     let stranger = endpoint(&ctx, &env, addr, &certificates().stranger, false);
-    let mistaken = endpoint(&ctx, &env, elsewhere, &certificates().client, false);
+    let mistaken = endpoint(&ctx, &env, second_addr, &certificates().client, false);
     let right = Expect::node(Role::Datanode, "dn1");
     let wrong = [
         Expect::node(Role::Datanode, "dn2"),

@@ -33,8 +33,8 @@ pub(super) async fn serve(ctx: Ctx, env: SimEnv) {
     }
 }
 
-async fn pause(env: &QuicEnv, most_ms: u64) {
-    let ms = env.random_u64() % (most_ms + 1);
+async fn pause(env: &QuicEnv, max_ms: u64) {
+    let ms = env.random_u64() % (max_ms + 1);
     env.sleep_until(env.now().after_ms(ms)).await;
 }
 
@@ -106,10 +106,10 @@ async fn append(ctx: Ctx, env: QuicEnv, stream: AppendReceiver<QuicConn>) {
                 .streams
                 .get_mut(&id)
                 .expect("the stream was inserted above");
-            let good = frame.head.offset == received.bytes
+            let is_valid = frame.head.offset == received.bytes
                 && !received.finished
                 && is_pattern(id, received.bytes, &frame.payload.concat());
-            if !good {
+            if !is_valid {
                 let detail = format!(
                     "stream {id:#x}: frame {} ({length} bytes at offset {}) is corrupt or out of order, expected offset {}",
                     frame.head.sequence, frame.head.offset, received.bytes

@@ -44,7 +44,7 @@ impl Client {
         } else {
             Request::RecoverLease { path: path.into() }
         };
-        self.write_and_see(id, path, stream, (written, more, room), is_cut)
+        self.write_and_read_back(id, path, stream, (written, more, room), is_cut)
             .await;
         if let Some((first, second)) = cut {
             // Resetting the connections also drops the data in flight between the two nodes.
@@ -67,7 +67,7 @@ impl Client {
     }
 
     /// Writes bytes whose flush cannot be acknowledged, then reads the file with a new reader.
-    async fn write_and_see(
+    async fn write_and_read_back(
         &mut self,
         id: usize,
         path: &str,
@@ -89,10 +89,10 @@ impl Client {
         }
         if flushes {
             // The flush cannot complete, so abandon it after a short wait.
-            let enough = wait_ms(&self.env, FLUSH_MS);
-            select(pin!(stream.hflush()), pin!(enough)).await;
+            let timeout = wait_ms(&self.env, FLUSH_MS);
+            select(pin!(stream.hflush()), pin!(timeout)).await;
         }
-        if let Some(seen) = self.see_flushed(id, path).await
+        if let Some(seen) = self.check_flushed_bytes_visible(id, path).await
             && stream.pipeline_nodes() == before
         {
             self.file(id, |file| file.seen = seen);
@@ -139,7 +139,7 @@ impl Client {
 
     /// Checks that a new reader sees all flushed bytes if its read succeeds (P4). Returns the
     /// number of bytes read.
-    pub(super) async fn see_flushed(&self, id: usize, path: &str) -> Option<u64> {
+    pub(super) async fn check_flushed_bytes_visible(&self, id: usize, path: &str) -> Option<u64> {
         let file = self.tree().entry(id).file.clone()?;
         let read = async { self.dfs.open(path).await?.read_to_end().await };
         let bytes = match read.await {

@@ -85,7 +85,7 @@ impl Client {
         let bytes = self.more_bytes(id, 2_000);
         let result = stream.write_all(&bytes).await;
         if !self.gave_up(path, "write", result) && self.flush(id, path, &mut stream).await {
-            self.see_flushed(id, path).await;
+            self.check_flushed_bytes_visible(id, path).await;
             let written = self.file(id, |file| file.written);
             self.leave_open(id, path, stream, written).await;
         }

@@ -64,7 +64,7 @@ impl Client {
             if self.rng.chance(1, 2) {
                 self.flush_as_java(id, &path, &mut writer).await?;
                 if self.rng.chance(1, 4) {
-                    self.see_flushed(id, &path).await;
+                    self.check_flushed_bytes_visible(id, &path).await;
                 }
                 if self.rng.chance(1, 8) {
                     self.ctx.handle.count("files left open", 1);
