@@ -99,7 +99,7 @@ impl<D: Disk> SegmentCopy<D> {
     /// Makes the copy durable. It must end at `last`, with the running digest `digest`.
     ///
     /// # Errors
-    /// Returns [`JournalError::NotWritten`] or [`JournalError::HoldsMore`] if the copy ends at a
+    /// Returns [`JournalError::NotWritten`] or [`JournalError::ExtraRecords`] if the copy ends at a
     /// different txid, [`JournalError::DigestDiffers`] if the digest does not match, or a disk
     /// error.
     pub async fn finish(&mut self, last: TxId, digest: Digest) -> Result<(), JournalError> {
@@ -112,7 +112,7 @@ impl<D: Disk> SegmentCopy<D> {
             });
         }
         if have > last {
-            return Err(JournalError::HoldsMore {
+            return Err(JournalError::ExtraRecords {
                 first,
                 have,
                 requested: last,

@@ -126,7 +126,7 @@ pub enum JournalError {
     #[error(
         "cannot finalize segment {first} at {requested}: it holds records up to {have}; truncate or replace it first"
     )]
-    HoldsMore {
+    ExtraRecords {
         /// First txid of the segment.
         first: TxId,
         /// Last txid on this disk.
@@ -136,7 +136,7 @@ pub enum JournalError {
     },
     /// No segment contains the requested txid.
     #[error("txid {txid} is not on this disk; the oldest segment starts at {oldest:?}")]
-    NotHere {
+    TxidUnavailable {
         /// The requested txid.
         txid: TxId,
         /// First txid of the oldest segment, if any.

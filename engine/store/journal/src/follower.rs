@@ -83,7 +83,7 @@ impl<D: Disk> Follower<D> {
     /// committed up to `upto`, because the files do not record that.
     ///
     /// # Errors
-    /// Returns [`JournalError::NotHere`] if the records were purged, [`JournalError::Unreadable`]
+    /// Returns [`JournalError::TxidUnavailable`] if the records were purged, [`JournalError::Unreadable`]
     /// if a finalized segment is corrupt, [`JournalError::OtherNamespace`], or a disk error.
     pub async fn read(&mut self, from: TxId, upto: TxId) -> Result<Option<Batch>, JournalError> {
         if upto < from {
@@ -100,7 +100,7 @@ impl<D: Disk> Follower<D> {
         let Some(listed) = segments.iter().rfind(|listed| listed.first <= from) else {
             return match segments.first() {
                 None => Ok(None),
-                Some(oldest) => Err(JournalError::NotHere {
+                Some(oldest) => Err(JournalError::TxidUnavailable {
                     txid: from,
                     oldest: Some(oldest.first),
                 }),
@@ -108,7 +108,7 @@ impl<D: Disk> Follower<D> {
         };
         if listed.last.is_some_and(|last| last < from) {
             return if segments.iter().any(|listed| listed.first > from) {
-                Err(JournalError::NotHere {
+                Err(JournalError::TxidUnavailable {
                     txid: from,
                     oldest: Some(segments[0].first),
                 })

@@ -381,7 +381,7 @@ impl<D: Disk> Journal<D> {
             segment.index = Index::starting(&header);
             position = segment.index.nearest(txid);
         }
-        let mut position = position.ok_or(JournalError::NotHere {
+        let mut position = position.ok_or(JournalError::TxidUnavailable {
             txid,
             oldest: Some(first),
         })?;
@@ -419,7 +419,7 @@ impl<D: Disk> Journal<D> {
     /// just before a segment's first record.
     ///
     /// # Errors
-    /// Returns [`JournalError::NotHere`], [`JournalError::Unreadable`] or a disk error.
+    /// Returns [`JournalError::TxidUnavailable`], [`JournalError::Unreadable`] or a disk error.
     pub async fn digest_at(&self, txid: TxId) -> Result<Digest, JournalError> {
         let first = {
             let inner = self.inner.borrow();
@@ -433,7 +433,7 @@ impl<D: Disk> Journal<D> {
             let segment = holds
                 .map(|(_, segment)| segment)
                 .or(follows)
-                .ok_or(JournalError::NotHere { txid, oldest })?;
+                .ok_or(JournalError::TxidUnavailable { txid, oldest })?;
             segment.info.first
         };
         Ok(self.locate(first, txid.next()).await?.digest)

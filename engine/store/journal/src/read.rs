@@ -38,7 +38,7 @@ impl<D: Disk> Journal<D> {
     /// ended.
     ///
     /// # Errors
-    /// Returns [`JournalError::NotHere`] if the records were purged or fall in a gap between
+    /// Returns [`JournalError::TxidUnavailable`] if the records were purged or fall in a gap between
     /// segments. Returning `None` in that case would make the reader wait for records that will
     /// never arrive on this node. Returns [`JournalError::Unreadable`] if the records are corrupt,
     /// or a disk error.
@@ -128,7 +128,7 @@ impl<D: Disk> Journal<D> {
     fn holder(&self, txid: TxId) -> Result<Option<(TxId, TxId, Option<TxId>)>, JournalError> {
         let inner = self.inner.borrow();
         let oldest = inner.segments.keys().next().copied();
-        let not_here = JournalError::NotHere { txid, oldest };
+        let not_here = JournalError::TxidUnavailable { txid, oldest };
         let Some((&first, segment)) = inner.segments.range(..=txid).next_back() else {
             return Err(not_here);
         };

@@ -191,7 +191,7 @@ impl<D: Disk> Journal<D> {
     ///
     /// # Errors
     /// Returns [`JournalError::NoSegment`], [`JournalError::NotWritten`],
-    /// [`JournalError::HoldsMore`], [`JournalError::AlreadyFinalized`] if it was finalized at a
+    /// [`JournalError::ExtraRecords`], [`JournalError::AlreadyFinalized`] if it was finalized at a
     /// different txid, [`JournalError::DigestDiffers`], [`JournalError::Unreadable`] or a disk
     /// error.
     pub async fn finalize(
@@ -290,7 +290,7 @@ impl<D: Disk> Journal<D> {
             return Err(JournalError::Unreadable { first, from });
         }
         if have > last {
-            return Err(JournalError::HoldsMore {
+            return Err(JournalError::ExtraRecords {
                 first,
                 have,
                 requested: last,

@@ -36,7 +36,7 @@ fn copy_replaces_divergent_records() {
         ));
         assert!(matches!(
             copy.finish(TxId(3), source.digest()).await,
-            Err(JournalError::HoldsMore { .. })
+            Err(JournalError::ExtraRecords { .. })
         ));
         copy.finish(TxId(4), source.digest()).await.unwrap();
         let kept = journal.segment(TxId(1)).unwrap();

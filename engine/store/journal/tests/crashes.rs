@@ -35,7 +35,7 @@ async fn workload(disk: &MemDisk, progress: &Cell<Progress>) -> Result<(), Journ
             !poisoned
                 || matches!(
                     later_error,
-                    Some(JournalError::Poisoned(_) | JournalError::NotHere { .. })
+                    Some(JournalError::Poisoned(_) | JournalError::TxidUnavailable { .. })
                 ),
             "{later_error:?}"
         );

@@ -185,7 +185,7 @@ fn segment_is_finalized_only_at_its_last_txid() {
         let longer = journal.finalize(TxId(1), TxId(2), None).await;
         assert!(matches!(
             longer,
-            Err(JournalError::HoldsMore { have: TxId(3), .. })
+            Err(JournalError::ExtraRecords { have: TxId(3), .. })
         ));
         let other = journal.finalize(TxId(1), TxId(3), Some(digest(9, 3))).await;
         assert!(matches!(
@@ -268,7 +268,7 @@ fn segment_may_start_after_a_gap() {
         // Reading from a gap returns a specific error, not "no new edits".
         assert!(matches!(
             journal.read(TxId(4), TxId(9), 100).await,
-            Err(JournalError::NotHere { txid: TxId(4), .. })
+            Err(JournalError::TxidUnavailable { txid: TxId(4), .. })
         ));
         journal
             .finalize(TxId(1), TxId(3), Some(digest(1, 3)))
@@ -433,7 +433,7 @@ fn purge_removes_only_segments_below_the_limit() {
         assert_eq!(names, expected);
         assert!(matches!(
             journal.read(TxId(2), TxId(9), 100).await,
-            Err(JournalError::NotHere {
+            Err(JournalError::TxidUnavailable {
                 oldest: Some(TxId(3)),
                 ..
             })
@@ -624,7 +624,7 @@ fn operations_wait_for_queued_batches() {
         assert!(journal.poisoned().unwrap().contains("append in /jn/edits"));
         assert!(matches!(
             start(&journal, 1, 9).await,
-            Err(JournalError::NotHere { .. } | JournalError::Poisoned(_))
+            Err(JournalError::TxidUnavailable { .. } | JournalError::Poisoned(_))
         ));
         assert_eq!(
             read_all(&journal, 1, 9).await.unwrap().len(),

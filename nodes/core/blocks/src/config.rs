@@ -64,7 +64,7 @@ pub struct BlockConfig {
     pub deletions_max: usize,
     /// How long to keep replicas that are newer than the metadata once an operator has discarded
     /// the newer metadata with `-safemode forceExit`.
-    pub given_up_kept_ms: u64,
+    pub discarded_retention_ms: u64,
     /// The fraction of complete blocks that must be reported before leaving safe mode
     /// (`dfs.namenode.safemode.threshold-pct`).
     pub safe_mode_threshold: f64,
@@ -105,7 +105,7 @@ impl Default for BlockConfig {
             report_slot_ms: 300_000,
             queued_reports_max: 1_000_000,
             deletions_max: 4_000_000,
-            given_up_kept_ms: 7 * 24 * 3_600_000,
+            discarded_retention_ms: 7 * 24 * 3_600_000,
             safe_mode_threshold: 0.999,
             safe_mode_min_datanodes: 0,
             safe_mode_extension_ms: 30_000,

@@ -436,7 +436,7 @@ impl BlockManager {
     /// Returns whether a block is holding up a decommission, meaning that it has a replica on a
     /// decommissioning DataNode and too few replicas elsewhere.
     #[must_use]
-    pub fn holds_decommission_up(&self, block: BlockId) -> bool {
+    pub fn is_blocking_decommission(&self, block: BlockId) -> bool {
         if self.nodes.leaving == 0 {
             return false;
         }

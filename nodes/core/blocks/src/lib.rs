@@ -78,4 +78,4 @@ pub use loading::{Sorted, Sorting, Staged};
 pub use manager::BlockManager;
 pub use pipeline::{PIPELINE_MAX, Pipeline};
 pub use placement_error::{LeftOut, NotEnoughTargets, Reason};
-pub use stale_metadata::GivenUpMetadata;
+pub use stale_metadata::DiscardedMetadata;

@@ -32,7 +32,7 @@ const COUNTED_MAX: usize = 1_000_000;
 /// generation stamps that it may have used. New IDs and stamps are allocated above these ranges, so
 /// replicas that belong to the discarded metadata can still be recognized.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct GivenUpMetadata {
+pub struct DiscardedMetadata {
     /// The discarded metadata's last epoch.
     pub epoch: Epoch,
     /// The last block ID that this namespace had allocated when the metadata was discarded.
@@ -49,7 +49,7 @@ pub struct GivenUpMetadata {
     pub upgrade: Option<TxId>,
 }
 
-impl GivenUpMetadata {
+impl DiscardedMetadata {
     /// Returns whether a replica belongs to the discarded metadata.
     #[must_use]
     pub fn has(&self, block: &Block) -> bool {
@@ -74,9 +74,9 @@ pub(crate) struct Newer {
     /// The highest epoch recorded in the namespace.
     epoch: Epoch,
     /// The most recently discarded metadata.
-    last_discarded: GivenUpMetadata,
+    last_discarded: DiscardedMetadata,
     /// Discarded metadata whose replicas are still being kept.
-    pub(crate) kept: Vec<GivenUpMetadata>,
+    pub(crate) kept: Vec<DiscardedMetadata>,
 }
 
 /// Raises the block ID and generation stamp in `newest` to the values that a DataNode reported.
@@ -137,7 +137,7 @@ impl BlockManager {
         &mut self,
         epoch: Epoch,
         stale_metadata: Option<&Newest>,
-        discarded: &[GivenUpMetadata],
+        discarded: &[DiscardedMetadata],
     ) {
         let newer = &mut self.newer;
         newer.epoch = epoch;
@@ -209,10 +209,10 @@ impl BlockManager {
     /// Stops protecting the replicas of discarded metadata once their retention period has expired.
     /// They then become orphans and are deleted.
     pub fn forget_given_up(&mut self, wall_ms: u64) {
-        let kept_ms = self.config.given_up_kept_ms;
+        let kept_ms = self.config.discarded_retention_ms;
         let before = self.newer.kept.len();
         let is_kept =
-            |discarded: &GivenUpMetadata| wall_ms < discarded.since_ms.saturating_add(kept_ms);
+            |discarded: &DiscardedMetadata| wall_ms < discarded.since_ms.saturating_add(kept_ms);
         self.newer.kept.retain(is_kept);
         if self.newer.kept.len() < before {
             // The next block reports will find the orphans.
@@ -246,7 +246,7 @@ impl BlockManager {
 }
 
 /// Returns the upgrade that was rolled back when this metadata was discarded, if any.
-fn rolled_back(discarded: &GivenUpMetadata) -> Option<RolledBack> {
+fn rolled_back(discarded: &DiscardedMetadata) -> Option<RolledBack> {
     Some(RolledBack {
         upgrade: discarded.upgrade?,
         last_stamp: discarded.after_stamp,

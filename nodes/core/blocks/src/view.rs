@@ -1,7 +1,7 @@
 //! The interface between a partition and the rest of the block manager.
 
 use crate::registry::Registry;
-use crate::{BlockConfig, GivenUpMetadata};
+use crate::{BlockConfig, DiscardedMetadata};
 use hadal_types::{Block, InodeId, Tick};
 
 /// A partition's read-only view of the block manager for the duration of one call.
@@ -20,7 +20,7 @@ pub(crate) struct View<'a> {
     /// The last generation stamp allocated by an applied edit.
     pub(crate) stamp: u64,
     /// Newer metadata that an operator has discarded. Its replicas are kept for a while.
-    pub(crate) kept: &'a [GivenUpMetadata],
+    pub(crate) kept: &'a [DiscardedMetadata],
 }
 
 impl View<'_> {

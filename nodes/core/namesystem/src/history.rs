@@ -5,7 +5,7 @@ use crate::namesystem::Namesystem;
 use crate::output::Event;
 use crate::state::Counters;
 use alloc::vec::Vec;
-use hadal_blocks::GivenUpMetadata;
+use hadal_blocks::DiscardedMetadata;
 use hadal_proto::datanode::Newest;
 use hadal_proto::edit::EditOp;
 use hadal_types::{BlockId, Epoch, GenerationStamp, HaState, Tick, TxId};
@@ -33,7 +33,7 @@ pub(crate) struct History {
     /// until an operator intervenes.
     pub(crate) stale_metadata: Option<Newest>,
     /// Newer histories that operators have discarded, oldest first.
-    pub(crate) given_up: Vec<GivenUpMetadata>,
+    pub(crate) given_up: Vec<DiscardedMetadata>,
 }
 
 impl History {
@@ -71,7 +71,7 @@ impl History {
         if self.given_up.len() >= DISCARDED_MAX {
             self.given_up.remove(0);
         }
-        self.given_up.push(GivenUpMetadata {
+        self.given_up.push(DiscardedMetadata {
             epoch,
             after_block: counters.block,
             last_block: block,
@@ -147,7 +147,7 @@ impl Namesystem {
             && newest.txid <= self.applied()
             && newest.epoch <= self.epoch;
         if may_be_forged {
-            self.event(Event::InventedReplicas {
+            self.event(Event::UnallocatedReplicas {
                 block: newest.block,
                 generation_stamp: newest.generation_stamp,
             });

@@ -48,7 +48,7 @@ pub enum Section {
     /// * The highest known epoch.
     /// * 1 and the fields of [`hadal_proto::datanode::Newest`] if DataNodes have seen a newer
     ///   history, or 0 otherwise.
-    /// * A count, followed by the fields of each [`hadal_blocks::GivenUpMetadata`] (0 means no
+    /// * A count, followed by the fields of each [`hadal_blocks::DiscardedMetadata`] (0 means no
     ///   upgrade).
     /// * 1 and the fields of [`hadal_proto::upgrade::OpenUpgrade`] if a rolling upgrade is open, or
     ///   0 otherwise.

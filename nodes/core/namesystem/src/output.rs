@@ -78,7 +78,7 @@ pub enum Event {
     },
     /// DataNodes have replicas with IDs that were never allocated. Block tokens are disabled, so
     /// any client could have created them. New IDs are allocated above the reported ones.
-    InventedReplicas {
+    UnallocatedReplicas {
         /// The highest reported block ID.
         block: BlockId,
         /// The highest reported generation stamp.

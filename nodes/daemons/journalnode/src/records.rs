@@ -36,7 +36,9 @@ pub fn journal_fault(error: &JournalError) -> Fault {
     let class = match error {
         JournalError::Disk(_) | JournalError::Poisoned(_) => FaultClass::DiskFailed,
         JournalError::Unreadable { .. } => FaultClass::Corrupt,
-        JournalError::NotHere { .. } | JournalError::NoSegment { .. } => FaultClass::NotFound,
+        JournalError::TxidUnavailable { .. } | JournalError::NoSegment { .. } => {
+            FaultClass::NotFound
+        }
         JournalError::OtherNamespace { .. } => FaultClass::IdentityMismatch,
         _ => FaultClass::Internal,
     };

@@ -108,7 +108,7 @@ impl<D: Disk> ReplicaStore<D> {
     ///
     /// # Errors
     /// Fails if the replica does not exist or cannot be read, or if the disk is full or fails.
-    pub async fn set_copy_aside(&self, id: BlockId, upgrade: TxId) -> Result<(), StoreError> {
+    pub async fn copy_to_trash(&self, id: BlockId, upgrade: TxId) -> Result<(), StoreError> {
         let replica = self.find(id)?;
         let held = replica.body.lock().await;
         replica.check_present()?;

@@ -19,7 +19,7 @@ async fn set_aside(store: &Store, n: u64, upgrade: TxId) {
 /// Truncates replica 1 as a DataNode does during an upgrade, first copying it to the trash.
 async fn truncate(store: &Store, length: u64, new_length: u64) -> Result<(), StoreError> {
     store.init_recovery(id(1), gs(10), gs(20)).await?;
-    store.set_copy_aside(id(1), UPGRADE).await?;
+    store.copy_to_trash(id(1), UPGRADE).await?;
     let truncate = store.update_recovered(id(1), gs(20), length, new_length);
     assert_eq!(truncate.await?, block(1, 20, new_length));
     Ok(())
@@ -116,7 +116,7 @@ fn retried_truncation_copies_replica_only_once() {
             put(&store, 1, 10, &data, chunk(512)).await;
             let before = used(&store);
             store.init_recovery(id(1), gs(10), gs(19)).await.unwrap();
-            store.set_copy_aside(id(1), UPGRADE).await.unwrap();
+            store.copy_to_trash(id(1), UPGRADE).await.unwrap();
             let with_copy = used(&store);
             assert!(with_copy > before);
             truncate(&store, 70_000, 700).await.unwrap();

@@ -1,7 +1,7 @@
 //! Tests for which replicas DataNodes keep during a rolling upgrade.
 
 use crate::world::{EPOCH, World, config};
-use hadal_blocks::GivenUpMetadata;
+use hadal_blocks::DiscardedMetadata;
 use hadal_proto::datanode::{Action, Request, Response, RolledBack};
 use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{BlockId, FormatVersion, GenerationStamp, TxId};
@@ -80,11 +80,11 @@ fn a_datanode_that_missed_rollbacks_registers_again() {
         last_stamp: GenerationStamp(last),
         given_up_stamp: GenerationStamp(last + 500),
     });
-    let given_up = rolled_back.map(|back| GivenUpMetadata {
+    let given_up = rolled_back.map(|back| DiscardedMetadata {
         upgrade: Some(back.upgrade),
         after_stamp: back.last_stamp,
         last_stamp: back.given_up_stamp,
-        ..GivenUpMetadata::default()
+        ..DiscardedMetadata::default()
     });
     w.m.set_history(EPOCH, None, &given_up);
     // The DataNode must re-register if its trash is from any rolled-back upgrade, not just the

@@ -9,7 +9,7 @@ use crate::retry::{CreatedFile, Outcome, RetryEntry};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use hadal_blocks::{GivenUpMetadata, PIPELINE_MAX};
+use hadal_blocks::{DiscardedMetadata, PIPELINE_MAX};
 use hadal_proto::client::NAME_LEN_MAX;
 use hadal_proto::datanode::Newest;
 use hadal_proto::edit::PipelineMember;
@@ -340,7 +340,7 @@ impl<'a> Reader<'a> {
         };
         let mut given_up = Vec::new();
         for _ in 0..self.number()? {
-            given_up.push(GivenUpMetadata {
+            given_up.push(DiscardedMetadata {
                 epoch: Epoch(self.number()?),
                 after_block: BlockId(self.number()?),
                 last_block: BlockId(self.number()?),

@@ -200,7 +200,7 @@ impl Namesystem {
             .and_then(|entry| entry.inode.file());
         file.is_some_and(|file| {
             let mut blocks = file.blocks.iter();
-            blocks.any(|block| self.blocks.holds_decommission_up(block.id))
+            blocks.any(|block| self.blocks.is_blocking_decommission(block.id))
         })
     }
 

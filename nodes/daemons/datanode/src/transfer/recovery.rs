@@ -250,7 +250,7 @@ pub(crate) async fn update_replica<E: Env>(
     let store = shard.store()?;
     if let Some(upgrade) = upgrade.filter(|_| new_length < block.length) {
         store
-            .set_copy_aside(block.id, upgrade)
+            .copy_to_trash(block.id, upgrade)
             .await
             .map_err(|error| fault_of(&error))?;
     }

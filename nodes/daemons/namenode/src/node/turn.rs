@@ -113,7 +113,7 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
         NamesystemEvent::RepliesFailed { count } => {
             tracing::warn!("{count} calls failed because this NameNode lost the active role")
         }
-        NamesystemEvent::InventedReplicas {
+        NamesystemEvent::UnallocatedReplicas {
             block,
             generation_stamp,
         } => {
