@@ -110,14 +110,14 @@ mod tests {
 
     /// The test reruns itself in a subprocess that aborts, so that no destructors run.
     #[test]
-    fn what_names_the_directory_ends_when_the_test_is_gone() {
+    fn processes_are_killed_when_the_test_aborts() {
         if let Some(dir) = std::env::var_os(DIR) {
             let _reaper = Reaper::over(Path::new(&dir));
             endless(Path::new(&dir));
             std::process::abort();
         }
         let dir = tempfile::tempdir().unwrap();
-        let this = "reaper::tests::what_names_the_directory_ends_when_the_test_is_gone";
+        let this = "reaper::tests::processes_are_killed_when_the_test_aborts";
         let mut subprocess = Command::new(std::env::current_exe().unwrap());
         subprocess.args(["--exact", this, "--nocapture"]);
         let status = subprocess.env(DIR, dir.path()).status().unwrap();

@@ -27,6 +27,8 @@ impl Protocol for AdminProtocol {
 
 /// The text that the safe mode message contains if the metadata has been restored from an old
 /// backup. `fsck` searches for this text.
+///
+/// `fsck` looks for this text, so it is part of the protocol and must not be reworded.
 pub const STALE_METADATA: &str = "The metadata is stale";
 
 wire_enum! {
