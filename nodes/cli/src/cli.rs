@@ -71,7 +71,7 @@ pub(crate) enum Command {
     Doctor(DoctorArgs),
     /// Run a development cluster on this machine
     Dev(DevArgs),
-    /// Run a demo that puts a cluster to work and then crashes it
+    /// Start a cluster, kill its nodes during writes, and verify the data
     Demo(DemoCommand),
     /// Run or format a NameNode
     Namenode(NamenodeArgs),
@@ -174,7 +174,7 @@ pub(crate) struct NamenodeArgs {
     #[arg(
         long = "rollingUpgrade",
         alias = "rolling-upgrade",
-        value_name = "WAY",
+        value_name = "MODE",
         conflicts_with_all = ["format", "bootstrap_standby", "initialize_shared_edits", "recover"]
     )]
     rolling_upgrade: Option<UpgradeStart>,

@@ -95,7 +95,7 @@ impl<E: Env> Node<E> {
         let grantor = Grantor::new(lease, env.now());
         let state = acceptor.state();
         tracing::info!(
-            "JournalNode {}: {:?}, promised epoch {}, last txid {}",
+            "JournalNode {} started (state: {:?}, last promised epoch: {}, last txid: {})",
             state.name,
             state.standing,
             state.promised,

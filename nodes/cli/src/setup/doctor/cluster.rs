@@ -246,7 +246,7 @@ impl Cluster {
             return None;
         }
         if skewed.is_empty() {
-            let detail = format!("within one second of {known} nodes");
+            let detail = format!("within one second of the clocks of all {known} nodes checked");
             return Some(Finding::good("clock", detail));
         }
         let verdict = if max_skew_ms > SKEW_ERROR_MS {

@@ -70,7 +70,7 @@ fn check_limit(check: &str, limit: nix::Result<u64>, wanted: u64, remedy: &str) 
         Finding::new(
             check,
             Verdict::Poor,
-            format!("{text}; {wanted} is recommended"),
+            format!("{text}; the recommended limit is {wanted}"),
             remedy,
         )
     }

@@ -32,7 +32,10 @@ pub(super) fn buffers() -> Vec<Finding> {
         Finding::new(
             check,
             Verdict::Poor,
-            format!("{detail}; {} is recommended", udp::BUFFER_BYTES),
+            format!(
+                "{detail}; the recommended size is {} bytes",
+                udp::BUFFER_BYTES
+            ),
             format!(
                 "small buffers drop packets under load: run `sysctl -w net.core.rmem_max={0} net.core.wmem_max={0}', or give the daemons CAP_NET_ADMIN",
                 udp::BUFFER_BYTES

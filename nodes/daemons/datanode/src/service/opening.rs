@@ -115,7 +115,7 @@ impl<E: Env> BlockPoolService<E> {
             );
         }
         tracing::info!(
-            "replica store: {} finalized, {} waiting for recovery, {} leftovers removed",
+            "replica store: {} finalized, {} waiting for recovery, {} leftover files removed",
             report.finalized,
             report.waiting,
             report.removed

@@ -285,7 +285,7 @@ pub(crate) async fn full<E: Env>(
         client.call(&Request::BlockReport { report }).await?;
     }
     tracing::info!(
-        "full block report for {storage}: {} replicas in {parts} parts, {} ms to generate, {} ms to send and process",
+        "sent a full block report for {storage} (replicas: {}, parts: {parts}); it took {} ms to generate and {} ms to send and process",
         finalized.len(),
         generated.ms_since(begun),
         service.env.now().ms_since(generated)

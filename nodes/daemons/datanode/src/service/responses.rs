@@ -230,7 +230,7 @@ async fn handle_version<E: Env>(
             slot.actor.borrow_mut().handle_version(now);
             apply_claim(service, slot, claim).await;
             tracing::info!(
-                "NameNode {} runs {software}, namespace {}",
+                "NameNode {} is running version {software} with namespace ID {}",
                 slot.peer.name,
                 info.namespace_id
             );

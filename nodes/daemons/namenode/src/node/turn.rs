@@ -123,23 +123,86 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
                 );
             }
         }
-        NamesystemEvent::LeaseRecoveryStarted { .. } | NamesystemEvent::LeaseRecovered { .. } => {
+        NamesystemEvent::LeaseRecoveryStarted {
+            inode,
+            holder,
+            block,
+        } => {
             if let Some(left_out) = limit.admit(now) {
-                tracing::info!("{event:?}{left_out}");
+                let block = block.map_or_else(String::new, |(id, recovery)| {
+                    format!(" and its last block {id} (recovery ID {recovery})")
+                });
+                tracing::info!(
+                    "recovering the lease of client {holder} on inode {inode}{block}{left_out}"
+                );
             }
         }
+        NamesystemEvent::LeaseRecovered { inode } => {
+            if let Some(left_out) = limit.admit(now) {
+                tracing::info!("lease recovery closed inode {inode}{left_out}");
+            }
+        }
+        NamesystemEvent::Block(event) => log_block_event(event),
+    }
+}
+
+fn log_block_event(event: &BlockEvent) {
+    match event {
         // There are millions of these at startup, and logging each one would take longer than
         // processing the reports.
-        NamesystemEvent::Block(BlockEvent::Completed { .. }) => tracing::trace!("{event:?}"),
-        NamesystemEvent::Block(BlockEvent::Corrupt { name, block }) => {
+        BlockEvent::Completed { block, inode } => {
+            tracing::trace!("{block} of inode {inode} is complete")
+        }
+        BlockEvent::Corrupt { name, block } => {
             tracing::warn!("the replica of {block} on DataNode {name} is corrupt");
         }
-        NamesystemEvent::Block(BlockEvent::StaleMetadata { message }) => {
-            tracing::error!("{message}")
+        BlockEvent::StaleMetadata { message } => tracing::error!("{message}"),
+        BlockEvent::Refused { name, reason } => {
+            tracing::warn!("rejected DataNode {name}: {reason}")
         }
-        NamesystemEvent::Block(BlockEvent::Refused { name, reason }) => {
-            tracing::warn!("rejected DataNode {name}: {reason}");
+        BlockEvent::Registered {
+            datanode,
+            name,
+            again,
+        } => {
+            let again = if *again { " again" } else { "" };
+            tracing::info!("DataNode {name} ({datanode}) registered{again}");
         }
-        other => tracing::info!("{other:?}"),
+        BlockEvent::Dead {
+            datanode,
+            name,
+            replicas,
+        } => {
+            tracing::info!("DataNode {name} ({datanode}) is dead; replicas lost: {replicas}");
+        }
+        BlockEvent::Decommissioned { datanode, name } => {
+            tracing::info!("DataNode {name} ({datanode}) is decommissioned and can be stopped");
+        }
+        BlockEvent::InMaintenance { datanode, name } => {
+            tracing::info!("DataNode {name} ({datanode}) is in maintenance and can be stopped");
+        }
+        BlockEvent::Reported {
+            name,
+            replicas,
+            added,
+            removed,
+            unknown,
+        } => {
+            tracing::info!(
+                replicas,
+                added,
+                removed,
+                unknown,
+                "processed a block report from DataNode {name}"
+            );
+        }
+        BlockEvent::LeftSafeMode { safe, total } => {
+            tracing::info!("left safe mode with {safe} of {total} blocks reported");
+        }
+        BlockEvent::ReportsDropped { name } => {
+            tracing::info!(
+                "dropped reports from DataNode {name} because a limit was reached; it will register and report again"
+            );
+        }
     }
 }
