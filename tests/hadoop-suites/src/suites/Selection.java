@@ -6,7 +6,7 @@ import java.util.Set;
 /**
  * The tests to run from one class.
  *
- * @param className a class name without {@code org.apache.hadoop.}, or the name of a suite without classes
+ * @param className the class name with the {@code org.apache.hadoop.} prefix removed, or the suite name if the suite has no test classes
  * @param tests method names or case numbers; empty for the whole class
  */
 record Selection(String className, Set<String> tests) {

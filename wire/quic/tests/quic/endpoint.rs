@@ -313,11 +313,11 @@ async fn closing_an_endpoint_closes_connections_and_stops_listening() {
     let listening = endpoint(&cluster.identity(Role::Namenode, "nn1"), true);
     let conn = connects(&cluster, listening.local_addr(), "bob").await;
     let accepted = listening.accept().await.unwrap();
-    listening.close(3, "node stops");
+    listening.close(3, "node is shutting down");
     assert!(listening.accept().await.is_none());
     let ended = conn.closed().await;
     assert_eq!(ended.kind, NetErrorKind::Closed);
-    assert!(ended.detail.contains("node stops"), "{ended}");
+    assert!(ended.detail.contains("node is shutting down"), "{ended}");
     assert!(accepted.is_closed() && conn.is_closed());
     assert!(conn.open().await.is_err());
     listening.wait_idle().await;
