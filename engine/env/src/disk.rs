@@ -281,8 +281,8 @@ pub trait Disk: Clone + 'static {
 /// An open file. Operations may run concurrently, in which case they reach the disk in an
 /// unspecified order. A dropped (canceled) operation may still take effect later.
 ///
-/// A page that was written through the page cache must not be accessed with direct I/O before the
-/// next sync, and vice versa. The simulated disks panic if that happens.
+/// Do not mix buffered and direct I/O on a page: after writing it in one mode, sync the file before
+/// accessing it in the other. The simulated disks panic if this rule is broken.
 pub trait File: 'static {
     /// The buffer type used for I/O.
     type Buf: DiskBuf;
@@ -309,13 +309,13 @@ pub trait File: 'static {
 
     /// Reserves space and extends the file; the new bytes read as zero. Fails with
     /// [`DiskError::is_unsupported`] on file systems that cannot reserve space. Prefer
-    /// [`File::allocate`], which works on those too.
+    /// [`File::allocate`], which works on any file system.
     fn reserve(&self, offset: u64, length: u64) -> impl Future<Output = Result<(), DiskError>>;
 
     /// Extends the file to `offset + length`; the new bytes read as zero. The space is reserved if
-    /// the file system supports it. NFS before version 4.2, many FUSE file systems and ext3 do not,
-    /// so on those a later write may fail because the disk is full. No other call may change the
-    /// file's length concurrently.
+    /// the file system supports it. NFS before version 4.2, many FUSE file systems and ext3 cannot
+    /// reserve space, so a later write there may fail with a full disk. No other call may change
+    /// the file's length concurrently.
     fn allocate(&self, offset: u64, length: u64) -> impl Future<Output = Result<(), DiskError>> {
         let end = offset.saturating_add(length);
         async move {

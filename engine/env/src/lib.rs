@@ -4,9 +4,9 @@
 //! There are two implementations. `engine/shard` (with `wire/quic`) runs on a real machine, and
 //! `tests/sim` is a deterministic simulation that runs the same drivers and the same store.
 //!
-//! The traits have no `Send` bounds, because a shard is a single thread. The client library must
-//! also run on multi-threaded runtimes. In that case the compiler infers `Send`, as long as the
-//! code does not hold anything thread-bound across an await.
+//! The traits have no `Send` bounds, because a shard is a single thread. The client library still
+//! works on multi-threaded runtimes: the compiler infers that its futures are `Send`, as long as
+//! they hold nothing thread-bound across an await.
 #![forbid(unsafe_code)]
 
 mod compute;
@@ -80,8 +80,8 @@ pub trait Runtime: Clock + Random + Clone + 'static {
         let _ = what;
     }
 
-    /// Presents `ticket` at the Unix socket `socket` (a name in the abstract namespace) and
-    /// receives the files of the corresponding replica.
+    /// Obtains a local replica's files by sending `ticket` to the Unix socket `socket`, which is a
+    /// name in the abstract namespace.
     fn open_local(&self, socket: &str, ticket: u128) -> Opening {
         let error =
             format!("{socket}: ticket {ticket:x}: this runtime does not support local files");
@@ -149,11 +149,11 @@ pub trait Env: Runtime + Compute {
         None
     }
 
-    /// Logs `reason` and exits the process with `exit_code`. The simulator crashes the node instead
-    /// and then returns from this call, so callers must `return` immediately afterward.
+    /// Logs `reason` and exits the process with `exit_code`. In the simulator, this crashes the
+    /// node instead and the call returns, so callers must `return` immediately afterward.
     fn stop(&self, exit_code: i32, reason: &str);
 
-    /// Reports the length of an unbounded queue. `most` is the maximum length that some other
-    /// mechanism is supposed to enforce. The simulator fails the run if the queue exceeds it.
+    /// Reports the length of a queue that has no bound of its own but should be limited by some
+    /// other mechanism. The simulator fails the run if the length exceeds `_most`.
     fn queue_length(&self, _queue: &'static str, _length: usize, _most: usize) {}
 }

@@ -86,9 +86,9 @@ pub struct Expect {
     pub role: Role,
     /// The name that the peer's certificate must have, if known in advance.
     pub name: Option<String>,
-    /// Whether the connection should stay open while the peer's process is paused, provided that
-    /// the peer allows it. If this is set, a dead peer takes much longer to detect, so the caller
-    /// needs its own timeout.
+    /// Whether to keep the connection open while the peer's process is paused, if the peer allows
+    /// it. With this set, a dead peer takes much longer to detect, so the caller needs its own
+    /// timeout.
     pub may_pause: bool,
 }
 
@@ -180,9 +180,9 @@ pub trait Conn: Clone + 'static {
         None
     }
 
-    /// Returns the limiter that throttles log messages about this endpoint's rejected requests. It
-    /// takes its time from [`uptime`](crate::uptime). If this returns `None`, every rejection is
-    /// logged. The simulator does that, because its tests search for those messages.
+    /// Returns the rate limiter for log messages about requests that this endpoint rejects. The
+    /// limiter uses [`uptime`](crate::uptime) as its clock. `None` means that every rejection is
+    /// logged. The simulator returns `None`, because its tests search the log for these messages.
     fn refusal_limit(&self) -> Option<Arc<LogLimit>> {
         None
     }
@@ -212,9 +212,9 @@ pub trait RecvStream: 'static {
     /// Reads up to `max` bytes in order, or returns `None` at the end of the stream. Cancel-safe.
     fn read_chunk(&mut self, max: usize) -> impl Future<Output = Result<Option<Bytes>, NetError>>;
 
-    /// Reads the next bytes in order, keeping them in the pieces in which they arrived. Fills
+    /// Reads the next bytes in order, preserving the boundaries between received chunks. Fills
     /// `pieces` from the front and returns the number of entries filled, or `None` at the end of
-    /// the stream. Cancel-safe. For small pieces, this is cheaper than [`RecvStream::read_chunk`].
+    /// the stream. Cancel-safe. For small chunks, this is cheaper than [`RecvStream::read_chunk`].
     ///
     /// # Panics
     /// Panics if `pieces` is empty.

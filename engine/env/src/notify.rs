@@ -93,9 +93,9 @@ mod tests {
     }
 
     /// A waiting future is polled every time its task runs, possibly with a different waker each
-    /// time. It must keep only the latest one. A NameNode that serves only reads is waiting for a
-    /// commit the whole time, so it would otherwise accumulate a waker on every read and keep
-    /// getting slower.
+    /// time. It must keep only the latest waker. Otherwise, a NameNode that serves only reads would
+    /// keep getting slower: its wait for the next commit never completes, so it would accumulate
+    /// one waker per read.
     #[test]
     fn wait_keeps_only_latest_waker_and_releases_it_on_drop() {
         let notify = Notify::new();

@@ -28,8 +28,8 @@ pub trait Sockets: Env {
     /// Takes over a connection from another shard.
     fn attach(&self, detached: Self::Detached) -> io::Result<Self::Stream>;
 
-    /// Sends `head`, followed by the first `length` bytes of the range `cached` in `file`, straight
-    /// from the page cache. Not cancel-safe.
+    /// Sends `head`, and then sends `length` bytes of `file` straight from the page cache, starting
+    /// at `cached.start`. Not cancel-safe.
     ///
     /// A missing page would block the whole shard, so the caller must first check `cached` with
     /// [`crate::File::is_cached`]. If the peer stalls long enough for pages to be evicted, the
@@ -51,7 +51,8 @@ pub trait Sockets: Env {
     /// firewall. Takes less than a second.
     fn is_udp_port_closed(&self, address: SocketAddr) -> impl Future<Output = bool>;
 
-    /// Runs `work` on a thread where it may block, for example on a directory service lookup.
+    /// Runs `work` on a thread that is allowed to block. Use this for calls such as directory
+    /// service lookups.
     fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -1,4 +1,4 @@
-//! Runs long computations off the shard's thread. They use the runtime's blocking threads, which
+//! Runs long computations off the shard's thread, on the runtime's blocking threads. These threads
 //! start on demand and exit when idle.
 
 use crate::gentle;
@@ -15,8 +15,8 @@ use std::sync::LazyLock;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Cores;
 
-/// The CPUs that this process may run on. This is the main thread's affinity, because a shard's
-/// thread may be pinned to a single CPU.
+/// The CPUs that this process may run on. They are read from the main thread's affinity, because a
+/// shard's thread may be pinned to a single CPU.
 static PROCESSORS: LazyLock<Option<CpuSet>> = LazyLock::new(|| sched_getaffinity(getpid()).ok());
 
 /// How many threads can run in parallel: the number of [`PROCESSORS`], or fewer if a container has
@@ -37,8 +37,9 @@ static ONLINE: LazyLock<i64> = LazyLock::new(|| {
 });
 
 thread_local! {
-    /// Unpins the thread on first access. A thread spawned by a pinned shard inherits the shard's
-    /// affinity. If unpinning fails, the work just runs more slowly.
+    /// Accessing this for the first time unpins the thread. That is necessary because a thread
+    /// spawned by a pinned shard inherits the shard's affinity. If unpinning fails, the work just
+    /// runs more slowly.
     static UNPINNED: () = if let Some(processors) = PROCESSORS.as_ref() {
         let _ = sched_setaffinity(Pid::from_raw(0), processors);
     };

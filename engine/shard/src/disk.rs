@@ -18,9 +18,9 @@ use std::rc::Rc;
 /// Accesses local files, mostly through the shard's io_uring. It can be used only on the shard's
 /// thread.
 ///
-/// The ring handles open, rename, unlink, read and write operations, unless the kernel can serve
-/// them from its caches. Blocking threads handle truncation, locking and directory operations.
-/// Queries for existence, free space or length are quick, so they are made as direct system calls.
+/// Open, rename, unlink, read and write operations use the ring, unless the kernel can serve them
+/// from its caches. Truncation, locking and directory operations run on blocking threads. Queries
+/// for existence, free space or length are quick, so they use ordinary system calls.
 #[derive(Clone, Debug)]
 pub struct ShardDisk {
     pool: Pool,
@@ -64,7 +64,7 @@ impl Disk for ShardDisk {
         let mut flags = 0;
         match options.create {
             Create::No => {}
-            // Use raw flags, because the library will not create a file that is opened read-only.
+            // Use raw flags, because tokio-uring will not create a file that is opened read-only.
             Create::IfMissing => flags |= libc::O_CREAT,
             Create::New => flags |= libc::O_CREAT | libc::O_EXCL,
         }

@@ -88,9 +88,9 @@ impl<N: Net> Env for ShardEnv<N> {
         drop(tokio::task::spawn_local(guard_task(name, task)));
     }
 
-    /// Overrides the default implementation, which only wakes the current task. That is not enough
-    /// here, because tokio polls up to 61 `LocalSet` tasks before it runs the shard's main future
-    /// or quinn's tasks.
+    /// Yields through tokio. The default implementation only wakes the current task, which is not
+    /// enough here: tokio polls up to 61 `LocalSet` tasks before it runs the shard's main future or
+    /// quinn's tasks.
     async fn yield_now(&self) {
         tokio::task::yield_now().await;
     }

@@ -13,7 +13,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::PathBuf;
 use tokio_uring::buf::BoundedBuf;
 
-/// An open file. Writes, syncs, reservations and reads of uncached data go through the ring.
+/// An open file. It uses the ring for writes, syncs, space reservations and uncached reads.
 #[derive(Debug)]
 pub struct ShardFile {
     file: tokio_uring::fs::File,

@@ -1,33 +1,34 @@
 //! Runs long, non-urgent work at low priority, and pauses it while other threads need its CPU.
 //!
-//! Low priority alone is not enough on a machine with few CPUs. While a thread soaks up all the
-//! idle time on one CPU, the kernel wakes most other threads on the remaining CPUs, where they
+//! Low priority alone is not enough on a machine with few CPUs. While a thread uses all the idle
+//! time on one CPU, the kernel tends to place newly woken threads on the remaining CPUs, where they
 //! queue behind each other. Virtual machines also tend to see higher disk latency while all their
 //! CPUs are busy.
 
 use nix::sys::resource::{UsageWho, getrusage};
 use std::time::{Duration, Instant};
 
-/// The nice value for low-priority work. It gives the thread a tenth of the time of a normal thread
-/// competing for the same CPU. We do not use `SCHED_IDLE`, because that would starve the work on a
-/// busy machine while a caller is waiting for the result.
+/// The nice value for low-priority work. With this value, the thread gets a tenth as much time as a
+/// normal thread on the same CPU. We do not use `SCHED_IDLE`, because on a busy machine it would
+/// starve the work even though a caller is waiting for the result.
 const NICENESS: i32 = 10;
-/// The time slice that the low-priority thread requests. Since Linux 6.12, a waking thread
-/// immediately preempts a thread with a longer slice, and normal slices are at most 2.8 ms. Without
-/// this setting, a shard that wakes up might have to wait for the low-priority thread's slice to
-/// end.
+/// The time slice that the low-priority thread requests, chosen to exceed normal slices (at most
+/// 2.8 ms). Since Linux 6.12, a thread that wakes up immediately preempts any thread with a longer
+/// slice. Without this setting, a shard that wakes up might have to wait for the low-priority
+/// thread's slice to end.
 const SLICE_NS: u64 = 5_000_000;
 
 /// While the CPU is contended, the work uses at most 1 / `SHARE` of the time.
 const SHARE: u32 = 4;
-/// How long the CPU is considered contended after the thread is preempted. Checking each step on
-/// its own would not work: most steps are too short to be preempted even on a busy machine, yet
-/// several in a row are as disruptive as one long step.
+/// How long the CPU is considered contended after the thread is preempted. It is not enough to
+/// pause only after preempted steps. Most steps are too short to be preempted even on a busy
+/// machine, yet several in a row are as disruptive as one long step.
 const CONTENDED_FOR: Duration = Duration::from_millis(30);
 /// The minimum length of a pause. Shorter pauses are deferred until they add up to this.
 const PAUSE_MIN: Duration = Duration::from_micros(400);
-/// How far the work may run ahead of or fall behind its share. A step can take longer because it
-/// was waiting for a CPU, and a pause can overrun if no CPU is free when it ends.
+/// The maximum amount by which the work may get ahead of or fall behind its CPU share. Some slack
+/// is needed because a step takes longer when it has to wait for a CPU, and a pause overruns when
+/// no CPU is free.
 const SLACK: Duration = Duration::from_millis(4);
 
 /// Calls `step` on this thread until it returns a result. The thread's priority remains low
@@ -50,7 +51,8 @@ pub(crate) fn run<T>(mut step: impl FnMut() -> Option<T>) -> T {
 struct Pauses {
     /// The thread's preemption count at the end of the last step.
     preempted: i64,
-    /// The time until which the CPU is considered contended, and the work is limited to its share.
+    /// The CPU is considered contended until this time. Meanwhile, the work is limited to its
+    /// share.
     contended_until: Instant,
     /// The time at which the work may resume without exceeding its share.
     resume_at: Instant,
@@ -130,9 +132,9 @@ mod tests {
     use crate::Cores;
     use hadal_env::Compute;
 
-    /// Simulates one second of work in 50 us steps. Every `nth` step is preempted, and every pause
-    /// overruns by `late`. Returns the percentage of time spent working, and the longest stretch
-    /// between pauses.
+    /// Simulates one second of work in 50 us steps. One step in every `nth` is preempted, and every
+    /// pause overruns by `late`. Returns the percentage of time spent working, and the longest
+    /// stretch between pauses.
     fn work(nth: i64, late: Duration) -> (u128, Duration) {
         let (start, step) = (Instant::now(), Duration::from_micros(50));
         let (mut pauses, mut now) = (Pauses::new(start, 0), start);

@@ -1,5 +1,5 @@
-//! System calls that are served from the kernel's caches. For cached data, they cost a fraction of
-//! a round trip through the ring, so shards try them first.
+//! System calls that are served from the kernel's caches. Shards try these first, because for
+//! cached data they are much cheaper than a round trip through the ring.
 
 use hadal_env::ALIGN;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};

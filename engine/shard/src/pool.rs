@@ -25,8 +25,8 @@ const RESERVED_PAGES: usize = 64;
 /// This is one 1 MiB buffer.
 const STREAM_BYTES: usize = 1 << 20;
 
-/// Returns the pool bound, in bytes, for a node with up to `streams` open block streams. This
-/// allows 1 MiB per stream, capped at a quarter of the machine's memory, but is never less than
+/// Returns the pool bound, in bytes, for a node with up to `streams` open block streams. The bound
+/// is 1 MiB per stream, capped at a quarter of the machine's memory, but never less than
 /// `least_bytes`.
 #[must_use]
 pub fn pool_bytes_for(streams: usize, memory_bytes: usize, least_bytes: usize) -> usize {
@@ -85,8 +85,8 @@ struct Slabs {
     slabs: Vec<Option<Slab>>,
     /// Indexes of the `None` entries, which new slabs reuse.
     gaps: Vec<usize>,
-    /// Indexes of the slabs that have a free buffer, by class. The lowest index is used first, so
-    /// that the higher ones drain and can be freed.
+    /// Indexes of the slabs that have a free buffer, by class. The slab with the lowest index is
+    /// used first, so that the other slabs drain and can be freed.
     with_room: [BTreeSet<usize>; CLASSES.len()],
     /// Indexes of the slabs whose buffers are all free.
     unused: BTreeSet<usize>,
@@ -299,7 +299,8 @@ impl AsRef<[u8]> for ShardBuf {
 
 impl AsMut<[u8]> for ShardBuf {
     fn as_mut(&mut self) -> &mut [u8] {
-        // SAFETY: The same as for reading, and the exclusive reference rules out other readers.
+        // SAFETY: The same reasoning applies as in `as_ref`. In addition, the exclusive reference
+        // rules out other readers.
         unsafe { slice::from_raw_parts_mut(self.start.as_ptr(), self.bytes) }
     }
 }

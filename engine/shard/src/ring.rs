@@ -11,8 +11,7 @@ use std::task::{Context, Poll, Waker};
 pub(crate) const SUBMISSION_ENTRIES: u32 = 4;
 
 /// The size of the completion ring. NOPs complete immediately and stay in the ring until the thread
-/// reaps them. The kernel does keep completions that overflow the ring, but that path is slow, so
-/// the ring is large.
+/// reaps them. The ring is large to avoid overflow, which the kernel handles correctly but slowly.
 pub(crate) const COMPLETION_ENTRIES: u32 = 4096;
 
 /// Runs one operation, and submits it to the kernel right after its first poll.

@@ -11,8 +11,8 @@ use std::sync::atomic::AtomicU64;
 
 /// An array of words that an untrusted process can also read and write.
 ///
-/// The words are memory-mapped because a `write` would wait for the file's lock, which the other
-/// process could be holding.
+/// The words are memory-mapped because a `write` call would have to wait for the file's lock, which
+/// the other process could be holding.
 #[derive(Debug)]
 pub struct SharedWords(NonNull<[AtomicU64]>);
 
@@ -33,8 +33,8 @@ impl SharedWords {
         let file = memfd_create(name, MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
         let file = File::from(file);
         file.set_len(bytes.get() as u64)?;
-        // Seal the size, because touching a page that had been truncated away would kill this
-        // process.
+        // Seal the file's size. If the other process truncated the file, accessing a removed page
+        // would kill this process.
         fcntl_add_seals(&file, SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)?;
         let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: This creates a new mapping at an address chosen by the kernel.

@@ -8,8 +8,8 @@ pub(crate) fn notify_ready() {
     send_state(NotifyState::Ready);
 }
 
-/// Reports that no shard is stuck. If the unit sets `WatchdogSec`, systemd restarts it after that
-/// long without this notification.
+/// Reports that no shard is stuck. If the unit sets `WatchdogSec`, systemd restarts the process
+/// when it receives no such notification within that time.
 pub(crate) fn notify_alive() {
     if sd_notify::watchdog_enabled().is_some() {
         send_state(NotifyState::Watchdog);

@@ -196,8 +196,8 @@ fn pin_thread(options: &ShardOptions) -> Result<(), StartError> {
     let Some(processor) = options.pin else {
         return Ok(());
     };
-    // Cache the CPU list now, because this may be the process's main thread, which is about to be
-    // pinned.
+    // Cache the CPU list before pinning. The list is read from the main thread's affinity, and this
+    // may be the main thread.
     let _ = Cores.processors();
     let mut set = CpuSet::new();
     let pinned = set

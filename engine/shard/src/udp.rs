@@ -43,9 +43,10 @@ pub fn bind(addr: SocketAddr, buffer_bytes: usize) -> io::Result<Bound> {
     bind_socket(new_socket(addr)?, addr, buffer_bytes)
 }
 
-/// Like [`bind`], but binds `count` sockets to the same port, one per thread. Each QUIC datagram
-/// goes to the socket whose index is the first byte of its destination connection ID, modulo
-/// `count`. All the sockets must stay open, because closing one changes the indexes.
+/// Like [`bind`], but binds `count` sockets to the same port, one per thread. QUIC datagrams are
+/// routed by the first byte of their destination connection ID: that byte modulo `count` is the
+/// index of the receiving socket. All the sockets must stay open, because closing one changes the
+/// indexes.
 pub fn bind_lanes(
     addr: SocketAddr,
     buffer_bytes: usize,

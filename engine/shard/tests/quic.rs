@@ -12,8 +12,8 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// The largest datagram in these tests. quinn sends up to ten at once, and ten of this size fit in
-/// one segmented send.
+/// The largest datagram size in these tests. It is chosen so that quinn's batches of up to ten
+/// datagrams fit in one segmented send.
 const MTU: u16 = 6000;
 
 fn transport() -> Arc<TransportConfig> {

@@ -11,9 +11,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The number of times that the test task yields. By then, every task that was ready at the start
-/// must have run. The number is small enough to catch a yield that only wakes its own task, because
-/// that task would be polled many more times before anything outside the `LocalSet` ran.
+/// The number of times that the test task yields. After that many yields, every task that was ready
+/// at the start must have run. The number is kept small to catch a yield that only wakes its own
+/// task: with such a yield, the task would be polled many more times before anything outside the
+/// `LocalSet` ran.
 const TIMES: usize = 4;
 
 #[test]

@@ -19,8 +19,9 @@ const ENDPOINT_VARIABLES: [&str; 2] = [
 ];
 const REQUEST_TIMEOUT_S: u64 = 5;
 
-/// Sends spans in batches from a dedicated thread. If the collector cannot keep up, spans are
-/// dropped, so calls never block on it. Dropping the exporter flushes the remaining spans.
+/// Sends spans in batches from a dedicated thread. If the collector cannot keep up, the exporter
+/// drops spans instead of blocking the traced calls. Dropping the exporter flushes the remaining
+/// spans.
 #[derive(Debug)]
 pub struct Exporter(SdkTracerProvider);
 
@@ -71,8 +72,8 @@ impl Drop for Exporter {
     }
 }
 
-/// A blocking HTTP client, which is fine on the exporter's own thread. Collectors usually run on
-/// the same host.
+/// A blocking HTTP client without TLS. Blocking is fine because the exporter has its own thread,
+/// and collectors usually run on the same host.
 #[derive(Debug)]
 struct PlainHttp;
 

@@ -8,8 +8,8 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
-/// Starts logging at `level`, which can be `info`, `debug` or any other filter. `HADAL_LOG`
-/// overrides it. Call this once per process. Later calls have no effect.
+/// Starts logging at `level`, which can be `info`, `debug` or any other filter. The `HADAL_LOG`
+/// environment variable overrides `level`. Call this once per process. Later calls have no effect.
 ///
 /// If the environment specifies an OpenTelemetry collector, spans are exported under the name
 /// `service` until the returned value is dropped.

@@ -10,8 +10,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
-/// Creates a temporary directory under the target directory. That is on a real file system, whereas
-/// `/tmp` may be in memory.
+/// Creates a temporary directory under Cargo's target directory, which is on a real file system.
+/// `/tmp` is avoided because it may be in memory.
 pub(crate) fn dir() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }

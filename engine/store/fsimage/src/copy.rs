@@ -11,8 +11,8 @@ use std::path::Path;
 
 /// Receives an image file that the sending NameNode reads with [`Image::read_raw`].
 ///
-/// An interrupted transfer can resume at [`ImageCopy::offset`], as long as this value has not been
-/// dropped.
+/// An interrupted transfer can resume at [`ImageCopy::offset`], as long as the `ImageCopy` has not
+/// been dropped.
 pub struct ImageCopy<D: Disk> {
     disk: D,
     sink: Sink<D>,

@@ -1,8 +1,8 @@
 //! Checkpoint images of the namespace. An image is a file of independent, checksummed sections, and
 //! is published atomically.
 //!
-//! `nodes/core/namesystem` defines what the sections contain. This crate treats each section as a
-//! byte stream that is read back either exactly as written or not at all.
+//! `nodes/core/namesystem` defines what the sections contain. This crate treats each section as an
+//! opaque byte stream. Reading a section either returns exactly what was written or fails.
 //!
 //! # Files in an image directory
 //!
@@ -22,11 +22,11 @@
 //! header block | chunks of all sections, back to back | section table | zero padding | footer block
 //! ```
 //!
-//! A chunk is `{section u32, ordinal u32, length u32, crc32c u32, content}`. Every chunk except a
-//! section's last holds [`CHUNK_LEN`] bytes, so a reader always knows what to expect next and can
-//! detect a misplaced chunk. The table records where each section starts, which allows sections to
-//! be read in parallel. Digests are XXH3-128. They detect corruption and differences, but do not
-//! prove who wrote an image.
+//! A chunk is `{section u32, ordinal u32, length u32, crc32c u32, content}`. Every chunk except the
+//! last in a section holds [`CHUNK_LEN`] bytes, so a reader can predict the next chunk's position
+//! and detect a misplaced chunk. The table records where each section starts, which allows sections
+//! to be read in parallel. Digests are XXH3-128. They detect corruption and differences between
+//! images, but do not prove who wrote an image.
 #![forbid(unsafe_code)]
 
 mod copy;

@@ -11,8 +11,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// Bytes per read.
 const READ_LEN: usize = 1 << 20;
-/// Bytes per read on a shard that is also serving requests. Reads are kept small because the
-/// shard's other tasks cannot run while one is being hashed.
+/// Bytes per read on a shard that is also serving requests. Reads are kept small because hashing
+/// the data blocks the shard's other tasks.
 const SMALL_READ_LEN: usize = 256 << 10;
 
 /// An open image.

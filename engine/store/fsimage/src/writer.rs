@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use store_record::checksum::crc32c;
 use xxhash_rust::xxh3::Xxh3;
 
-/// The number of bytes to buffer before writing. It is kept small because the shard's other tasks
-/// cannot run while the buffer is being copied and hashed.
+/// The number of bytes to buffer before writing. It is kept small because copying and hashing the
+/// buffer blocks the shard's other tasks.
 const STAGE_LEN: usize = 256 << 10;
 
 /// An append-only file that is written in whole blocks and hashed as it is written.
@@ -307,8 +307,8 @@ impl<D: Disk> ImageWriter<D> {
     }
 
     /// Like [`ImageWriter::finish`], but can be canceled, so that a failover does not have to wait
-    /// for it. If `stop` returns true before the image is published, this removes the file and
-    /// returns `None`.
+    /// for the image. If `stop` returns true before the image is published, this removes the file
+    /// and returns `None`.
     ///
     /// # Errors
     /// See [`ImageWriter::finish`].

@@ -597,8 +597,8 @@ fn crash_while_publishing_leaves_a_complete_image() {
     );
 }
 
-/// A rollback image outlives any number of checkpoints and is kept until its upgrade ends. A
-/// NameNode never picks it as the image to start from.
+/// A rollback image survives any number of checkpoints and is kept until its upgrade ends. A
+/// NameNode never loads it during a normal startup.
 #[test]
 fn rollback_image_is_kept_until_the_upgrade_ends() {
     let disk = new_disk();

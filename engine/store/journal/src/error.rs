@@ -80,8 +80,9 @@ pub enum JournalError {
         /// The txid at which the digests were compared.
         at: TxId,
     },
-    /// The segment contains a bad record. The record may have been acknowledged, so nothing in the
-    /// segment is appended, truncated or zeroed until recovery or repair has resolved it.
+    /// The segment contains a bad record. The record may have been acknowledged, so the segment
+    /// cannot be appended to, truncated or zeroed until recovery or repair has dealt with the
+    /// record.
     #[error("segment {first} is unreadable from txid {from} onward and needs recovery or repair")]
     Unreadable {
         /// First txid of the segment.

@@ -79,12 +79,13 @@ impl<D: Disk> Follower<D> {
     }
 
     /// Reads records from a single segment, starting at `from` and going no further than `upto`.
-    /// Returns `None` if the records are not visible yet. The caller must know that the log is
-    /// committed up to `upto`, because the files do not record that.
+    /// Returns `None` if the records are not visible yet. The files do not record what is
+    /// committed, so the caller must ensure that the log is committed up to `upto`.
     ///
     /// # Errors
-    /// Returns [`JournalError::TxidUnavailable`] if the records were purged, [`JournalError::Unreadable`]
-    /// if a finalized segment is corrupt, [`JournalError::OtherNamespace`], or a disk error.
+    /// Returns [`JournalError::TxidUnavailable`] if the records were purged,
+    /// [`JournalError::Unreadable`] if a finalized segment is corrupt,
+    /// [`JournalError::OtherNamespace`], or a disk error.
     pub async fn read(&mut self, from: TxId, upto: TxId) -> Result<Option<Batch>, JournalError> {
         if upto < from {
             return Ok(None);
@@ -195,8 +196,8 @@ impl<D: Disk> Follower<D> {
         )))
     }
 
-    /// Handles a missing record. In an in-progress segment it may still arrive, but in a finalized
-    /// segment it indicates corruption.
+    /// Handles a missing record. In an in-progress segment, the record may not have been written
+    /// yet. In a finalized segment, its absence indicates corruption.
     fn unreadable(&self, listed: Listed, from: TxId) -> Result<Option<Batch>, JournalError> {
         match listed.last {
             None => Ok(None),

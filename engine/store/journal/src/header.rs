@@ -24,11 +24,11 @@ struct HeaderLayout {
 
 /// The first block of a segment.
 ///
-/// All fields fit in the first 512 bytes, so the header cannot be torn. A segment gets its name
-/// only after the header is durable, so a bad header in an `edits_` file always means corruption,
-/// never a crash during creation. The digest lets a node serve and check a segment without having
-/// the preceding ones. The initial length is the starting point for the file's growth steps (see
-/// [`crate::Options`]).
+/// All fields fit in the first 512 bytes, so the header cannot be torn. A segment's file is renamed
+/// into place only after the header is durable, so a bad header in an `edits_` file always means
+/// corruption, never a crash during creation. The digest lets a node serve and check a segment
+/// without having the preceding segments. The initial length is the starting point for the file's
+/// growth steps (see [`crate::Options`]).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeader {
     /// The format version that the segment was started with. Each edit also has its own version.
@@ -139,7 +139,7 @@ pub(crate) const SPARE_NAME: &str = "spare";
 const RETIRED_PREFIX: &str = "retired_";
 
 /// Returns the name for a file that is not part of the journal: either a purged segment or a spare
-/// that is being prepared. `number` counts such files since the journal was opened.
+/// that is being prepared. `number` is a counter that restarts whenever the journal is opened.
 pub(crate) fn retired_name(number: u64) -> String {
     format!("{RETIRED_PREFIX}{number:020}")
 }

@@ -70,7 +70,7 @@ impl<D: Disk> Inner<D> {
             .ok_or(JournalError::NoSegment { first })
     }
 
-    /// Returns whether a copy of this segment is in use.
+    /// Returns whether a live `SegmentCopy` exists for this segment.
     pub(crate) fn is_copied(&self, first: TxId) -> bool {
         let copy = self.copying.get(&first);
         copy.is_some_and(|copy| copy.strong_count() > 0)
@@ -84,13 +84,16 @@ impl<D: Disk> Inner<D> {
 
 impl<D: Disk> Journal<D> {
     /// Opens the journal in `directory`, creating the directory if necessary. The caller must hold
-    /// the directory's lock. This cleans up after interrupted operations, scans the last finalized
-    /// segment and all in-progress ones, makes everything it read durable, and zeroes any data
-    /// after a gap. No segment is open for appending until you call [`Journal::resume`] or
+    /// the directory's lock.
+    ///
+    /// Opening cleans up after interrupted operations and scans the last finalized segment and all
+    /// in-progress segments. It also makes the scanned data durable and zeroes any data after a
+    /// gap. No segment is open for appending until you call [`Journal::resume`] or
     /// [`Journal::start_segment`].
     ///
     /// `committed` is the highest txid that this disk knows to be committed. A bad record at or
-    /// below it is treated as corrupt, and one above it as doubtful.
+    /// below this txid is classified as corrupt, while a bad record above it is classified as
+    /// doubtful.
     ///
     /// # Errors
     /// Returns an error if the disk fails, or if a segment belongs to another namespace or has an
@@ -218,8 +221,8 @@ impl<D: Disk> Journal<D> {
                 OpenOptions::write().direct().dsync(),
             )
             .await?;
-        // A killed process can leave data that is readable but would not survive a power loss. Make
-        // it durable before reporting it.
+        // A killed process can leave data that is readable but would not survive a power loss. Sync
+        // the data before reporting it as present.
         file.sync_data().await?;
         let mut scanned = self.scan_file(&file, first, None).await?;
         let mut closed_gap = None;

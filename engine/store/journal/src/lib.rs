@@ -19,8 +19,9 @@
 //!
 //! A segment consists of one header block ([`SegmentHeader`]), followed by back-to-back records
 //! ([`frame`]) and then zeros to the end of the file. Each record is at the same offset on every
-//! node. Zeros are written ahead of the records, so that a durable append does not change any file
-//! system metadata. The file grows in fixed steps, so any other length means that it was truncated.
+//! node. The file is filled with zeros in advance, so that a durable append does not change any
+//! file system metadata. The file grows in fixed steps, so a length that does not match a step
+//! means that the file was truncated.
 //!
 //! The [`RECOVERY`] table defines how a scan interprets what it finds.
 #![forbid(unsafe_code)]

@@ -6,8 +6,8 @@ use hadal_env::Disk;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// A guard for the write lock. Dropping the guard while it is armed poisons the journal. An
-/// operation disarms it only on success, so both errors and cancellation are fatal.
+/// A guard for the write lock. Dropping the guard while it is armed poisons the journal. Operations
+/// disarm the guard only on success, so both an error and a cancellation poison the journal.
 pub(crate) struct Guard<'a, D: Disk> {
     journal: &'a Journal<D>,
     armed: Option<&'static str>,

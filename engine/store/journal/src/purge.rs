@@ -13,7 +13,8 @@ use std::rc::Rc;
 
 /// Pending work for [`Journal::sweep`]. Its size is bounded by the number of segments.
 pub(crate) struct Leftovers<D: Disk> {
-    /// The temporary paths of purged files, oldest first, and whether each was finalized.
+    /// The temporary paths of purged segments, oldest first, each with a flag for whether the
+    /// segment was finalized.
     retired: VecDeque<(PathBuf, bool)>,
     /// Finalized segments with unused space at the end, and the length to truncate each one to.
     pub(crate) long: VecDeque<(Rc<D::File>, u64)>,
@@ -54,15 +55,16 @@ impl<D: Disk> Drop for Sweeping<'_, D> {
 }
 
 impl<D: Disk> Journal<D> {
-    /// Removes the segments whose records all precede the txid `below`, except for the open
-    /// segment. Segments are removed oldest first, so that a crash cannot leave a gap. Segment
-    /// copies that start before `below` are removed too, provided that they are not being fetched
-    /// and the original segment is finalized or gone. `below` must not exceed the txid of the
-    /// oldest image that any NameNode might start from, or the edits after that image would be
-    /// lost.
+    /// Removes the segments whose records all have txids less than `below`, except for the open
+    /// segment. Segments are removed oldest first, so that a crash cannot leave a gap. This also
+    /// removes segment copies that start before `below`, provided that they are not being fetched
+    /// and the original segment is finalized or gone.
+    ///
+    /// `below` must not exceed the txid of the oldest image that any NameNode might start from.
+    /// Otherwise, the edits after that image would be lost.
     ///
     /// Appends are blocked only while the files are renamed; [`Journal::sweep`] deletes them later.
-    /// Until then, a power loss may bring back the newest of these segments.
+    /// Until then, the newest purged segments may reappear after a power loss.
     ///
     /// # Errors
     /// Returns an error if the disk fails.
@@ -92,8 +94,8 @@ impl<D: Disk> Journal<D> {
                     let copied = self.inner.borrow().is_copied(first);
                     first < below && self.is_decided(first) && !copied
                 }
-                // No other operation is running, so any temporary file is left over from an
-                // interrupted one.
+                // No other operation is running, so any temporary file was left by an interrupted
+                // operation.
                 Name::Temporary => true,
                 _ => false,
             };
@@ -204,7 +206,7 @@ impl<D: Disk> Journal<D> {
         self.directory.join(retired_name(leftovers.names))
     }
 
-    /// Returns whether recovery is done with a segment, meaning that it is finalized or gone.
+    /// Returns whether a segment is finalized or gone, in which case recovery no longer needs it.
     fn is_decided(&self, first: TxId) -> bool {
         self.inner
             .borrow()
@@ -217,9 +219,8 @@ impl<D: Disk> Journal<D> {
         let inner = self.inner.borrow();
         let mut purgeable = Vec::new();
         for (&first, segment) in &inner.segments {
-            // An in-progress segment can be purged if the next segment starts no later than
-            // `below`. Any records that it has from that txid onward are superseded by the next
-            // segment.
+            // An in-progress segment can be purged if the next segment starts at or before `below`.
+            // Where the two segments overlap, the records in the next segment take precedence.
             let superseded = inner
                 .segments
                 .range(first.next()..=below.max(first.next()))

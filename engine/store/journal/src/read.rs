@@ -33,15 +33,15 @@ impl<D: Disk> Journal<D> {
     /// exceeds [`BATCH_BYTES_MAX`]. The newest records are served from memory; older ones are read
     /// from disk and verified.
     ///
-    /// Returns `None` if `from` is the next txid and is not durable here yet. Where segments
-    /// overlap, the later one takes precedence, because its writer knew where the earlier one
-    /// ended.
+    /// Returns `None` if `from` is the next txid and is not yet durable on this node. Where
+    /// segments overlap, the later segment takes precedence, because its writer knew where the
+    /// earlier segment ended.
     ///
     /// # Errors
-    /// Returns [`JournalError::TxidUnavailable`] if the records were purged or fall in a gap between
-    /// segments. Returning `None` in that case would make the reader wait for records that will
-    /// never arrive on this node. Returns [`JournalError::Unreadable`] if the records are corrupt,
-    /// or a disk error.
+    /// Returns [`JournalError::TxidUnavailable`] if the records were purged or fall in a gap
+    /// between segments. Returning `None` in that case would make the reader wait for records that
+    /// will never arrive on this node. Also returns [`JournalError::Unreadable`] if the records are
+    /// corrupt, and an error if the disk fails.
     pub async fn read(
         &self,
         from: TxId,
@@ -113,9 +113,10 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Returns the maximum number of bytes worth reading from `offset`. Only zeros follow the last
-    /// record, and a reader that is tailing the writer needs just a few hundred bytes. There is no
-    /// limit if the segment has not been scanned.
+    /// Returns the number of bytes from `offset` to the end of the last record, which is the most
+    /// that is worth reading. This avoids reading the trailing zeros when a reader is tailing the
+    /// writer and needs just a few hundred bytes. There is no limit if the segment has not been
+    /// scanned.
     fn bytes_after(&self, first: TxId, offset: u64) -> Result<usize, JournalError> {
         let end = self.inner.borrow().segment(first)?.offset;
         let remaining = (end > 0).then(|| usize::try_from(end.saturating_sub(offset)).ok());

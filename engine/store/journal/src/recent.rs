@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 /// The maximum total size of the cached records, in bytes.
 const BYTES_MAX: usize = 4 << 20;
-/// The maximum number of cached batches. The count is limited as well as the size, because even a
-/// small batch can keep its entire receive buffer alive.
+/// The maximum number of cached batches. A size limit alone is not enough, because even a small
+/// batch can keep its entire receive buffer alive.
 const BATCHES_MAX: usize = 256;
 
 /// Consecutive batches, oldest first.

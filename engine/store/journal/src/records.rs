@@ -28,7 +28,8 @@ impl RecordHead {
 
 /// The size of a record's header, in bytes.
 pub const RECORD_HEAD_LEN: usize = size_of::<RecordHead>();
-/// The offset within a record at which the bytes covered by both the checksum and the digest begin.
+/// The offset of a record's content (epoch, txid and payload). Both the checksum and the digest
+/// cover the content.
 const CONTENT_AT: usize = std::mem::offset_of!(RecordHead, epoch);
 /// The maximum payload size of a record, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
@@ -55,8 +56,9 @@ fn chain(before: &Digest, framed: &[u8]) -> Digest {
     xxh3_128(&link).to_le_bytes()
 }
 
-/// Returns the digest after record `txid` of `epoch`, given the digest before it. [`Batch`]
-/// computes its own digests, so this is only for callers that hold records in another form.
+/// Returns the digest after the record with the given `epoch` and `txid`, starting from the digest
+/// `before`. [`Batch`] computes its own digests, so this is only for callers that hold records in
+/// another form.
 #[must_use]
 pub fn digest_after(before: &Digest, epoch: Epoch, txid: TxId, payload: &[u8]) -> Digest {
     let mut framed = Vec::with_capacity(RECORD_HEAD_LEN + payload.len());

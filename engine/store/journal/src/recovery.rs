@@ -5,16 +5,16 @@ use hadal_types::TxId;
 /// Describes how far a segment can be read, and why reading stops there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum End {
-    /// The records are followed only by zeros. As far as this disk can tell, everything that it
-    /// acknowledged is present.
+    /// The records are followed only by zeros. As far as the scan can tell, every acknowledged
+    /// record is present.
     Clean,
     /// The log stops before this txid, at a hole or an out-of-sequence record. The node definitely
     /// does not have this txid. Any data after that point was never acknowledged, and
     /// [`crate::Journal::open`] zeroes it before anything is appended.
     Gap(TxId),
     /// The records from this txid onward are unreadable but may have been acknowledged. The cause
-    /// is either a torn tail or bit rot. Nothing in the segment is zeroed, truncated or appended
-    /// until recovery or repair has resolved it.
+    /// is either a torn tail or bit rot. The segment cannot be zeroed, truncated or appended to
+    /// until recovery or repair has dealt with these records.
     Doubtful(TxId),
     /// This txid was committed but is unreadable because of bit rot. The node repairs the segment
     /// from its peers.
@@ -42,8 +42,8 @@ impl Stop {
     pub const ALL: [Self; 4] = [Self::Zeros, Self::Hole, Self::OutOfSequence, Self::Bad];
 }
 
-/// The facts from which a segment is classified. In the field descriptions, `n` is the txid that
-/// the scan expected next when it stopped.
+/// The inputs for classifying a segment. In the field descriptions, `n` is the txid that the scan
+/// was expecting when it stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Facts {
     /// The segment is finalized, so its file name gives its last txid.
@@ -272,7 +272,7 @@ impl Facts {
             .expect("the recovery table covers every segment")
     }
 
-    /// Classifies the segment. `next` is the txid that the scan expected next when it stopped.
+    /// Classifies the segment. `next` is the txid that the scan was expecting when it stopped.
     #[must_use]
     pub fn decide(&self, next: TxId) -> End {
         match self.row().verdict {

@@ -13,7 +13,7 @@ const READ_LEN: usize = 256 << 10;
 const ZERO_LEN: usize = 1 << 20;
 /// The distance between index entries, in bytes.
 const INDEX_STRIDE: u64 = 64 << 10;
-/// The sector size. A crash keeps or loses each sector as a whole.
+/// The sector size. Sector writes are atomic across a crash.
 const SECTOR: u64 = 512;
 /// The maximum size of one growth step.
 pub(crate) const GROWTH_MAX: u64 = 16 << 20;
@@ -342,9 +342,9 @@ pub(crate) async fn scan<D: Disk>(
     })
 }
 
-/// Zeroes `from..to` in a file that was opened with direct and dsync. The rest of the block
-/// containing `from` is zeroed first, so that any data remaining after a crash is still preceded by
-/// a hole.
+/// Zeroes `from..to` in a file that was opened with `O_DIRECT` and `O_DSYNC`. The rest of the block
+/// containing `from` is zeroed first. If a crash interrupts the operation, any remaining data is
+/// therefore still preceded by a hole.
 pub(crate) async fn zero<D: Disk>(
     disk: &D,
     file: &D::File,

@@ -101,8 +101,8 @@ impl<D: Disk> Journal<D> {
         }
         let spare = self.directory.join(SPARE_NAME);
         self.disk.rename(&spare, path).await?;
-        // Clear the flag only after the rename. As soon as it is clear, a concurrent sweep may
-        // create another spare under that name.
+        // Clear the flag only after the rename. As soon as the flag is clear, a concurrent sweep
+        // may create a new file named `spare`.
         self.inner.borrow_mut().spare = false;
         let options = OpenOptions::write().direct().dsync();
         self.disk.open(path, options).await
@@ -225,8 +225,8 @@ impl<D: Disk> Journal<D> {
         segment.info.finalized = true;
         segment.file = None;
         let (info, end) = (segment.info.clone(), segment.offset);
-        // Truncating only releases space, so leave it to a sweep. The end of a finalized segment is
-        // determined by its name, not its length.
+        // Truncating only releases space, so leave it to a sweep. A finalized segment's last record
+        // is determined by its file name, so the file length does not matter.
         let end = end.next_multiple_of(ALIGN as u64);
         inner.leftovers.long.push_back((file, end));
         drop(inner);
@@ -302,9 +302,10 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Discards everything after `last` in an in-progress segment, whether readable or not, once
-    /// recovery has decided that the log ends there. Pass `first - 1` to discard all records. The
-    /// change is durable when this returns, and the segment is no longer open for appending.
+    /// Discards everything after `last` in an in-progress segment, whether readable or not. Call
+    /// this once recovery has decided that the log ends at `last`. Pass `first - 1` to discard all
+    /// records. The change is durable when this returns, and the segment is no longer open for
+    /// appending.
     ///
     /// After a crash partway through, the doubtful records are either still doubtful or gone.
     ///

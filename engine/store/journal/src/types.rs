@@ -11,8 +11,8 @@ pub struct Options {
     /// The initial space for records in a new segment, in bytes. Must be a positive multiple of 4096.
     /// When a segment fills up, its space doubles, growing by at most 16 MiB at a time.
     pub initial_bytes: u64,
-    /// How many bytes of zeros to keep written ahead of the records. If this is 0, each append also
-    /// has to commit file system metadata.
+    /// The number of bytes past the last record to fill with zeros in advance. If this is 0, each
+    /// append also has to commit file system metadata.
     pub zero_ahead_bytes: u64,
 }
 
@@ -51,10 +51,11 @@ pub struct SegmentInfo {
     /// `None` if the segment has not been scanned or its header is unreadable.
     pub bytes: Option<u64>,
     /// The end of the doubtful region if the segment is [`crate::End::Doubtful`], in bytes from the
-    /// start of the first record. Only zeros follow this offset, and a record header is never all
-    /// zeros, so every record that was ever durable here starts before it. This is `None` if
-    /// nothing is in doubt. It is also `None` if the header is unreadable or the file was
-    /// truncated, because the bound is then unknown.
+    /// start of the first record. Every record that was ever durable in this segment starts before
+    /// this offset, because only zeros follow it and a record header is never all zeros.
+    ///
+    /// This is `None` if nothing is in doubt. It is also `None` if the segment header is unreadable
+    /// or the file was truncated, because the bound is then unknown.
     pub doubtful_bytes: Option<u64>,
     /// The lowest and highest epochs among the readable records. `None` if the segment has not been
     /// scanned or has no records.
@@ -62,9 +63,9 @@ pub struct SegmentInfo {
     /// How the segment ends, or `None` if it has not been scanned. Use [`crate::Journal::scan`] to
     /// scan older finalized segments.
     pub end: Option<End>,
-    /// The first txid of a gap that was found when the journal was opened, if any. This disk
-    /// definitely does not have that txid, and the data after the gap was discarded. Used for
-    /// logging and repair.
+    /// The first missing txid, if a gap was found when the journal was opened. This disk definitely
+    /// does not have that txid, and the data after the gap was discarded. Used for logging and
+    /// repair.
     pub closed_gap: Option<TxId>,
 }
 
@@ -100,8 +101,8 @@ pub struct Appended {
 pub enum Start {
     /// Replace only an in-progress segment that ends cleanly and has at most one record.
     Fresh,
-    /// Replace any in-progress segment. The caller has determined that its records are obsolete,
-    /// because a newer epoch is restarting a segment that recovery dropped.
+    /// Replace any in-progress segment. Use this when a writer with a newer epoch restarts a
+    /// segment that recovery dropped, which makes the existing records obsolete.
     Restart,
 }
 

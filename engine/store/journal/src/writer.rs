@@ -11,15 +11,15 @@ use hadal_env::{ALIGN, Disk, DiskError, File};
 use hadal_types::{Epoch, TxId};
 use std::rc::Rc;
 
-/// The maximum total size of the batches that are coalesced into one write. It is chosen so that
-/// they fit in a 1 MiB buffer along with the preceding partial block. A single batch may exceed
-/// this limit.
+/// The maximum total size of the batches that are coalesced into one write. The limit leaves room
+/// for the preceding partial block in a 1 MiB buffer. A single batch may exceed this limit.
 const GROUP_BYTES_MAX: usize = (1 << 20) - ALIGN;
 /// The maximum number of bytes that may be queued for writing. Further appends are rejected.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// The minimum and maximum number of zero bytes that one group commit writes ahead of the records.
 /// The first write to a block changes file system metadata, and every durable append to the file
-/// has to wait for that. Zeros are therefore written infrequently and in large runs.
+/// has to wait for that metadata to be committed. Zeros are therefore written infrequently and in
+/// large runs.
 const ZEROS_MIN: u64 = 256 << 10;
 const ZEROS_MAX: u64 = 1 << 20;
 const BLOCK: u64 = ALIGN as u64;
@@ -29,7 +29,7 @@ pub(crate) struct Open<D: Disk> {
     pub(crate) first: TxId,
     pub(crate) writer_epoch: Epoch,
     pub(crate) file: Rc<D::File>,
-    /// The txid that follows all submitted records.
+    /// The next txid after all submitted records.
     pub(crate) next: TxId,
     pub(crate) digest: Digest,
     pub(crate) epoch: Epoch,

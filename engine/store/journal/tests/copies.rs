@@ -11,8 +11,8 @@ async fn open_async(disk: &store_record::testing::MemDisk) -> MemJournal {
     try_open(disk, 0).await.unwrap()
 }
 
-/// A copy is verified against the digest that recovery chose. It then replaces a local segment that
-/// has the same txids but different records.
+/// A copy is verified against the digest that recovery chose. Once installed, it replaces a local
+/// segment that has the same txids but different records.
 #[test]
 fn copy_replaces_divergent_records() {
     let disk = new_disk();

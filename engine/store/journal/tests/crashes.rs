@@ -22,8 +22,8 @@ struct Progress {
 }
 
 /// Writes and finalizes two segments, using a mix of small and large appends that make the files
-/// grow. Then purges the first segment, whose file becomes the spare, and starts a third segment
-/// from that spare.
+/// grow. Then purges the first segment, which turns its file into the spare, and starts a third
+/// segment from the spare.
 async fn workload(disk: &MemDisk, progress: &Cell<Progress>) -> Result<(), JournalError> {
     let journal = try_open(disk, 0).await?;
     let result = write(&journal, progress).await;
@@ -202,8 +202,8 @@ fn check(disk: &MemDisk, progress: Progress, context: &str) {
     });
 }
 
-/// Makes each disk operation in append, roll, finalize and purge fail once, with either a full disk
-/// or an I/O error. Then kills the process or cuts the power.
+/// Injects a failure (a full disk or an I/O error) into each disk operation in turn, while
+/// appending, rolling, finalizing and purging. Then kills the process or cuts the power.
 #[test]
 fn no_failed_operation_loses_an_edit() {
     for kind in [ErrorKind::Other, ErrorKind::StorageFull] {
@@ -273,8 +273,8 @@ fn no_crash_loses_an_edit() {
     assert!(crashes > 1500, "only {crashes} crashes were tested");
 }
 
-/// After a crash while closing a gap, either the gap is still there and the next open closes it, or
-/// the data after it is already gone.
+/// If a crash interrupts the zeroing of data after a gap, either the zeroing is already complete or
+/// the next open finds the gap again and finishes it.
 #[test]
 fn a_crash_while_closing_a_gap_loses_nothing() {
     let disk = new_disk();

@@ -127,8 +127,8 @@ fn every_flipped_bit_is_detected() {
     }
 }
 
-/// A flipped bit at or below the committed txid makes the record damaged. Above the committed txid,
-/// the record is only doubtful.
+/// A record with a flipped bit is classified as damaged if it is at or below the committed txid,
+/// and as doubtful otherwise.
 #[test]
 fn committed_txid_distinguishes_damaged_from_doubtful() {
     let (disk, path) = written(false);
@@ -169,9 +169,8 @@ fn every_truncation_is_detected() {
 /// Overwrites each sector in three ways: with zeros, with the contents it had before the last
 /// write, and with a sector from another segment.
 ///
-/// One case cannot be detected from a single disk: a lost write that leaves the segment exactly as
-/// it was before its last records were appended. Detecting that requires the running digests and
-/// committed txids of the peers.
+/// One case cannot be detected from a single disk: a lost write that exactly reverts the segment to
+/// an earlier state. Detecting that requires the running digests and committed txids of the peers.
 #[test]
 fn every_misplaced_sector_is_detected() {
     let (disk, path) = written(false);
@@ -236,8 +235,8 @@ fn every_misplaced_sector_is_detected() {
     }
 }
 
-/// A valid record with an unexpected txid or an older epoch ends the log. Above the committed txid,
-/// it is zeroed like a gap. At or below the committed txid, it counts as damage and is left in
+/// A valid record with an unexpected txid or an older epoch ends the log. If the record is above
+/// the committed txid, it is zeroed like a gap. Otherwise, it is treated as corruption and left in
 /// place.
 #[test]
 fn records_out_of_sequence_end_the_log() {

@@ -57,8 +57,8 @@ fn appends_survive_a_reopen_and_read_back() {
     });
 }
 
-/// A reader that is tailing the writer requests as much data as possible. Serving that request must
-/// not read the preallocated zeros.
+/// A reader that is tailing the writer requests as much data as possible. The journal must serve
+/// the request without reading the preallocated zeros.
 #[test]
 fn tailing_reader_does_not_read_preallocated_zeros() {
     let disk = new_disk();
@@ -579,7 +579,8 @@ fn data_after_a_gap_is_zeroed_on_open() {
         disk.content(in_progress(1))[end..].iter().all(|&b| b == 0),
         "the data should be zeroed before anything is appended"
     );
-    // At or below the committed txid, the same bytes count as corruption and are left untouched.
+    // If the gap is at or below the committed txid, the same bytes are treated as corruption and
+    // left untouched.
     let before = rotten.content(in_progress(1));
     let journal = open_committed(&rotten, 11);
     assert_eq!(
@@ -589,8 +590,8 @@ fn data_after_a_gap_is_zeroed_on_open() {
     assert_eq!(rotten.content(in_progress(1)), before);
 }
 
-/// Finalize and start wait for all submitted batches. A failed write also fails every operation
-/// that is waiting.
+/// `finalize` and `start_segment` wait for all submitted batches. If a write fails, every waiting
+/// operation fails too.
 #[test]
 fn operations_wait_for_queued_batches() {
     let disk = new_disk();

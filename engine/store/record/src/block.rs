@@ -12,8 +12,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 struct Preamble {
     magic: [u8; 8],
     version: U32,
-    /// CRC32C of the block, excluding this field. It also covers the padding, so that no bit can
-    /// change unnoticed.
+    /// CRC32C of the block, excluding this field. The checksum also covers the padding, so that no
+    /// bit can change unnoticed.
     crc: U32,
 }
 

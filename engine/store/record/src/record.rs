@@ -10,16 +10,16 @@ use std::path::{Path, PathBuf};
 pub enum Contents {
     /// Nothing has ever been stored.
     Empty,
-    /// The most recently stored payload. It is durable, because both slots hold it by the time it
-    /// is returned.
+    /// The most recently stored payload. It is durable, because it is written to both slots before
+    /// it is returned.
     Present {
         /// The stored bytes.
         payload: Vec<u8>,
-        /// The number of stores so far, starting at 1.
+        /// The number of times a payload has been stored, starting at 1.
         sequence: u64,
     },
     /// Something was stored but can no longer be read. Never treat this as [`Contents::Empty`],
-    /// because the node may have promised an epoch and lost the record of it.
+    /// because the lost data may have included a promised epoch.
     Unreadable,
 }
 
@@ -44,8 +44,8 @@ pub enum RecordError {
         /// The record's file.
         path: PathBuf,
     },
-    /// The record was unreadable when it was opened, and storing to it would hide the loss. Use
-    /// [`Record::recreate`] to replace it.
+    /// The record was unreadable when it was opened. Writing to it is not allowed, because that
+    /// would hide the data loss. Use [`Record::recreate`] to replace it.
     #[error("record {path} is unreadable and must be explicitly recreated before it can be written", path = .path.display())]
     Unreadable {
         /// The record's file.
@@ -63,8 +63,9 @@ enum RecordState {
 /// A small, durable record that is replaced atomically. It is stored as two one-block slots in a
 /// single file.
 ///
-/// The file is `{slot A, slot B}`, each [`SLOT_LEN`] bytes. A store writes slot A, waits for it to
-/// be durable, and then writes slot B. It is acknowledged only once both are durable.
+/// The file is `{slot A, slot B}`, each [`SLOT_LEN`] bytes. An update writes slot A, waits for it
+/// to be durable, and then writes slot B. The update is acknowledged only once both slots are
+/// durable.
 ///
 /// A new file is written under a temporary name, with both slots valid and marked "never stored",
 /// and is then renamed. Every file that has its final name therefore started out with two valid
@@ -227,8 +228,8 @@ impl<D: Disk> Record<D> {
         };
         record.write_slot(&empty, 0).await?;
         record.write_slot(&empty, 1).await?;
-        // The content must be durable before the name is, or a crash could leave a file that looks
-        // corrupt.
+        // Sync the content before renaming the file. Otherwise, a crash could leave a file that
+        // looks corrupt.
         record.file.sync_data().await?;
         disk.rename(&temporary, path).await?;
         disk.sync_dir(directory(path)).await?;
@@ -285,14 +286,14 @@ impl<D: Disk> Record<D> {
         written
     }
 
-    /// The number of stores made to this record.
+    /// The number of times a payload has been stored in this record.
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// The state of the slots when the record was opened. Anything other than [`SlotCondition::Settled`] is
-    /// worth logging.
+    /// The state of the slots when the record was opened. Anything other than
+    /// [`SlotCondition::Settled`] is worth logging.
     #[must_use]
     pub fn condition(&self) -> SlotCondition {
         self.condition

@@ -16,7 +16,7 @@ const LAYOUT: u32 = 1;
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct SlotLayout {
-    /// The number of stores so far, or 0 for a newly created record.
+    /// The number of times a payload has been stored, or 0 for a newly created record.
     sequence: U64,
     /// CRC32C of the file name, used to reject a misdirected slot from another record.
     name_crc: U32,
@@ -102,8 +102,9 @@ pub enum SlotCondition {
     /// payload is returned only after it has been copied to B.
     StoreCutShort,
     /// Either the node crashed while writing A, or A was corrupted later. In the first case, B
-    /// holds the previous version and the new one was never acknowledged. In the second, B holds
-    /// the same version, because a completed store or open leaves both slots identical.
+    /// holds the previous version and the new one was never acknowledged. In the second case, B
+    /// holds the version that A had, because both slots are identical after every completed `store`
+    /// or `open` call.
     AUnreadable,
     /// Either the node crashed while writing B, or B was corrupted later. In both cases, A has the
     /// newest version.
@@ -114,8 +115,8 @@ pub enum SlotCondition {
     /// Two different payloads have the same sequence number. No combination of writes and crashes
     /// can produce this.
     Conflict,
-    /// Both slots are corrupt. Any promise stored here has been lost, so the node must not act as
-    /// if it never made one.
+    /// Both slots are corrupt. The record may have held an epoch promise, so the node must not act
+    /// as if it never promised anything.
     BothUnreadable,
 }
 
@@ -175,9 +176,9 @@ const fn row(
 
 /// The decision table. Every [`Pair`] matches exactly one row, which a test checks exhaustively.
 ///
-/// One readable slot is always enough. A version is written to both slots before a store
-/// acknowledges it or an open returns it, so losing one slot never loses a version that a caller
-/// has seen. An interrupted write corrupts only the slot being written. If that was A, then B still
+/// One readable slot is always enough. A version is written to both slots before `store`
+/// acknowledges it or `open` returns it, so losing one slot never loses a version that a caller has
+/// seen. An interrupted write corrupts only the slot being written. If that was A, then B still
 /// holds the last acknowledged version. If it was B, then A already holds the new version.
 pub const RECOVERY: [Row; 7] = {
     use core::cmp::Ordering::{Equal, Greater, Less};

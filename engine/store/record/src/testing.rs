@@ -4,8 +4,8 @@
 //!
 //! * Writes, length changes and directory changes are durable only after a sync (or with `dsync`).
 //!   In a crash, each unsynced write is lost, kept, or torn into 512-byte sectors that are lost or
-//!   kept independently. Unsynced directory changes are kept up to some point, and the rest are
-//!   lost.
+//!   kept independently. Unsynced directory changes are kept in order up to an arbitrary point, and
+//!   the rest are lost.
 //! * Any operation can fail. A failed operation has no effect, except that a failed write may have
 //!   written any of its bytes.
 //! * Data at rest changes only when a test changes it with [`MemDisk::set_content`].
@@ -266,8 +266,8 @@ impl MemDisk {
         changes + state.name_changes.len()
     }
 
-    /// Returns the disk after a crash that keeps exactly those unsynced changes whose bits are set
-    /// in `mask`. Directory changes are kept only up to the first clear bit.
+    /// Returns the disk as it would be after a crash. Each bit in `mask` determines whether one
+    /// unsynced change survives. Directory changes survive only up to the first clear bit.
     #[must_use]
     pub fn crashed_keeping(&self, mask: u64) -> Self {
         let mut index = 0;
@@ -293,7 +293,7 @@ impl MemDisk {
 
     /// Runs `check` on each state that a crash at this point could leave behind. This covers every
     /// subset of the unsynced changes, or only some subsets if there are more than eight changes.
-    /// It also covers `torn` random states with torn sectors.
+    /// It also generates `torn` additional states in which writes are torn at random.
     pub fn each_crash(&self, torn: u64, mut check: impl FnMut(Self)) {
         let count = self.unsynced().min(8);
         for mask in 0..1u64 << count {

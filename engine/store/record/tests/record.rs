@@ -182,8 +182,8 @@ fn truncations_and_misplaced_sectors_are_detected() {
     }
 }
 
-/// Makes each operation in create, store and reopen fail once. Every acknowledged store must
-/// survive, and a failed store must poison the record.
+/// Injects a failure into each disk operation in turn, while creating, updating and reopening a
+/// record. Every acknowledged update must survive, and a failed update must poison the record.
 #[test]
 fn no_failed_operation_loses_a_store() {
     for kind in [ErrorKind::Other, ErrorKind::StorageFull] {

@@ -78,7 +78,8 @@ pub enum StoreError {
         /// The existing replica's generation stamp.
         stamp: GenerationStamp,
     },
-    /// The replica's generation stamp does not match the request, so one of them is stale.
+    /// The replica's generation stamp does not match the request, so either the replica or the
+    /// request is stale.
     #[error("{id}: replica has generation stamp {actual}, but the request requires {wanted}")]
     StaleStamp {
         /// The replica's block ID.

@@ -10,7 +10,7 @@ pub struct ReplicaInfo {
     /// Block ID, generation stamp and length. For an open replica, the length is the number of
     /// bytes received.
     pub block: Block,
-    /// The current state, which is RUR during block recovery.
+    /// The current state. This is RUR while block recovery is in progress.
     pub state: ReplicaState,
     /// Same as `state`, except that a replica under recovery (RUR) reports its state from before
     /// the recovery.
@@ -46,8 +46,8 @@ pub struct RecoveryInfo {
 
 /// A token for a deleted replica whose space has not been reclaimed yet. The replica has been
 /// removed from the map, and the deletion is durable: its file has been renamed or its slot has
-/// been freed. The space is reclaimed by [`crate::ReplicaStore::collect`], or else at the next
-/// startup.
+/// been freed. Pass the token to [`crate::ReplicaStore::collect`] to reclaim the space. Otherwise,
+/// it is reclaimed at the next startup.
 #[derive(Debug)]
 #[must_use = "the space is not reclaimed until this token is passed to ReplicaStore::collect"]
 pub struct Deleted {
@@ -106,8 +106,8 @@ pub struct StartupReport {
     /// Number of slots with a corrupt header, whose block is therefore unknown.
     pub damaged_slots: usize,
     /// The extent path and byte offset of each slot whose header cannot be read. It is unknown
-    /// which blocks these slots hold. The store leaves them untouched and does not use them until
-    /// the next startup.
+    /// which blocks these slots hold. The store neither modifies nor reuses these slots before the
+    /// next startup.
     pub unreadable_slots: Vec<(PathBuf, u64)>,
     /// Files in the data directories that do not belong to the store. They are left untouched.
     pub foreign: Vec<PathBuf>,

@@ -68,7 +68,8 @@ pub struct VolumeSpec {
     pub dir: PathBuf,
     /// The storage UUID to assign if the directory is empty. The caller generates it randomly.
     pub storage_if_new: StorageUuid,
-    /// Space accounting for the disk. Stores on the same disk share clones of one value.
+    /// Space accounting for the disk. Stores on the same disk must share it by cloning the same
+    /// value.
     pub space: DiskSpace,
 }
 

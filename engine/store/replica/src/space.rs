@@ -32,9 +32,11 @@ impl DiskSpace {
         self.0.capacity.load(Relaxed)
     }
 
-    /// Returns the number of bytes that replicas can still reserve. `kept` bytes of the disk must
-    /// stay free, and replicas may use at most `allowed` bytes. `free` is the number of bytes that
-    /// are already allocated but unused.
+    /// Returns the number of bytes that replicas can still reserve.
+    ///
+    /// * `kept`: the number of bytes that must stay free on the disk.
+    /// * `allowed`: the maximum number of bytes that replicas may use.
+    /// * `free`: the number of bytes that are already allocated but unused.
     pub(crate) fn remaining(&self, kept: u64, allowed: u64, free: u64) -> u64 {
         let claimed = kept + self.0.taken.load(Relaxed) + self.reserved();
         let unclaimed = self.0.available.load(Relaxed).saturating_sub(claimed);

@@ -343,7 +343,7 @@ impl TestDisk {
         world.durable_names.insert(path.to_owned(), number);
     }
 
-    /// Flips the bits in `mask` in one byte of a file's visible contents. Unlike `edit`, this does
+    /// Flips the bits of `mask` in one byte of a file, as seen by readers. Unlike `edit`, this does
     /// not copy the file.
     pub(crate) fn flip(&self, path: &Path, byte: usize, mask: u8) {
         let mut world = self.0.world.borrow_mut();

@@ -21,7 +21,8 @@ const _: () =
     assert!(size_of::<FileLayout>() == FILE_HEADER && size_of::<SlotLayout>() == SLOT_FIXED);
 
 /// A replica's state as stored on disk. An RBW replica becomes RWR after a restart. RUR is never
-/// stored: as in HDFS, if a restart interrupts a recovery, the primary starts it again.
+/// stored. As in HDFS, if a restart interrupts a recovery, the primary DataNode starts the recovery
+/// again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StoredState {
     Rbw,
@@ -173,8 +174,8 @@ pub(crate) enum Found<T> {
 /// * `length` is exact for a FINALIZED replica and 0 otherwise.
 /// * `synced_length` is the length that was known to be durable when the header was written.
 /// * `tail_sequence` identifies a FINALIZED replica's tail record, or is 0 if there is none.
-/// * `tail_floor` is the lowest sequence number that a valid tail record can have. It keeps a tail
-///   written before a truncation from reappearing.
+/// * `tail_floor` is the lowest sequence number that a valid tail record can have. It invalidates
+///   tail records that were written before a truncation.
 /// * `settled` is written only after the flush that makes a FINALIZED replica's data durable. If it
 ///   is not set, the data is verified at the next startup. This lets finalization use a single
 ///   flush instead of one for the data and another for the state.
@@ -329,9 +330,10 @@ impl TailRecord {
 ///   0 for a live replica (see `store::trash`). It is the only field that is ever changed in place.
 /// * `sequence` increases with each write to the volume. If a block has two slots, the one with the
 ///   higher sequence number wins, provided that it is intact.
-/// * `synced_sequence` means that every slot up to this sequence number was durable when this slot
-///   was written. At startup, the store takes the highest value it finds and verifies the data of
-///   later slots only, since those are the ones a crash may have torn.
+/// * `synced_sequence` records that every slot up to that sequence number was durable when this
+///   slot was written. At startup, the store finds the highest `synced_sequence` on the volume.
+///   Only slots written after that point can have been torn by a crash, so only their data is
+///   verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SlotHeader {
     pub(crate) state: StoredState,
@@ -486,8 +488,8 @@ pub(crate) fn verified(chunk: usize, data: &[u8], checksums: &[u32]) -> usize {
     done
 }
 
-/// Returns a chunk's CRC32C after appending `more`, given that its first `so_far` bytes have
-/// checksum `crc`.
+/// Returns a chunk's CRC32C after appending `more`. `crc` is the checksum of the chunk's first
+/// `so_far` bytes.
 pub(crate) fn extend(crc: u32, so_far: usize, more: &[u8]) -> u32 {
     if so_far == 0 {
         crc32c(more)

@@ -25,16 +25,16 @@ pub(crate) const fn round_up(value: u64, to: u64) -> u64 {
 ///
 /// * A **unit** is the smallest size that is a multiple of both the chunk size and the page size.
 ///   With 512 or 4096 bytes per checksum, a unit is 4096 bytes. A unit in the data file is valid
-///   only once it is complete, and acknowledged bytes in that file are never overwritten with
+///   only once it is complete. Acknowledged bytes in the data file are never overwritten with
 ///   different content.
-/// * A **group** is about 1 MiB of data, transferred in a single read or write. Its head holds the
-///   checksums of its chunks.
+/// * A **group** is about 1 MiB of data, transferred in a single read or write. Each group has a
+///   **head** in the meta file, which holds the checksums of the group's chunks.
 /// * The incomplete last unit is stored in a **tail record**, which holds both data and checksums.
-///   The record is written to a tail slot that holds neither the durable tail nor the last flushed
-///   tail, so a torn write never loses acknowledged bytes. The tail stays in its slot when the
-///   replica is finalized, so appends and truncations never have to rewrite data. The data file of
-///   a FINALIZED replica ends with a copy of the tail for other programs to read, but the store
-///   never relies on that copy.
+///   A new record never overwrites the slot of the durable tail or of the last flushed tail, so a
+///   torn write never loses acknowledged bytes. The tail stays in its slot when the replica is
+///   finalized, so appends and truncations never have to rewrite data. The data file of a FINALIZED
+///   replica ends with a copy of the tail for other programs to read, but the store never relies on
+///   that copy.
 /// * A stored checksum is the CRC32C of its chunk, XORed with a salt derived from the block ID and
 ///   the chunk index. If a misdirected write puts data and checksums in the wrong block or at the
 ///   wrong offset, they fail verification.
@@ -103,7 +103,7 @@ impl Geometry {
         self.head_offset(self.whole(length).div_ceil(self.group as u64))
     }
 
-    /// Returns the offset in the meta file just past the last checksum of a replica of `length`
+    /// Returns the offset just past the last checksum in the meta file, for a replica of `length`
     /// bytes. After a crash during a write, a valid file can end anywhere between this offset and
     /// [`Self::meta_end`].
     pub(crate) fn checksums_end(&self, length: u64) -> u64 {
@@ -174,8 +174,8 @@ impl SlotClass {
             .find(|class| class.fits(length, bytes_per_checksum))
     }
 
-    /// Returns the headroom that a gather buffer reserves in front of its data. The group head or
-    /// slot header is built there, so writing it does not need a second buffer.
+    /// Returns the number of bytes to reserve at the front of a gather buffer. The group head or
+    /// slot header is built in this space, so that it does not need a second buffer.
     pub(crate) fn front(geometry: &Geometry, small_bytes: usize) -> usize {
         let header = Self::all()
             .filter(|class| class.data() <= small_bytes)

@@ -1,4 +1,5 @@
-//! One version of a block found on a volume at startup, and what recovery decides about it.
+//! A version of a block that was found on a volume at startup, together with the recovery decision
+//! for it.
 
 use super::inspect::FileFound;
 use super::table::{Data, Decision, Header, decide};
@@ -42,7 +43,8 @@ pub(crate) fn classify_file<D: Disk>(found: FileFound) -> Candidate<D> {
         decision,
         row,
         sequence: header.map_or(u64::MAX, |header| header.sequence),
-        // A file header fits in one sector and cannot be torn, so a corrupt header means bit rot.
+        // A file header fits in one sector and cannot be torn. A corrupt header must therefore be
+        // bit rot, so it is treated as settled.
         settled: found.evidence.settled || found.evidence.header == Header::Unknown,
         intact: found.evidence.data == Data::All,
         overstated: false,

@@ -53,9 +53,9 @@ impl FileFound {
             evidence: Evidence {
                 home: Home::File,
                 header,
-                // A crash can preserve one of the two new directory entries and lose the other. A
-                // missing file therefore does not count as settled, because a slot may hold the
-                // authoritative version.
+                // Do not treat a replica with a missing file as settled. A crash can preserve one
+                // of the two new directory entries and lose the other, in which case a slot may
+                // hold the authoritative version.
                 settled: header == Header::Unreadable,
                 whole: true,
                 data: Data::All,
@@ -67,7 +67,7 @@ impl FileFound {
         }
     }
 
-    /// Converts this into the open file of a replica of `length` bytes.
+    /// Converts the inspection result into a `ReplicaFile` for a replica of `length` bytes.
     pub(crate) fn into_file<D: Disk>(self, volume: &Rc<Volume<D>>, length: u64) -> ReplicaFile<D> {
         let geometry = self.geometry.expect("a valid replica has a geometry");
         let file = ReplicaFile::new(volume, self.id, self.path, geometry);
@@ -175,7 +175,7 @@ pub(crate) async fn inspect<D: Disk>(
     Ok(found)
 }
 
-/// A tail record's location and the number of its bytes that pass verification.
+/// A tail record's location, and how many of its bytes pass verification.
 struct TailFound {
     tail: TailRef,
     synced_length: u64,

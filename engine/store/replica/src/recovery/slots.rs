@@ -16,8 +16,8 @@ use std::rc::Rc;
 
 /// Small slots are scanned in reads of this many bytes.
 const SCAN_BYTES: u64 = 1 << 20;
-/// Slots up to this size are read sequentially and in full. Skipping their data would save little,
-/// because headers make up much of the extent.
+/// Slots up to this size are read sequentially and in full. Reading only the headers would save
+/// little, because they make up much of the extent.
 const SCAN_WHOLE: u64 = 32 << 10;
 /// Maximum number of reads in flight during the scan.
 const SCAN_READS: usize = 8;
@@ -31,7 +31,8 @@ pub(crate) struct SlotFound<D: Disk> {
 }
 
 impl<D: Disk> SlotFound<D> {
-    /// If the slot is in the trash, returns the upgrade that it is kept for and its block ID.
+    /// If the slot is in the trash, returns the upgrade that it is being retained for, along with
+    /// the slot's block ID.
     pub(crate) fn set_aside(&self) -> Option<(TxId, BlockId)> {
         match &self.found {
             Found::Valid(header) => Some((header.upgrade?, header.id)),
@@ -78,8 +79,9 @@ pub(crate) async fn scan_extents<D: Disk>(
                     }),
                     None => {
                         // The slot's sequence number is unknown, so treat everything from sequence
-                        // 1 onward as unsynced. Headers written by this process then do not claim
-                        // that any slot is durable, and the next startup verifies all slots.
+                        // 1 onward as unsynced. As a result, no header that this process writes
+                        // will mark any slot as durable, and the next startup will verify all
+                        // slots.
                         volume.shared.mark_unsynced(1);
                         let path = extent_path(volume, class, number);
                         report.unreadable_slots.push((path, extent.offset(slot)));

@@ -32,8 +32,8 @@ pub(crate) enum Header {
 /// Otherwise this is `All`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Data {
-    /// Every byte that the header claims is valid. An open replica in a file has no length in its
-    /// header, so any amount of data qualifies.
+    /// All the data is valid, up to the length recorded in the header. An open replica that has its
+    /// own files has no length in its header, so any amount of valid data counts as `All`.
     All,
     /// Only a prefix is valid, but it includes all bytes known to have been durable.
     Prefix,
@@ -184,17 +184,18 @@ pub(crate) struct Version {
     pub(crate) length: u64,
 }
 
-/// Chooses among several versions of a block on one volume. An interrupted update leaves both the
-/// old and the new version behind. Returns the index of the version to keep, or `None` if there is
-/// none. An `Err` holds the index of a corrupt version to report.
+/// Chooses among several versions of a block on one volume. There can be more than one because an
+/// interrupted update leaves both the old and the new version behind. Returns the index of the
+/// version to keep, or `None` if there is none. An `Err` holds the index of a corrupt version to
+/// report.
 ///
 /// * The newest valid, intact version wins. A torn version was never acknowledged, but its
 ///   predecessor may have been.
 /// * A corrupt version that was durable is an error, because the older versions are stale. A
 ///   corrupt version that was not durable is skipped, because it was never acknowledged.
-/// * A replica only grows within one generation stamp, so the longest valid version with the chosen
-///   stamp wins. This matters while a replica is moving from a slot to a file, when the file may
-///   still be the shorter of the two.
+/// * Among the valid versions with the chosen generation stamp, the longest wins, because a replica
+///   never shrinks without getting a new stamp. This matters while a replica is moving from a slot
+///   to a file, when the file may still be shorter than the slot.
 pub(crate) fn choose(versions: &[Version]) -> Result<Option<usize>, usize> {
     let mut order: Vec<usize> = (0..versions.len()).collect();
     order.sort_by_key(|index| std::cmp::Reverse(versions[*index].sequence));

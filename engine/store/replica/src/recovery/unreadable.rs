@@ -1,12 +1,13 @@
-//! Handles unreadable sectors while a store is being opened. A single bad sector loses only the
-//! replica it belongs to, but too many fail the volume.
+//! Handles unreadable sectors while a store is being opened. A single bad sector affects only the
+//! replica that it belongs to. If there are too many bad sectors, the whole volume is marked as
+//! failed.
 
 use crate::StoreError;
 use hadal_env::DiskOp;
 use std::cell::Cell;
 
-/// Maximum number of unreadable replicas per volume at startup. Any more indicates that the disk
-/// itself is failing.
+/// Maximum number of unreadable replicas per volume at startup. Exceeding this limit indicates that
+/// the disk itself is failing.
 pub(crate) const UNREADABLE_MAX: u32 = 16;
 
 /// Number of attempts to read a replica before giving up. Each attempt takes a handful of reads.

@@ -17,7 +17,7 @@ pub(crate) enum WriteKind<D: Disk> {
     Units { from: u64, keep: bool },
     /// A tail record.
     Tail(TailRef),
-    /// A header page or a group header.
+    /// A header page, or the head that holds a group's checksums.
     Page,
     /// The copy of the tail at the end of the data file.
     TailCopy,
@@ -55,8 +55,7 @@ pub(crate) struct Body<D: Disk> {
     pub(crate) fill: usize,
     /// The CRC32C of each chunk in the current group.
     pub(crate) checksums: Vec<u32>,
-    /// The number of bytes at the start of the block that have been submitted to the disk as
-    /// complete units.
+    /// The length of the block's prefix that has been submitted to the disk as complete units.
     pub(crate) submitted: u64,
     pub(crate) file: Option<Rc<ReplicaFile<D>>>,
     pub(crate) handles: Option<Handles<D>>,
@@ -69,7 +68,7 @@ pub(crate) struct Body<D: Disk> {
     pub(crate) in_flight: FuturesUnordered<LocalBoxFuture<'static, CompletedWrite<D>>>,
     /// Set if a write failed, meaning that the disk no longer matches this body's state.
     pub(crate) broken: bool,
-    /// Set if the replica was truncated after the last tail record was written. New bytes may
-    /// differ from those in the record, so the record is stale even if its length matches again.
+    /// Set if the replica was truncated after the last tail record was written. The record is then
+    /// stale even if the replica grows back to the same length, because the new bytes may differ.
     pub(crate) cut: bool,
 }

@@ -79,9 +79,9 @@ pub(crate) struct ReplicaFile<D: Disk> {
     dirty: Cell<bool>,
     /// The end offset of the direct writes made since the last sync.
     direct_end: Cell<u64>,
-    /// Whether a client has read a long range since this process started.
+    /// Whether a client has read a long range of this replica since the process started.
     pub(crate) was_scanned: Cell<bool>,
-    /// The number of bytes at the start of the block that are in their final location, meaning
+    /// The length of the block's prefix that is stored in its final location. This covers only
     /// complete units whose writes have finished.
     pub(crate) in_place: Cell<u64>,
     pub(crate) tail: Cell<Option<TailRef>>,
@@ -94,8 +94,8 @@ pub(crate) struct ReplicaFile<D: Disk> {
     /// Whether the files may still contain units and checksums past the replica's length, left over
     /// from a truncation.
     pub(crate) stale_beyond: Cell<bool>,
-    /// The lowest sequence number of a valid tail record while the replica is open. Older records
-    /// predate a truncation.
+    /// The lowest sequence number that a valid tail record can have while the replica is open.
+    /// Records with lower numbers were written before a truncation.
     pub(crate) tail_floor: Cell<u64>,
 }
 

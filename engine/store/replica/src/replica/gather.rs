@@ -115,8 +115,8 @@ impl<D: Disk> Body<D> {
             WriteKind::Units { keep: false, .. } => self.spare = Some(buf),
             WriteKind::Page => drop(buf),
         }
-        // Closing a replica must work on a full disk. The tail copy is written later, when a reader
-        // needs it.
+        // Ignore the error, because closing a replica must succeed on a full disk. The tail is
+        // copied to the data file later, when a reader needs it.
         if matches!((&kind, &result), (WriteKind::TailCopy, Err(error)) if error.is_full()) {
             return Ok(());
         }
@@ -129,7 +129,7 @@ impl<D: Disk> Body<D> {
                 self.units_in_flight.remove(&from);
                 let file = self.file.clone().expect("units are written to a file");
                 // Writes can complete in any order, so only the bytes before the first in-flight
-                // write are known to be in place.
+                // write are known to be in the data file.
                 file.in_place.set(
                     self.units_in_flight
                         .first()
@@ -165,8 +165,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Records that the replica's data now lives in its own file, which holds `on_disk` bytes. No
-    /// slot holds more of the replica than that.
+    /// Records that the replica's data now lives in its own file, which holds `on_disk` bytes. The
+    /// file must hold at least as much of the replica as any slot does.
     pub(crate) fn moved_to_file(
         &self,
         replica: &Replica<D>,
@@ -251,8 +251,8 @@ impl<D: Disk> Body<D> {
             self.fetch(replica).await?;
         }
         if self.gather.is_none() {
-            // If there is no buffer, all bytes must already be in place. This happens after loading
-            // a replica that ends on a unit boundary.
+            // If there is still no buffer, every received byte must already have been submitted to
+            // the data file. This happens after loading a replica that ends on a unit boundary.
             assert!(
                 self.submitted == self.received(),
                 "gathered bytes went missing"
@@ -292,7 +292,8 @@ impl<D: Disk> Body<D> {
     }
 
     /// Flushes and frees an idle writer's buffers. [`Self::fetch`] reads the data back when the
-    /// writer resumes. A small TEMPORARY replica exists only in memory, so it keeps its buffer.
+    /// writer resumes. A small TEMPORARY replica keeps its buffer, because its data is not stored
+    /// anywhere else.
     pub(crate) async fn rest(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         if self.gather.is_some() || !self.in_flight.is_empty() {
             self.flush(replica).await?;
@@ -319,8 +320,8 @@ impl<D: Disk> Body<D> {
 
     // ---- receiving data
 
-    /// Rejects a packet that does not continue the received data or has the wrong number of
-    /// checksum bytes. Returns the packet's end offset.
+    /// Validates a packet and returns its end offset. Rejects the packet if it is not contiguous
+    /// with the data received so far, or has the wrong number of checksum bytes.
     fn check_packet(
         &self,
         replica: &Replica<D>,
@@ -480,8 +481,8 @@ impl<D: Disk> Body<D> {
     }
 
     /// Appends `bytes` bytes, all within one chunk, if their checksum matches `expected`. If
-    /// `covers_only_new_bytes` is set, that checksum covers only these bytes; otherwise it covers the chunk from
-    /// its start. Returns the computed checksum.
+    /// `covers_only_new_bytes` is set, that checksum covers only these bytes; otherwise it covers
+    /// the chunk from its start. Returns the computed checksum.
     async fn append_verified(
         &mut self,
         replica: &Replica<D>,

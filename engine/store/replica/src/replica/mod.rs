@@ -1,7 +1,6 @@
 //! Individual replicas: their in-memory state, their write buffers, and their files.
 //!
-//! This file also defines the replica map, which is sorted by `mix(id)`, the order that block
-//! reports use.
+//! This file also defines the replica map. Like block reports, the map is sorted by `mix(id)`.
 
 pub(crate) mod body;
 pub(crate) mod file;
@@ -73,8 +72,9 @@ pub(crate) struct Meta<D: Disk> {
 }
 
 /// Wraps a replica's [`Meta`] and is the only way to modify it. Every change also updates the
-/// volume's digest tree, which must always match the replica map because the NameNode compares it
-/// with its own view. Modifying a FINALIZED replica also recalls any loans of its files.
+/// volume's digest tree. The tree must always match the replica map, because the NameNode uses the
+/// tree to check its own list of replicas. Modifying a FINALIZED replica also recalls any files
+/// lent to short-circuit readers.
 pub(crate) struct MetaCell<D: Disk> {
     meta: RefCell<Meta<D>>,
     id: BlockId,

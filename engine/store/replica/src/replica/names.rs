@@ -20,8 +20,8 @@ pub fn meta_path(data: &Path) -> PathBuf {
     path.into()
 }
 
-/// Converts the result of a rename or removal into whether the file existed. The file can be
-/// missing if an operator removed it, or if an earlier call got this far before it was canceled.
+/// Returns whether the file existed, given the result of renaming or removing it. The file can be
+/// missing if an operator removed it, or if an earlier, canceled call already completed this step.
 fn existed<D: Disk>(volume: &Volume<D>, result: Result<(), DiskError>) -> Result<bool, StoreError> {
     match result {
         Err(error) if error.is_not_found() => Ok(false),

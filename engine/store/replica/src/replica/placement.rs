@@ -14,8 +14,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use store_record::checksum::crc32c;
 
-/// Writeback is started after every batch of this many cached groups, so that little is left to
-/// sync on close.
+/// The number of groups to write through the page cache before starting writeback. Starting
+/// writeback early leaves little to sync on close.
 const WRITEBACK_GROUPS: u64 = 8;
 
 impl<D: Disk> Body<D> {
@@ -101,8 +101,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Starts writing the current group's head, along with any units up to `end` that are not yet
-    /// in place.
+    /// Starts writing the current group's head (its checksums), along with any units before `end`
+    /// that have not been written yet.
     async fn put_units(
         &mut self,
         replica: &Replica<D>,
@@ -202,8 +202,9 @@ impl<D: Disk> Body<D> {
                 bytes,
             };
             let mut buf = self.gather.take().expect("gather buffer is present");
-            // It is safe to build the tail's header in the preceding page of the buffer. Any units
-            // in that page are already in place, and the group head is rebuilt before every write.
+            // It is safe to overwrite the preceding page of the buffer with the tail's header. That
+            // page holds either units that are already in the data file, or the group head, which
+            // is rebuilt before every write.
             let (start, stop) = (self.front + full, self.front + fill);
             let padded = start + (bytes as usize).next_multiple_of(PAGE);
             record.encode(&self.geometry, &mut buf.as_mut()[start - PAGE..start]);
@@ -418,9 +419,9 @@ impl<D: Disk> Body<D> {
     ) -> Result<(), StoreError> {
         let length = self.received();
         if file.stale_beyond.get() {
-            // After a truncation, the tail record must be durable before the header that refers to
-            // it is written. The units past the new end are removed last, because the current
-            // durable header still refers to them.
+            // After a truncation, the order matters. The tail record must be durable before the new
+            // header is written, because that header refers to it. The units past the new end must
+            // be removed last, because the old header still refers to them.
             file.sync().await?;
         } else {
             file.truncate_to(length).await?;
@@ -558,7 +559,7 @@ impl<D: Disk> Body<D> {
     }
 
     /// Truncates the replica to `length` in memory, without touching the disk. Returns false if the
-    /// part of the current group that would remain is no longer in the gather buffer.
+    /// truncation needs data that is no longer in the gather buffer.
     pub(crate) fn truncate_in_memory(&mut self, replica: &Replica<D>, length: u64) -> bool {
         let start = self.group_start();
         if length < start

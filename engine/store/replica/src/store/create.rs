@@ -81,8 +81,8 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(ReplicaWriter::new(self.clone(), replica, 1))
     }
 
-    /// Creates an RBW replica without touching the disk. The replica is first written by a flush, a
-    /// sync, a finish or a full group. Until then, none of it survives a crash.
+    /// Creates an RBW replica without touching the disk. Nothing is written until the writer
+    /// flushes, syncs, finishes or fills a group, so a crash before then loses the replica.
     pub async fn create_rbw(
         &self,
         id: BlockId,

@@ -28,8 +28,8 @@ pub struct DirectoryFindings {
     /// Replica files that are not in the map. They are left alone, and the next startup classifies
     /// them by their headers.
     pub extra: Vec<PathBuf>,
-    /// Extent files that are missing. Nothing written to them would outlive this process, so the
-    /// caller takes the volume out of service.
+    /// Extent files that are missing. Data written to a deleted file is lost when this process
+    /// exits, so the caller takes the volume out of service.
     pub lost_extents: Vec<PathBuf>,
 }
 
@@ -128,8 +128,8 @@ impl<D: Disk> ReplicaStore<D> {
                 let (length, geometry) = (replica.block().length, file.geometry);
                 let data = reaches(&file.path, geometry.whole(length)).await?;
                 let meta = reaches(&meta_path(&file.path), geometry.checksums_end(length)).await?;
-                // Data without checksums is corrupt rather than missing, and may still be
-                // salvageable.
+                // If only the meta file is missing, report the replica as corrupt rather than
+                // missing. Its data may still be salvageable.
                 data.map(|data| data && meta == Some(true))
             }
         };

@@ -195,8 +195,8 @@ impl<D: Disk> ReplicaStore<D> {
         outcome
     }
 
-    /// Permanently takes a volume out of service, after something outside this store has found that
-    /// its disk is failing.
+    /// Permanently takes a volume out of service. Called when another component detects that the
+    /// volume's disk is failing.
     pub fn fail_volume(&self, dir: &Path, reason: &str) {
         for volume in &self.inner.volumes {
             if volume.dir == dir {
@@ -265,7 +265,8 @@ impl<D: Disk> ReplicaStore<D> {
             }
             Location::File(file) => {
                 Some(match file.tail.get() {
-                    // No unit is in place yet, so all of the data is in the tail record.
+                    // The data file holds no complete unit yet, so all of the data is in the tail
+                    // record.
                     Some(tail) if file.in_place.get() == 0 => {
                         let offset = file.geometry.tail_offset(tail.slot) + PAGE as u64;
                         (meta_path(&file.path), offset)

@@ -437,7 +437,8 @@ impl<D: Disk> ReplicaStore<D> {
         if let Some(body) = held.as_mut()
             && let Err(error) = body.flush(&replica).await
         {
-            // If the disk is full, the replica takes part with the data that is already on disk.
+            // If the disk is full, the replica joins the recovery with only the data that is
+            // already on disk.
             let _ = body.drain(&replica).await;
             replica.volume.alive()?;
             if !matches!(error, StoreError::OutOfSpace { .. }) {

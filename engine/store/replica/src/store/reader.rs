@@ -16,12 +16,13 @@ use std::rc::Rc;
 use std::task::Poll;
 use store_record::checksum::crc32c;
 
-/// Reads of at least this many bytes are treated as sequential transfers.
+/// Reads of at least this many bytes are treated as long sequential reads.
 const LONG_READ: u64 = 256 << 10;
-/// Parts smaller than this are cheaper to copy than to look up in the page cache.
+/// The minimum size of a part that is sent straight from the page cache. For smaller parts, copying
+/// is cheaper than the cache lookup.
 const CACHED_PART_MIN: u64 = 128 << 10;
-/// The maximum number of unneeded bytes to read between a slot's header and the requested data. If
-/// the gap is larger, the header and the data are read separately.
+/// The maximum gap, in bytes, between a slot's header and the requested data that a single read may
+/// span. If the gap is larger, the header and the data are read separately.
 const READ_ALONG: u64 = 32 << 10;
 
 /// Selects which reads of a data file go through the page cache. All other reads use direct I/O,
@@ -47,14 +48,15 @@ pub struct CachedPart<D: Disk> {
     pub checksums: Vec<u32>,
 }
 
-/// Reads a range of a replica. See [`ReplicaStore::open_reader`]. Holds at most two buffers, not
-/// counting the parts that the caller still holds.
+/// Reads a range of a replica. See [`ReplicaStore::open_reader`]. The reader holds at most two
+/// buffers, in addition to those of any parts that the caller has not dropped yet.
 pub struct ReplicaReader<D: Disk> {
     replica: Rc<Replica<D>>,
     location: Location<D>,
     handles: Option<Handles<D>>,
     policy: CachePolicy,
-    /// How to read the data file, unless unsynced writes force the other access mode.
+    /// The preferred access mode for the data file. It is overridden if the file has unsynced
+    /// writes that used the other mode.
     access: Access,
     stamp: GenerationStamp,
     length: u64,
@@ -227,9 +229,9 @@ impl<D: Disk> ReplicaReader<D> {
         self.position..self.end
     }
 
-    /// Disables read-ahead, so that each part is read on demand. This suits readers that can
-    /// tolerate latency, because they hold no buffer between reads and leave the disk free for
-    /// other work.
+    /// Disables read-ahead, so that each part is read on demand. The reader then holds no buffer
+    /// between reads and leaves the disk free for other work. Use this when latency does not
+    /// matter.
     #[must_use]
     pub fn without_read_ahead(self) -> Self {
         Self {
@@ -243,9 +245,10 @@ impl<D: Disk> ReplicaReader<D> {
         self.ahead = None;
     }
 
-    /// Returns the next part, or `None` at the end, and starts reading the part after it. The data
-    /// is normally not verified here, because the client verifies it. The exception is a last chunk
-    /// that is only partly visible, which is verified before its new checksum is computed.
+    /// Returns the next part, or `None` at the end, and starts reading ahead. The data is normally
+    /// not verified here, because the client verifies it. The exception is a last chunk that is
+    /// only partly visible. Its visible portion needs a new checksum, so the whole chunk is
+    /// verified first.
     ///
     /// # Errors
     /// Returns [`StoreError::OutOfRange`] if the replica has since been truncated or deleted,
@@ -300,7 +303,8 @@ impl<D: Disk> ReplicaReader<D> {
         }))
     }
 
-    /// Returns the range of the next part if [`Self::next_cached`] would return that part.
+    /// Returns the range of the next part, if that part can be sent straight from the page cache by
+    /// [`Self::next_cached`].
     fn cached_range(&self) -> Option<Range<u64>> {
         let (CachePolicy::HotData, Location::File(file)) = (self.policy, &self.location) else {
             return None;
@@ -519,8 +523,8 @@ async fn read_file<D: Disk>(
     }
 }
 
-/// Returns the end of the part that starts at `position`. This is the end of the group, the end of
-/// the in-place data, or `end`, whichever comes first.
+/// Returns the end offset of the part that starts at `position`. A part stops at the end of its
+/// group, at the end of the data written to the data file, or at `end`, whichever comes first.
 fn part_end<D: Disk>(file: &ReplicaFile<D>, position: u64, end: u64) -> u64 {
     let group_end = round_up(position + 1, file.geometry.group as u64);
     end.min(group_end).min(file.in_place.get())

@@ -13,8 +13,8 @@ use hadal_env::Disk;
 use hadal_types::{BlockId, GenerationStamp, ReplicaState, shard_of};
 use std::rc::Rc;
 
-/// One shard's part of a store, as plain data. [`ReplicaStore::open_part`] opens it on the shard's
-/// own thread.
+/// One shard's part of a store, as plain data that can be sent between threads.
+/// [`ReplicaStore::open_part`] opens it on the shard's own thread.
 #[derive(Debug)]
 pub struct StorePart {
     shard: u16,

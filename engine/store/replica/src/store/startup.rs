@@ -132,9 +132,9 @@ impl<D: Disk> ReplicaStore<D> {
             let slots = free.remove(&(extent.class.0, extent.number));
             async move {
                 let slots = slots.unwrap_or_default();
-                // A slot may have been freed only in the page cache. If it were reused before that
-                // became durable, a power failure could leave the old replica's header with the new
-                // replica's data.
+                // Sync before reusing free slots, because the write that freed a slot may still be
+                // only in the page cache. Otherwise, a power failure could leave the old replica's
+                // header paired with the new replica's data.
                 if !slots.is_empty() {
                     extent.sync(volume).await?;
                 }
@@ -345,8 +345,8 @@ async fn list_files<D: Disk>(
             }
             continue;
         }
-        // `del_`, `bad_` and `trash_` names end in a sequence number. Advance our sequence past it
-        // to keep new names unique.
+        // `del_`, `bad_` and `trash_` names end in a sequence number. Advance the volume's sequence
+        // counter past that number, so that new names are unique.
         if let Some((_, sequence)) = entry.name.rsplit_once('_').filter(|_| id.is_none()) {
             volume.shared.raise_sequence(sequence.parse().unwrap_or(0));
         }

@@ -33,8 +33,8 @@ const COPY_BYTES: usize = 1 << 20;
 /// The number of slots to free or blocks to restore at a time. Running these concurrently lets them
 /// share flushes.
 const SLOTS_AT_ONCE: usize = 32;
-/// Number of replicas to inspect concurrently, and the maximum number held in memory between
-/// inspection and restoration.
+/// Number of replicas to inspect concurrently, and the maximum number of inspection results to keep
+/// in memory before restoring them.
 const INSPECTIONS_AT_ONCE: usize = 8;
 const INSPECTED_MAX: usize = 4_096;
 
@@ -73,8 +73,8 @@ impl DiscardedStamps {
 }
 
 impl<D: Disk> ReplicaStore<D> {
-    /// Like [`ReplicaStore::delete`], but keeps the data in the trash for `upgrade`. Incomplete
-    /// transfers and data that is not yet on disk are deleted permanently.
+    /// Like [`ReplicaStore::delete`], but keeps the data in the trash for `upgrade`. TEMPORARY
+    /// replicas and replicas with no data on disk are deleted permanently.
     ///
     /// # Errors
     /// Same as [`ReplicaStore::delete`].
@@ -96,8 +96,8 @@ impl<D: Disk> ReplicaStore<D> {
                 return Ok(self.forget(&replica, state, 0, None));
             }
         }
-        // Fall back to deleting the replica. This also covers a full disk or unreadable sectors,
-        // because a delete command must not wait forever.
+        // Fall back to deleting the replica. This includes cases where a full disk or unreadable
+        // sectors prevented the move to the trash, because a delete command must not wait forever.
         drop(held);
         self.delete_replica(&replica).await
     }
@@ -288,7 +288,8 @@ impl<D: Disk> ReplicaStore<D> {
                 file.path = path;
             }
         }
-        // These bytes are counted again when the replica is added.
+        // Subtract these bytes from the space used, because `keep` counts them again when it adds
+        // the replica to the map.
         volume.shared.free_bytes(trashed.bytes);
         self.keep(volume, found, &mut StartupReport::default())
             .await?;
@@ -333,7 +334,7 @@ async fn move_to_trash<D: Disk>(
             let path = file_path(volume, upgrade, replica.id, sequence);
             if !names::rename(volume, &file.path, &path).await? {
                 // An earlier call was canceled after renaming the file. The next startup will find
-                // it.
+                // the file in the trash.
                 return Ok(false);
             }
             volume.sync_replicas_dir().await?;
@@ -392,8 +393,8 @@ async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), 
     let (data, meta) = match copies.await {
         Ok(lengths) => lengths,
         Err(error) => {
-            // Remove the partial copy, in case the disk is full. If the removal fails too, it is
-            // enough to return the original error.
+            // Remove the partial copy to free its space, since the disk may be full. If the removal
+            // also fails, report only the original error.
             let _ = names::remove(volume, &unfinished).await;
             return Err(error);
         }

@@ -1,4 +1,4 @@
-//! Tests for which I/O goes through the page cache and which goes directly to the device.
+//! Tests that check when the store uses the page cache and when it uses direct I/O.
 
 use super::*;
 use crate::CachePolicy;

@@ -17,7 +17,8 @@ struct Guarantee {
     flushed: usize,
     /// Bytes acknowledged by hsync or close.
     synced: usize,
-    /// The generation stamp, if the last operation was an acknowledged durable close.
+    /// The replica's generation stamp, if the last operation durably finalized it and was
+    /// acknowledged.
     finalized: Option<u64>,
     /// Whether an operation is in progress and may have partly taken effect.
     busy: bool,
@@ -252,9 +253,9 @@ enum Workload {
 
 const WORKLOADS: [Workload; 2] = [Workload::Everything, Workload::Pipelines];
 
-/// Opens the store after a crash and checks that all guaranteed data is present and that all data
-/// present is correct. If `alive` is set, only the process died, so hflushed data must have
-/// survived as well.
+/// Opens the store after a crash. Checks that no guaranteed data was lost and that the surviving
+/// data is correct. If `alive` is set, only the process died, so hflushed data must have survived
+/// as well.
 async fn check(
     disk: &TestDisk,
     options: StoreOptions,
@@ -440,11 +441,11 @@ fn flushed_bytes_survive_process_crash() {
     }
 }
 
-/// Kills the process or cuts the power at every operation. A second process then writes and closes
-/// a block, and is also killed or loses power. Anything that the first process left in the page
-/// cache, including the directory entries of extents, must be made durable before the second
-/// process depends on it. If the first crash tore a replica, the third process to open the store
-/// must still verify it.
+/// Tests two crashes in a row. The first process is killed or loses power at each operation in
+/// turn. A second process then writes and closes a block, and also crashes. It must sync anything
+/// that the first process left in the page cache, including the directory entries of extents,
+/// before depending on it. A replica torn by the first crash must still be verified at the startup
+/// after the second crash.
 #[test]
 fn guarantees_hold_after_second_crash() {
     for (workload, options) in workloads() {
@@ -479,8 +480,8 @@ fn guarantees_hold_after_second_crash() {
 }
 
 /// A process is killed while deleting a replica. The next process writes another replica to the
-/// freed slot, and then the power fails. The slot had been freed only in the page cache, so it
-/// could end up with the old header and the new data. That must not happen.
+/// freed slot, and then the power fails. The write that freed the slot was only in the page cache.
+/// Unless startup syncs that write, the slot could end up with the old header and the new data.
 #[test]
 fn slot_freed_by_killed_process_is_synced_before_reuse() {
     let (one, other) = (content(1, 9000), content(2, 9000));
@@ -531,7 +532,7 @@ fn slot_freed_by_killed_process_is_synced_before_reuse() {
 }
 
 /// Fails each operation in turn with an I/O error or a disk-full error, then crashes the machine.
-/// Every acknowledgment must hold, and no replica may end up in the wrong state.
+/// Every acknowledged operation must survive, and no replica may end up in the wrong state.
 #[test]
 fn disk_errors_are_reported_and_guarantees_hold() {
     for (workload, options) in workloads() {
@@ -605,7 +606,7 @@ fn failed_startup_loses_no_data() {
     }
 }
 
-/// The state of a block in a random history.
+/// The state of a block during a random sequence of operations.
 enum BlockPhase {
     Absent,
     Open(Box<Writer>, u64),
@@ -731,7 +732,7 @@ async fn cut(
     Ok(BlockPhase::Closed(stamp + 1))
 }
 
-/// Runs random histories on a few blocks and crashes at a random operation.
+/// Runs random sequences of operations on a few blocks, and crashes at a random disk operation.
 #[test]
 fn guarantees_hold_after_crash_in_random_history() {
     let mut crashes = 0;

@@ -66,7 +66,7 @@ fn replica_with_missing_file_is_dropped_and_reported() {
         let second_scan = compare(&store).await;
         assert_eq!((second_scan.compared, second_scan.missing), (2, Vec::new()));
         assert_eq!(read_all(&store, 1).await, Ok(content(1, 9_000)));
-        // The block can be stored here again.
+        // The dropped block can be written to this store again.
         put(&store, 2, 11, &content(2, 9_000), chunk(512)).await;
         assert_eq!(compare(&store).await.compared, 3);
     });

@@ -187,8 +187,9 @@ fn corrupt_chunk_is_rejected_with_its_index() {
     });
 }
 
-/// Clients resend a partial chunk after a flush, continue mid-chunk on append, and resend whole
-/// packets after a pipeline recovery. The store detects a resend that carries different data.
+/// Clients resend a partial chunk after a flush, and resend whole packets after a pipeline
+/// recovery. An append can also start mid-chunk. The store handles all three cases, and detects a
+/// resent packet that carries different data.
 #[test]
 fn resent_bytes_are_checked_and_skipped() {
     for options in [small(), files_only()] {
@@ -225,8 +226,8 @@ fn resent_bytes_are_checked_and_skipped() {
 }
 
 /// A reader of an open replica sees the data that is both on disk and acknowledged downstream, even
-/// if that data ends mid-chunk. A copy made through such a reader can join the pipeline, receive
-/// the rest of the block, and end up with the correct contents.
+/// if that data ends mid-chunk. A second replica built from that data can join the pipeline,
+/// receive the rest of the block, and end up with the correct contents.
 #[test]
 fn open_replica_is_readable_up_to_acked_length() {
     for options in [small(), files_only()] {
@@ -371,8 +372,8 @@ fn full_disk_fails_the_write_but_not_the_volume() {
     });
 }
 
-/// A flush that runs out of space has lost data, like any other failed flush. It fails the volume
-/// and is not retried.
+/// Any failed flush may have lost data, even if the cause is a full disk. The store therefore fails
+/// the volume instead of retrying the flush.
 #[test]
 fn out_of_space_during_flush_fails_the_volume() {
     for options in [small(), files_only()] {

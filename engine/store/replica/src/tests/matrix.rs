@@ -198,8 +198,8 @@ fn append_without_space_has_no_effect() {
     });
 }
 
-/// If the generation stamp or length in a request does not match the replica, then either the
-/// request or the replica is stale.
+/// A request is rejected if its generation stamp or length does not match the replica, because a
+/// mismatch means that either the request or the replica is stale.
 #[test]
 fn wrong_stamps_and_lengths_are_rejected() {
     block_on(async {
@@ -249,8 +249,9 @@ fn wrong_stamps_and_lengths_are_rejected() {
     });
 }
 
-/// A recovery with a higher ID preempts the running recovery, and one with a lower or equal ID is
-/// rejected. The result reports the state that the replica had before the first recovery.
+/// A recovery with a higher ID preempts the running recovery. A recovery with a lower or equal ID
+/// is rejected. Each accepted recovery reports the state that the replica had before the first
+/// recovery started.
 #[test]
 fn only_a_newer_recovery_preempts_a_running_one() {
     block_on(async {

@@ -117,8 +117,8 @@ fn synced_bytes_survive_a_kill_and_then_a_power_failure() {
     }
 }
 
-/// A slot's header asserts that earlier slot writes are durable. Before writing a new slot, startup
-/// must therefore sync any slots that a killed process left in the page cache.
+/// Writing a slot header records that all earlier slot writes are durable. Before writing a new
+/// slot, startup must therefore sync any slots that a killed process left in the page cache.
 #[test]
 fn startup_syncs_cached_slots_before_writing_new_ones() {
     for keep in (0..24)
@@ -278,8 +278,9 @@ fn synced_bytes_survive_loss_of_unsynced_writes() {
     }
 }
 
-/// If an RBW replica is corrupt within its synced length, startup reports it as corrupt. If it were
-/// shortened instead, block recovery would truncate the other replicas to match it.
+/// If the synced part of an RBW replica is corrupt, startup reports the replica as corrupt. If
+/// startup shortened the replica instead, block recovery would truncate the healthy replicas to the
+/// same length.
 #[test]
 fn rbw_shorter_than_synced_length_is_corrupt() {
     block_on(async {

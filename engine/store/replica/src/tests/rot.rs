@@ -39,8 +39,9 @@ async fn with_replica(options: StoreOptions, data: &[u8], bytes_per_checksum: u3
     disk.after_crash(Keep::All)
 }
 
-/// Flips bits in a 64 KiB replica and its header while the store is open, both in a slot and in a
-/// file. Each read must either fail or return the correct data.
+/// Flips bits in a 64 KiB replica and its header while the store is open. Each read must either
+/// fail or return the correct data. The test covers both a replica in a slot and a replica in its
+/// own file.
 #[test]
 fn every_bit_flip_is_detected_on_read() {
     for small_bytes in [1 << 20, 0] {
@@ -129,8 +130,8 @@ fn truncated_file_is_never_loaded_as_shorter_replica() {
         let disk = with_replica(files_only(), &data, 512).await;
         let geometry =
             crate::layout::geometry::Geometry::new(512, files_only().group_bytes).unwrap();
-        // The meta file ends with padding, and the data file ends with a copy of the tail. Neither
-        // is required.
+        // The meta file ends with padding, and the data file ends with a redundant copy of the
+        // tail. The replica is still intact if only those bytes are truncated.
         let is_needed = |path: &PathBuf, at: usize| match path.extension() {
             Some(_) => (at as u64) < geometry.checksums_end(40_000),
             None => (at as u64) < geometry.whole(40_000),

@@ -218,7 +218,7 @@ fn shards_share_the_last_free_slots() {
             let deleted = store.store_for(n).delete(id(n), gs(10)).await.unwrap();
             store.store_for(n).collect(deleted).await.unwrap();
         }
-        // Freed slots return to their home shard.
+        // Freed slots return to the shard that owns their extent.
         for n in first.iter().skip(1).take(3).copied() {
             put(store.store_for(n), n, 10, &content(n, 900), chunk(512)).await;
         }

@@ -10,7 +10,8 @@ fn used(store: &Store) -> u64 {
     store.volumes()[0].pool_used
 }
 
-/// Moves a replica to the trash, as a DataNode does when it receives a delete command.
+/// Moves a replica to the trash, as a DataNode does when it receives a delete command during an
+/// upgrade.
 async fn set_aside(store: &Store, n: u64, upgrade: TxId) {
     let deleted = store.set_aside(id(n), gs(10), upgrade).await.unwrap();
     store.collect(deleted).await.unwrap();

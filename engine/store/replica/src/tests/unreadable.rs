@@ -47,8 +47,8 @@ fn unreadable_sector_affects_only_one_file() {
     }
 }
 
-/// If one slot's header is unreadable, startup still finds the other slots covered by the same disk
-/// read. The bad slot is not reused.
+/// Startup reads several slot headers at once. If one of them is unreadable, startup still finds
+/// the other slots, and the bad slot is not reused.
 #[test]
 fn unreadable_sector_affects_only_one_slot() {
     block_on(async {

@@ -5,8 +5,8 @@ use std::future::{Future, poll_fn};
 use std::task::{Poll, Waker};
 
 /// Lets concurrent callers share a flush. Each caller waits for a flush that *starts* after its
-/// call, because a flush already in progress may miss its writes. The first caller runs the flush.
-/// If that caller is canceled, another one takes over.
+/// call, because a flush already in progress may not include that caller's writes. The first caller
+/// runs the flush. If that caller is canceled, another one takes over.
 #[derive(Debug, Default)]
 pub(crate) struct GroupSync {
     state: RefCell<FlushState>,

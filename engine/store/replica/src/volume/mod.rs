@@ -71,7 +71,8 @@ pub(crate) struct Volume<D: Disk> {
 }
 
 impl<D: Disk> Volume<D> {
-    /// Locks the directory and checks its identity, or writes one if the directory is empty.
+    /// Locks the directory and checks its identity file. If the directory is empty, writes a new
+    /// identity file.
     pub(crate) async fn open(
         disk: &D,
         spec: &VolumeSpec,
@@ -140,8 +141,9 @@ impl<D: Disk> Volume<D> {
         })
     }
 
-    /// Records the namespace's format version in the directory. An older version than the recorded
-    /// one is ignored, because it can only come from a lagging standby.
+    /// Records the namespace's format version in the directory. Does nothing if a newer version is
+    /// already recorded, because the older version can only have come from a lagging standby
+    /// NameNode.
     pub(crate) async fn set_format(&self, format: FormatVersion) -> Result<(), StoreError> {
         let found = identity::read(&self.disk, &self.dir).await?;
         if let Some(found) = found.filter(|found| found.format < format) {
@@ -163,8 +165,8 @@ impl<D: Disk> Volume<D> {
 
     // ---- extents
 
-    /// Adds an open extent. If another task has opened the same extent in the meantime, the
-    /// existing handle is kept and returned, because all writers of an extent must share one
+    /// Adds an open extent. If another task has opened the same extent in the meantime, this keeps
+    /// and returns the existing handle, because all writers of an extent must share one
     /// [`GroupSync`].
     pub(crate) fn add_extent(&self, extent: Extent<D>) -> Rc<Extent<D>> {
         let (class, number) = (extent.class, extent.number);

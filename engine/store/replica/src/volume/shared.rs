@@ -35,7 +35,7 @@ struct Slots {
     /// Free slots, keyed by class, home shard and extent.
     free: BTreeMap<(SlotClass, u16, u32), Vec<u32>>,
     free_bytes: u64,
-    /// The highest extent number in each class, plus one.
+    /// For each class, the next unused extent number.
     next_extent: BTreeMap<SlotClass, u32>,
     /// Sequence numbers of writes that are not yet known to be durable.
     unsynced: BTreeSet<u64>,
@@ -120,8 +120,8 @@ impl SharedVolumeState {
     }
 
     /// Marks a write as not durable until its sequence number is passed to [`Self::slots_durable`].
-    /// In the meantime, new headers do not claim durability for this write or any later one, so the
-    /// next startup verifies the affected slots.
+    /// Until then, the watermark in new slot headers stays below this write. The next startup
+    /// therefore verifies this slot and every slot written after it.
     pub(crate) fn mark_unsynced(&self, sequence: u64) {
         self.slots().unsynced.insert(sequence);
     }
@@ -273,8 +273,8 @@ impl SharedVolumeState {
         &self.space
     }
 
-    /// Returns the number of bytes that replicas can still reserve. `kept` bytes of the disk must
-    /// stay free, and replicas may use at most `allowed` bytes.
+    /// Returns the number of bytes that replicas can still reserve. `kept` is the number of bytes
+    /// that must stay free on the disk, and `allowed` is the maximum that replicas may use.
     pub(crate) fn remaining(&self, kept: u64, allowed: u64) -> u64 {
         let free = self.slots().free_bytes;
         self.space.remaining(kept, allowed, free)

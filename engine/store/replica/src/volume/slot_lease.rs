@@ -27,8 +27,8 @@ impl Drop for Covered<'_> {
 }
 
 impl<D: Disk> Extent<D> {
-    /// Opens an extent file, creating or extending it if necessary. The caller must make its name
-    /// durable.
+    /// Opens an extent file, creating or extending it if necessary. The caller must sync the
+    /// directory.
     pub(crate) async fn open(
         volume: &Volume<D>,
         class: SlotClass,
@@ -105,9 +105,9 @@ pub(crate) fn extent_path<D: Disk>(volume: &Volume<D>, class: SlotClass, number:
 }
 
 /// A slot that is in use by a replica and its readers. The slot returns to the free list once it
-/// has been detached **and** all of those users have dropped it. If a write to the slot was
-/// canceled, the slot is not reused until the next startup, because the write may still reach the
-/// disk.
+/// has been detached **and** the last reference to the lease has been dropped. If a write to the
+/// slot was canceled, the slot is not reused until the next startup, because the write may still
+/// reach the disk.
 pub(crate) struct SlotLease<D: Disk> {
     pub(crate) volume: Rc<Volume<D>>,
     pub(crate) extent: Rc<Extent<D>>,
@@ -151,8 +151,8 @@ impl<D: Disk> SlotLease<D> {
         }
     }
 
-    /// Marks a slot that was found torn. The slot is not modified until it is detached, so every
-    /// startup until then must verify it.
+    /// Records that startup found the slot torn. A torn slot is never repaired in place, so every
+    /// startup must verify it again until it is detached.
     pub(crate) fn overstated(mut self, sequence: Option<u64>) -> Self {
         if let Some(sequence) = sequence {
             self.volume.shared.mark_unsynced(sequence);
@@ -173,8 +173,8 @@ impl<D: Disk> SlotLease<D> {
         self.extent.sync(&self.volume).await
     }
 
-    /// Records in the slot's header the upgrade for which the slot is kept in the trash. `None`
-    /// marks it as a live replica. Call [`Self::sync`] to make the change durable.
+    /// Updates the slot's header to mark the slot as being in the trash for `upgrade`, or as live
+    /// if `upgrade` is `None`. Call [`Self::sync`] to make the change durable.
     pub(crate) async fn mark(&self, id: BlockId, upgrade: Option<TxId>) -> Result<(), StoreError> {
         self.volume.alive()?;
         let page = self.volume.disk.buf(PAGE).await;
