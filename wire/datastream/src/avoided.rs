@@ -5,7 +5,7 @@ use hadal_types::{DatanodeUuid, Tick};
 
 /// How long a failed node is excluded from a file's subsequent blocks
 /// (`dfs.client.write.exclude.nodes.cache.expiry.interval.millis` in HDFS). The NameNode can take
-/// this long to declare the node dead.
+/// this long to declare the node dead, and may keep choosing it until then.
 pub const AVOIDED_FOR_MS: u64 = 600_000;
 /// The maximum number of nodes to remember. The oldest are forgotten first.
 const AVOIDED_MAX: usize = 64;
@@ -28,7 +28,7 @@ impl AvoidedNodes {
     }
 
     /// Forgets all nodes except the one that failed most recently, since the rest may have
-    /// recovered. Call this when too few other nodes are available.
+    /// recovered. Call this when avoiding all of them would leave too few nodes for a pipeline.
     pub fn keep_newest(&mut self) {
         let older = self.nodes.len().saturating_sub(1);
         self.nodes.drain(..older);

@@ -17,11 +17,12 @@ use hadal_types::{Block, DatanodeUuid, GenerationStamp, Tick};
 use phase::{End, Phase, Restart};
 use thiserror::Error;
 
-/// The maximum number of consecutive recoveries during which no new data is acknowledged. Beyond
-/// this limit, the write fails (`dfs.client.pipeline.recovery.max-retries` in HDFS).
+/// The maximum number of consecutive recoveries without progress, meaning without newly
+/// acknowledged data. Beyond this limit, the write fails
+/// (`dfs.client.pipeline.recovery.max-retries` in HDFS).
 pub const RECOVERIES_MAX: u32 = 5;
-/// The maximum number of failures that may be attributed to node address changes while no new data
-/// is acknowledged. Beyond this limit, the nodes are treated as failed.
+/// The maximum number of consecutive retries after node address changes, without progress in
+/// between. Beyond this limit, the nodes are treated as failed.
 const MOVES_MAX: u32 = 10;
 
 /// An unrecoverable failure of a block's write pipeline.
@@ -114,7 +115,8 @@ pub struct BlockStream {
 #[derive(Debug, Default)]
 struct Failures {
     nodes: Vec<DatanodeUuid>,
-    /// The number of leading entries in `nodes` that failed before the stream last made progress.
+    /// The number of entries at the start of `nodes` that were added before the stream last made
+    /// progress.
     before_progress: usize,
     /// The number of recoveries since the stream last made progress.
     recoveries: u32,
@@ -256,8 +258,8 @@ impl BlockStream {
         matches!(self.phase, Phase::Finished)
     }
 
-    /// Returns whether everything except the end of the block has been acknowledged. A failure at
-    /// this point is a failed close. It needs no replacement node, because the NameNode
+    /// Returns whether all data has been acknowledged and only the end-of-block frame may still be
+    /// outstanding. A failure at this point needs no replacement node, because the NameNode
     /// re-replicates finished blocks itself.
     fn is_closing(&self) -> bool {
         self.is_finished()
@@ -311,9 +313,8 @@ impl BlockStream {
         self.relied_on |= self.acked() > 0;
     }
 
-    /// Processes an acknowledgment's bitmask of nodes that reported themselves as slow. Returns the
-    /// index of a node that has been slow too often, if there is one. The caller must treat that
-    /// node as failed.
+    /// Processes the slow-node bitmask from an acknowledgment. If a node has reported itself as
+    /// slow too often, returns its index, and the caller must treat that node as failed.
     pub fn handle_slow(&mut self, slow_nodes: u64) -> Option<usize> {
         let threshold = self.options.slow_acks_max?;
         let pipeline = self.nodes.iter().map(|node| node.datanode);
@@ -370,8 +371,8 @@ impl BlockStream {
     /// Updates the nodes with their current addresses from the NameNode. Returns whether any node
     /// now serves the block at a different address.
     ///
-    /// An address change explains a failure regardless of which node was blamed, because a node
-    /// that is waiting for a silent peer appears silent itself.
+    /// All nodes are checked, not just the one that was blamed for the failure. A node that is
+    /// waiting on a stale downstream address stops responding too, so it may be blamed by mistake.
     pub fn handle_locations(&mut self, current: &[ReplicaTarget]) -> bool {
         let (id, mut has_moved) = (self.block.id, false);
         for node in &mut self.nodes {
@@ -463,8 +464,8 @@ impl BlockStream {
         self.phase.restart().is_some()
     }
 
-    /// Sets the deadline for the restarting node, if there is one. An existing deadline is not
-    /// changed.
+    /// Sets how long to wait for the restarting node. Has no effect if no node is restarting or if
+    /// a deadline is already set.
     pub fn limit_restart(&mut self, deadline: Tick) {
         if let Phase::Streaming {
             restart: Some(restart),
@@ -521,9 +522,9 @@ impl BlockStream {
                 .wants(replication, self.nodes.len(), self.relied_on)
     }
 
-    /// Allows nodes to be chosen again if the stream has made progress since they failed, because
-    /// they may have recovered by now. Call this when no other node is available. Returns whether
-    /// there were any such nodes.
+    /// Removes nodes from the failed list if the stream has made progress since they failed,
+    /// because they may have recovered by now. Call this when no other node is available. Returns
+    /// whether any node was removed.
     pub fn readmit_failed(&mut self) -> bool {
         let readmitted = core::mem::take(&mut self.failures.before_progress);
         self.failures.nodes.drain(..readmitted);

@@ -14,8 +14,8 @@ pub struct FailoverOptions {
     pub window_ms: u64,
     /// An upper limit on `window_ms` for calls that modify the namespace. Defaults to 300 seconds.
     ///
-    /// Such a call can be retried safely only while the NameNodes' retry cache still holds its
-    /// outcome (`namenode.retry_cache`, 600 s as in HDFS).
+    /// A mutation can be retried safely only while its outcome is still in the NameNodes' retry
+    /// cache (`namenode.retry_cache`, 600 s as in HDFS).
     pub mutation_window_ms: u64,
     /// The initial backoff, which applies once every NameNode has been tried without success.
     /// Defaults to 50 ms.
@@ -34,7 +34,8 @@ pub struct FailoverOptions {
     /// How long to wait for a standby or observer to respond to a read before trying the next one.
     /// Defaults to 1 second.
     ///
-    /// The NameNode may first have to catch up with edits that this client has already seen.
+    /// This must leave the NameNode time to catch up with the edits that this client has already
+    /// seen.
     pub standby_read_ms: u64,
 }
 
@@ -76,11 +77,11 @@ enum Outcome {
 /// The error to return to the caller after giving up on a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FinalError {
-    /// A fault returned by a NameNode. If the NameNodes failed in different ways, a fault saying
-    /// that the NameNode cannot serve the call is preferred, then a standby fault, and then a
-    /// timeout.
+    /// A fault returned by a NameNode. If the NameNodes failed in different ways, any fault other
+    /// than a standby fault takes precedence. A standby fault is returned only if every NameNode
+    /// responded with one.
     Fault(Fault),
-    /// The index of each NameNode that was tried, with the reason it gave no useful response.
+    /// The NameNodes that were tried, as pairs of index and failure reason.
     Unreachable(Vec<(usize, String)>),
 }
 
@@ -175,8 +176,8 @@ impl Failover {
     }
 
     /// Switches immediately to a NameNode that reported being active, abandoning the current
-    /// attempt. That attempt may already have been executed, which is safe because the call keeps
-    /// its ID.
+    /// attempt. The abandoned attempt may already have been executed, but retrying is safe because
+    /// the call keeps its ID.
     pub fn handle_active(&mut self, namenode: usize) {
         self.record(Outcome::Unreachable("no answer".into()));
         self.switch_to(namenode % self.outcomes.len());
@@ -232,8 +233,8 @@ impl Failover {
         self.try_next(now, jitter)
     }
 
-    /// Returns the error to report after giving up. A NameNode's fault is considered only if that
-    /// NameNode has not since been found unreachable.
+    /// Returns the error to report after giving up. Only the latest outcome for each NameNode is
+    /// considered, so a fault is ignored if its NameNode later became unreachable.
     #[must_use]
     pub fn final_error(&self) -> FinalError {
         let order = core::iter::once(self.newest).chain(0..self.outcomes.len());
@@ -407,8 +408,8 @@ mod tests {
         call.handle_active(1);
         let standby = Fault::new(FaultClass::Standby, "nn2 is standby");
         call.handle_fault(Tick(0), &standby, None, 0);
-        // The first NameNode's fault would normally be reported, but that NameNode has since
-        // stopped responding, which supersedes the fault.
+        // The first NameNode's fault is no longer reported, because that NameNode has since stopped
+        // responding.
         assert_eq!(
             call.final_error(),
             FinalError::Unreachable(alloc::vec![
@@ -436,8 +437,8 @@ mod tests {
         );
     }
 
-    /// Within its retry window, a call waits for startup safe mode to end. Safe mode that an
-    /// operator turned on is reported immediately.
+    /// A call waits for startup safe mode to end, up to its retry window. In contrast, it fails
+    /// immediately if an operator turned on safe mode.
     #[test]
     fn call_waits_for_startup_safe_mode() {
         let mut call = Failover::new(FailoverOptions::default(), 1, 0, true, Tick(0));

@@ -1,5 +1,5 @@
 //! Routes reads that do not have to go to the active NameNode. Decides which NameNode to try, and
-//! when an msync must come first (`ObserverReadProxyProvider` in HDFS).
+//! whether to run an msync first (`ObserverReadProxyProvider` in HDFS).
 
 use alloc::vec::Vec;
 use hadal_types::{HaState, Tick};

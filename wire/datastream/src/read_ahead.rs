@@ -13,8 +13,9 @@ const AHEAD_BYTES: u64 = 8 << 20;
 
 /// The read-ahead state for one reader of a replica file.
 ///
-/// Reads bypass the page cache until some bytes are read for a second time. Without that switch, a
-/// reader that seeks back and forth would fetch the same bytes from the device repeatedly.
+/// Reads bypass the page cache at first, and switch to it as soon as any bytes are read a second
+/// time. Without this switch, a reader that seeks back and forth would fetch the same bytes from
+/// the device repeatedly.
 #[derive(Debug)]
 pub struct ReadAhead {
     cached: bool,

@@ -12,9 +12,11 @@ pub const REPLACEMENT_TRIES_MAX: u32 = 3;
 pub enum ReplacePolicy {
     /// Never replace a failed node. The pipeline continues with the remaining nodes.
     Never,
-    /// Replace a failed node if the replication factor is at least three and one of these
-    /// conditions holds: at most half of the nodes remain, or the block was flushed or appended to,
-    /// so readers may rely on its data.
+    /// Replace a failed node if the replication factor is at least three and either of these
+    /// conditions holds:
+    ///
+    /// - At most half of the nodes remain.
+    /// - The block was flushed or appended to, which means that readers may rely on its data.
     #[default]
     Default,
     /// Always replace a failed node.
@@ -77,8 +79,9 @@ impl SlowNodes {
     /// itself as slow. Returns the index of the first node that has been slow `threshold` times in
     /// a row, unless it is the only node left.
     ///
-    /// A synced record is acknowledged twice: quickly once its bytes are in memory, and again after
-    /// the disk sync. A fast acknowledgment therefore cancels out only half of a slow one.
+    /// A fast acknowledgment cancels out only half of a slow one. Otherwise, a slow disk would go
+    /// unnoticed, because each synced record is acknowledged twice: quickly once its bytes are in
+    /// memory, and again after the disk sync.
     pub fn handle_ack(
         &mut self,
         pipeline: impl ExactSizeIterator<Item = DatanodeUuid>,

@@ -7,8 +7,8 @@ use hadal_types::DatanodeUuid;
 /// (`dfs.client.max.block.acquire.failures` in HDFS). Locations are refreshed between rounds.
 pub const ACQUIRE_ROUNDS_MAX: u32 = 4;
 
-/// Tracks the DataNodes that a reader has failed to read from. They get another chance once every
-/// location of a block has failed.
+/// Tracks the DataNodes that a reader has failed to read from. Once every location of a block has
+/// failed, the list is cleared and all nodes are tried again.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaChoice {
     dead: Vec<DatanodeUuid>,

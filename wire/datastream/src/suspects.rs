@@ -23,9 +23,9 @@ pub struct SuspectReplicas {
 }
 
 impl SuspectReplicas {
-    /// Records a checksum mismatch in the chunk of `replica` at block offset `at`. Returns whether
-    /// to report it immediately, which is the case if the block has no other location to compare
-    /// with.
+    /// Records a checksum mismatch in the chunk of `replica` at block offset `at`. Returns `true`
+    /// if the replica should be reported immediately, because the block has no other replica to
+    /// compare it with.
     #[must_use]
     pub fn handle_mismatch(&mut self, replica: &BadReplica, at: u64, locations: usize) -> bool {
         if locations <= 1 {
@@ -43,9 +43,9 @@ impl SuspectReplicas {
         false
     }
 
-    /// Records that `bytes` were read from `node` and passed verification. Returns the replicas
-    /// that failed in the same range and should now be reported. An earlier mismatch on `node`
-    /// itself in that range is cleared.
+    /// Records that the range `bytes` was read from `node` and passed verification. Returns the
+    /// other replicas that had a mismatch in this range, which should now be reported. If `node`
+    /// itself had a mismatch in this range, that mismatch is forgotten.
     #[must_use]
     pub fn handle_verified(
         &mut self,

@@ -71,8 +71,8 @@ pub enum Refusal {
     NoName,
 }
 
-/// Controls which clients are accepted, and as which users. By default, any client that can connect
-/// is accepted, but only clients on the server's own host may act as the superuser.
+/// Controls which clients may connect and which users they may act as. By default, any client that
+/// can connect is accepted, but only clients on the server's own host may act as the superuser.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Access {
     /// The networks that clients may connect from. An empty list allows any address.

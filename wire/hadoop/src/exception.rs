@@ -37,8 +37,8 @@ pub fn class_of(fault: &Fault) -> &'static str {
     fault.exception.map_or_else(|| default_class(fault), name)
 }
 
-/// Returns the class and message that HDFS uses when a client reads the link target of a path that
-/// is not a symbolic link.
+/// Returns the exception class and message that HDFS reports when a client asks for the link target
+/// of a path that is not a symbolic link.
 #[must_use]
 pub fn not_a_link(path: &str, exists: bool) -> (&'static str, String) {
     match exists {

@@ -262,7 +262,7 @@ fn malformed(what: &'static str) -> impl Fn(prost::DecodeError) -> RpcError {
 }
 
 /// Appends the response to a successful call. `body` is the length-prefixed response message.
-/// `state` is a state ID that clients pass to standbys so that they do not read stale data.
+/// `state` is the state ID, which clients later pass to standbys to avoid reading stale data.
 pub fn put_success(
     out: &mut BytesMut,
     to: &RpcRequestHeaderProto,

@@ -25,15 +25,14 @@ impl Protocol for AdminProtocol {
     type Response = Response;
 }
 
-/// The text that the safe mode message contains if the metadata has been restored from an old
-/// backup. `fsck` searches for this text.
+/// Text that appears in the safe mode message if the metadata has been restored from an old backup.
 ///
-/// `fsck` looks for this text, so it is part of the protocol and must not be reworded.
+/// `fsck` searches for this text, so it is part of the protocol and must not be reworded.
 pub const STALE_METADATA: &str = "The metadata is stale";
 
 wire_enum! {
-    /// An operator's request. Each variant names the kind of node that handles it. Other nodes
-    /// respond with `Unsupported`.
+    /// An operator's request. The documentation of each variant starts with the kind of node that
+    /// handles it. Other nodes respond with `Unsupported`.
     pub enum Request {
         /// Any node: report whether it is up, along with its role and state.
         0 => GetStatus,
@@ -53,9 +52,9 @@ wire_enum! {
         7 => NamespaceDigest,
         /// JournalNode: report segments and epochs.
         8 => JournalStats,
-        /// DataNode: list one page of the replicas in a block pool. The page starts after the key
-        /// `after`, which is the `hadal_types::mix` of a block ID. The pool defaults to the first
-        /// nameservice's pool.
+        /// DataNode: list one page of the replicas in a block pool. Replicas are ordered by the
+        /// `hadal_types::mix` of their block ID, and the page starts after the key `after`. `pool`
+        /// defaults to the first nameservice's pool.
         9 => Replicas { pool: Option<BlockPoolId>, after: u64, limit: u32 },
         /// DataNode: send a full block report to all NameNodes now.
         10 => TriggerBlockReport,
@@ -351,8 +350,9 @@ wire_struct! {
         pub storages: Vec<StorageReport>,
         /// The version of the running binary.
         pub software: String,
-        /// Why the DataNode is blocked. If it is leaving service, this lists some of the blocks
-        /// that it is waiting for, one per line. If it was rejected, this is the reason.
+        /// Explains what is blocking the DataNode. For a node that is leaving service, lists some
+        /// of the blocks that it is waiting for, one per line. For a rejected node, gives the
+        /// reason for the rejection.
         pub held_up: Vec<String>,
         /// The number of shards.
         pub shards: u16,
@@ -441,15 +441,15 @@ wire_struct! {
         /// DataNodes whose registration was rejected in the last few minutes. `dfsadmin -report`
         /// shows the reasons.
         pub refused_datanodes: u64,
-        /// Replicas that are newer than this namespace, or that belong to a newer version of the
-        /// namespace that was abandoned. They are neither accepted nor deleted.
+        /// Replicas that are newer than this namespace's metadata, or that were written under newer
+        /// metadata that has since been abandoned. They are neither accepted nor deleted.
         pub newer_replicas: u64,
         /// How far behind each JournalNode is.
         pub journal_lag: Vec<JournalLag>,
         /// On a standby or observer, the number of edits known to be committed but not yet applied.
         pub behind_txids: u64,
-        /// How long the NameNode has lagged behind the edits it knows to be committed, in
-        /// milliseconds. Zero if it is caught up.
+        /// How long the NameNode has had committed edits waiting to be applied, in milliseconds.
+        /// Zero if it is caught up.
         pub behind_ms: u64,
         /// The number of checkpoints and image uploads that this NameNode canceled so that they
         /// would not delay its promotion to active.
@@ -474,7 +474,7 @@ wire_struct! {
         pub format: FormatVersion,
         /// The rolling upgrade in progress, if any.
         pub upgrade: Option<OpenUpgrade>,
-        /// Whether this NameNode has the rollback image for that upgrade.
+        /// Whether this NameNode has the rollback image for the upgrade in progress.
         pub has_rollback_image: bool,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))

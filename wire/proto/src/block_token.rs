@@ -62,8 +62,8 @@ wire_struct! {
         pub id: u64,
         /// The secret shared by the NameNode and the DataNodes.
         pub secret: KeySecret,
-        /// How much longer tokens signed with this key are valid, in milliseconds. The time is
-        /// relative because clocks can differ between nodes.
+        /// The remaining time for which tokens signed with this key are valid, in milliseconds.
+        /// This is a duration rather than a timestamp because clocks can differ between nodes.
         pub left_ms: u64,
     }
 }

@@ -49,14 +49,14 @@ impl Protocol for ClientProtocol {
 wire_struct! {
     /// A call from a client. Mutations execute at most once per (client, call) pair, because their
     /// outcome is kept in the journaled retry cache. The call runs as the user named in the
-    /// caller's certificate, or as the user that a node is proxying for.
+    /// caller's certificate or, if the caller is a node, as the `proxied` user.
     pub struct ClientCall {
         /// Identifies the client library instance.
         pub client: ClientId,
         /// The client's sequence number for this call. Retries reuse the same number.
         pub call: CallId,
-        /// The highest txid that this client has seen. A standby responds only after applying that
-        /// edit, so the client's reads never go back in time.
+        /// The highest txid that this client has seen. A standby responds only after it has applied
+        /// the edit with this txid, so the client's reads never go back in time.
         pub seen: TxId,
         /// Whether a standby or observer may serve the call. This applies only to requests for
         /// which [`Request::is_standby_read`] is true. The active NameNode serves all other calls.
@@ -75,8 +75,8 @@ wire_struct! {
     /// send the txid back as [`ClientCall::seen`], and the simulator uses it to check the order of
     /// calls.
     pub struct Reply {
-        /// For a mutation, its own txid. For a read, the last txid applied when the read was
-        /// evaluated.
+        /// For a mutation, the txid of its edit. For a read, the last txid that had been applied
+        /// when the read was evaluated.
         pub txid: TxId,
         /// The result of the call.
         pub response: Response,
@@ -102,9 +102,9 @@ wire_enum! {
         6 => NewStamp {
             generation_stamp: GenerationStamp,
             token: BlockToken,
-            /// The DataNodes on which the token may still create a replica. These are the nodes in
-            /// the block's pipeline, provided that no bytes have been recorded for the block. This
-            /// is needed because the Java client retries a failed pipeline setup with a new
+            /// The DataNodes on which the token allows a replica to be created. If no bytes have
+            /// been recorded for the block, these are the nodes in its pipeline. The token needs
+            /// this permission because the Java client retries a failed pipeline setup with a new
             /// generation stamp.
             creates_on: Vec<ReplicaTarget>,
         },
@@ -150,10 +150,10 @@ wire_enum! {
             status: Box<FileStatus>,
             /// The first block, if the client requested one and DataNodes are available.
             ///
-            /// If this is `None`, the client starts with `AddBlock`, which reports why no block
-            /// could be allocated. It also starts with `AddBlock` if the block has no locations.
-            /// That can happen when a retry reaches a new active NameNode that does not know any
-            /// DataNodes yet. A client with nothing to write releases the block with
+            /// If this is `None`, the client starts with `AddBlock`, whose error explains why no
+            /// block could be allocated. The client also starts with `AddBlock` if the block has no
+            /// locations, which can happen when a retry reaches a new active NameNode that does not
+            /// know any DataNodes yet. A client with nothing to write releases the block with
             /// `AbandonBlock`.
             block: Option<LocatedBlock>,
         },
@@ -168,7 +168,8 @@ wire_enum! {
 }
 
 impl Response {
-    /// Returns the block locations of every file that this response locates for a reader.
+    /// Iterates over the block locations in this response, one item per file. Excludes blocks
+    /// returned to writers.
     pub fn located_files(&self) -> impl Iterator<Item = &LocatedBlocks> {
         let (mut file, mut statuses, mut batch) = (None, &[][..], &[][..]);
         match self {
@@ -297,7 +298,8 @@ wire_struct! {
         pub children: u64,
         /// Whether the file is open for writing.
         pub under_construction: bool,
-        /// The file's blocks, if the call requested them. They are read together with the status.
+        /// The file's blocks, if the call requested them. They are read atomically with the rest of
+        /// the status.
         pub locations: Option<Box<LocatedBlocks>>,
     }
 }
@@ -375,8 +377,9 @@ wire_struct! {
 }
 
 impl LocatedBlock {
-    /// Returns whether a reader may treat this open block as empty if none of its locations has a
-    /// replica. A block has no replicas from its allocation until its pipeline is set up.
+    /// Returns whether this open block may never have been written. If so, a reader that finds no
+    /// replica at any of its locations may treat it as empty. This case exists because a block has
+    /// no replicas between its allocation and the setup of its pipeline.
     #[must_use]
     pub fn may_be_unwritten(&self) -> bool {
         self.block.length == 0 && !self.locations.is_empty() && !self.lacks_members && !self.corrupt

@@ -18,8 +18,8 @@ use hadal_types::{
 };
 
 /// The maximum number of replicas in one block report call. Larger storages are reported in several
-/// parts. Comparing a part with the block map takes the NameNode a few milliseconds, during which
-/// all other calls wait.
+/// parts. The limit exists because all other calls wait while the NameNode compares a part with the
+/// block map, which takes a few milliseconds.
 pub const REPORT_PART_MAX: usize = 100_000;
 
 /// The maximum number of round-trip times in a heartbeat.
@@ -111,14 +111,14 @@ impl Request {
 wire_enum! {
     /// A NameNode's response to a DataNode.
     pub enum Response {
-        /// Response to `VersionRequest`. The claim lets a DataNode identify the active NameNode
-        /// before its first heartbeat.
+        /// Response to `VersionRequest`. `claim` lets the DataNode identify the active NameNode
+        /// before sending its first heartbeat.
         0 => Version {
             info: NamespaceInfo,
             software: String,
             claim: Claim,
-            /// The upgrades that were rolled back, oldest first. Entries are retained because a
-            /// DataNode or disk may come back much later.
+            /// The upgrades that were rolled back, oldest first. Old entries are retained because a
+            /// DataNode or disk that missed a rollback may come back much later.
             rolled_back: Vec<RolledBack>,
         },
         /// Response to `Register`.
@@ -133,8 +133,8 @@ wire_enum! {
         /// Response to `Heartbeat`.
         2 => Heartbeat {
             claim: Claim,
-            /// The commands for the DataNode. It runs only those whose epoch matches the one that
-            /// it has acknowledged.
+            /// The commands for the DataNode. A command runs only if its epoch matches the
+            /// DataNode's acknowledged epoch.
             commands: Vec<Command>,
             /// The storage for which the DataNode may now send a full report.
             report_slot: Option<StorageUuid>,
@@ -175,8 +175,8 @@ wire_enum! {
 
 wire_struct! {
     /// The role that a NameNode claims to have. If two NameNodes both claim to be active, DataNodes
-    /// follow the one with the higher epoch. Comparing only txids could leave them following a
-    /// deposed NameNode whose uncommitted edits ran ahead.
+    /// follow the one with the higher epoch. Comparing txids would not be enough, because a deposed
+    /// NameNode's uncommitted edits can give it the higher txid.
     pub struct Claim {
         /// The NameNode's HA state.
         pub state: HaState,
@@ -260,8 +260,8 @@ wire_struct! {
         /// The high-water marks that the DataNode has seen.
         pub newest: Newest,
         /// The epoch of the active NameNode that this DataNode is registered with, or zero if there
-        /// is none. If a storage was cloned to another machine, standbys use this to tell which
-        /// copy the active NameNode accepted.
+        /// is none. If a storage was cloned to another machine, standbys use this to determine
+        /// which of the two DataNodes the active NameNode accepted.
         pub served_in: Epoch,
     }
 }
@@ -339,8 +339,8 @@ wire_struct! {
         pub uuid: DatanodeUuid,
         /// The storage being reported.
         pub storage: StorageUuid,
-        /// A counter that identifies this DataNode's full reports. All parts of a report have the
-        /// same ID.
+        /// The report's ID, taken from a per-DataNode counter. All parts of a report have the same
+        /// ID.
         pub report_id: u64,
         /// The zero-based index of this part.
         pub part: u32,
@@ -349,8 +349,9 @@ wire_struct! {
         /// The sequence number of the last incremental report that this report reflects.
         pub includes: u64,
         /// The epoch that the DataNode had acknowledged when it built the report. A new active
-        /// NameNode bases deletions on the report only if this matches its own epoch. A DataNode in
-        /// an older epoch may still have been executing the previous NameNode's commands.
+        /// NameNode deletes replicas based on this report only if the value matches the NameNode's
+        /// epoch. Otherwise, the DataNode may still have been executing the previous NameNode's
+        /// commands.
         pub acknowledged: Epoch,
         /// The FINALIZED replicas, packed into 24 bytes each as little-endian
         /// `{id u64, generation stamp u64, length u64}`. [`ReportEntries`] reads them in place.
@@ -361,16 +362,17 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// One round of a digest report, containing what the NameNode requested. The DataNode builds
-    /// the round only after it has sent all earlier changes, and sends it on the same stream so
-    /// that it arrives after them. The digests come from [`hadal_types::DigestTree`].
+    /// One round of a digest report, containing the data that the NameNode requested. The DataNode
+    /// first sends all pending incremental reports and then builds the round. Both use the same
+    /// stream, so the round arrives after those reports. The digests come from
+    /// [`hadal_types::DigestTree`].
     pub struct DigestReport {
         /// The DataNode that sent the report.
         pub uuid: DatanodeUuid,
         /// The storage being reported.
         pub storage: StorageUuid,
-        /// A counter shared by this DataNode's full and digest reports. All rounds of a report have
-        /// the same ID.
+        /// The report's ID, taken from the same counter as the IDs of full reports. All rounds of a
+        /// report have the same ID.
         pub report_id: u64,
         /// The sequence number of the last incremental report that this round reflects.
         pub includes: u64,
@@ -401,7 +403,8 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// What a NameNode requests next when its own digest for a storage does not match.
+    /// What a NameNode requests next when a DataNode's digest for a storage differs from the
+    /// NameNode's.
     pub enum DigestRequest {
         /// The children of the root.
         0 => Nodes,
@@ -468,8 +471,8 @@ wire_enum! {
 
 wire_struct! {
     /// A command to a DataNode. Commands run at most once, in `sequence` order, and only if `epoch`
-    /// is the one that the DataNode has acknowledged. They are numbered separately for each epoch
-    /// and DataNode.
+    /// matches the DataNode's acknowledged epoch. They are numbered separately for each epoch and
+    /// DataNode.
     pub struct Command {
         /// The epoch of the sending NameNode.
         pub epoch: Epoch,
@@ -497,11 +500,11 @@ wire_enum! {
         6 => BalancerBandwidth { bytes_per_s: u64 },
         /// Shut down. This command is not supported, as in HDFS.
         7 => Shutdown,
-        /// Verify these replicas immediately because they were reported as corrupt, and report the
-        /// ones that really are.
+        /// Immediately verify these replicas, which were reported as corrupt, and report any that
+        /// fail verification.
         8 => Verify { blocks: Vec<Block> },
         /// Like `Invalidate`, but move the replicas to the DataNode's trash, as HDFS does. They are
-        /// kept there until this upgrade is finalized.
+        /// kept there until the given upgrade is finalized.
         9 => SetAside { blocks: Vec<Block>, upgrade: TxId },
         /// Delete the replicas that were moved to the trash during this upgrade.
         10 => EmptyTrash { upgrade: TxId },
@@ -526,8 +529,9 @@ wire_struct! {
         /// The block as the NameNode knows it. Replicas with an older generation stamp do not take
         /// part. The length is a lower bound or, for a truncate, the target length.
         pub block: Block,
-        /// The new generation stamp. If a replica is already under recovery with a lower recovery
-        /// ID, it switches to this recovery. If it has a higher one, it rejects this recovery.
+        /// The new generation stamp. A replica that is already under recovery switches to this
+        /// recovery if its current recovery ID is lower, and rejects this recovery if its ID is
+        /// higher.
         pub recovery_id: GenerationStamp,
         /// The DataNodes that may have a replica, including the primary.
         pub locations: Vec<ReplicaTarget>,
@@ -579,7 +583,7 @@ impl ReportEntries {
                 u64::from_le_bytes(
                     entry[at..at + 8]
                         .try_into()
-                        .expect("a slice of eight bytes"),
+                        .expect("the slice is eight bytes long"),
                 )
             };
             Block {

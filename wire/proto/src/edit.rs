@@ -44,8 +44,8 @@ wire_struct! {
 wire_enum! {
     /// The operation that an edit performs.
     pub enum EditOp {
-        /// The first edit in a segment. The namespace records the writer's epoch, so that a newly
-        /// formatted journal starts at a higher epoch.
+        /// The first edit in a segment. The namespace records the writer's epoch so that, if the
+        /// journal is ever reformatted, the new journal can start at a higher epoch.
         0 => StartSegment { epoch: Epoch },
         /// The last edit before a roll. It changes nothing.
         1 => EndSegment,
@@ -102,25 +102,27 @@ wire_enum! {
         /// Reopens a closed file. If the last block is reopened too, `block` identifies it (with
         /// its generation stamp and length unchanged), and `pipeline` lists its replicas.
         17 => Append { inode: InodeId, holder: ClientId, block: Option<Block>, pipeline: Vec<PipelineMember> },
-        /// Truncates a file to `length` and drops the blocks past that point. If the new end falls
-        /// inside a block, `recovering` holds that block's new length and the generation stamp that
-        /// this edit allocates for its recovery. The file then stays open, with the NameNode
-        /// holding the lease, until recovery completes. In the tree, the block has the new length
-        /// and the old generation stamp.
+        /// Truncates a file to `length` and drops the blocks past that point.
+        ///
+        /// If the new end falls inside a block, `recovering` holds that block's new length and the
+        /// generation stamp that this edit allocates for its recovery. The NameNode then holds the
+        /// lease, and the file stays open until recovery completes. In the meantime, the tree shows
+        /// the block with its new length and its old generation stamp.
         18 => Truncate { inode: InodeId, length: u64, recovering: Option<Block> },
         /// Appends the blocks of the sources to the target and deletes the sources. The blocks take
         /// on the target's replication factor.
         19 => Concat { target: InodeId, sources: Vec<InodeId> },
         /// Records the outcome of a call that changed nothing but must not run again.
         20 => Outcome,
-        /// Allocates a generation stamp for an append whose writer keeps using the old one. A
-        /// DataNode requests the new stamp on the writer's behalf. The lease records the current
-        /// generation stamp of the file's last block.
+        /// Allocates a new generation stamp for an append in which the writer keeps using the old
+        /// stamp. A DataNode requests the new stamp on the writer's behalf. The lease records the
+        /// current generation stamp of the file's last block.
         30 => BeginAppend { inode: InodeId, generation_stamp: GenerationStamp },
         /// Unlinks a large directory from the tree. Later [`Self::Reclaim`] edits remove the inodes
         /// and blocks under it.
         40 => Detach { inode: InodeId },
-        /// Removes inodes and blocks under detached directories, up to a combined total of `most`.
+        /// Removes inodes and blocks under detached directories. `most` caps the combined number of
+        /// inodes and blocks that are removed.
         41 => Reclaim { most: u64 },
         /// Marks the metadata as stale because DataNodes have seen newer state than this namespace
         /// has. Until [`EditOp::KeepOlder`] is applied, the namespace is read-only and no replicas
@@ -134,9 +136,10 @@ wire_enum! {
             generation_stamp: GenerationStamp,
         },
         /// Records an operator's decision to continue with this namespace even though newer
-        /// metadata existed. The next epoch will be higher than `epoch`. Block IDs and generation
-        /// stamps resume after the given values, so replicas in the skipped ranges belong to the
-        /// newer metadata. Those replicas are kept for a while.
+        /// metadata existed. The next epoch will be higher than `epoch`. Allocation of block IDs
+        /// and generation stamps resumes after the given values, so any replica in the skipped
+        /// ranges must have been written under the newer metadata. Such replicas are kept for a
+        /// while.
         46 => KeepOlder { epoch: Epoch, block: BlockId, generation_stamp: GenerationStamp },
         /// Records that an operator prepared a rolling upgrade. A rollback restores the namespace
         /// to its state just after this edit.

@@ -1,9 +1,9 @@
 //! ElectionProtocol, in which a majority of JournalNodes decides which NameNode may be active.
 //!
 //! A NameNode requests the **active lease** from every JournalNode. Once a majority has granted it,
-//! the NameNode may claim the journal, and it starts serving when the claim succeeds. The lease
-//! holder is always the caller, identified by its certificate rather than by a field in the
-//! message. Other callers may only ask which NameNode is active.
+//! the NameNode may claim the journal, and it starts serving when the claim succeeds. A NameNode
+//! can request the lease only for itself, because it is identified by its certificate rather than
+//! by a field in the message. Callers that are not NameNodes may only ask which NameNode is active.
 //!
 //! JournalNodes keep leases only in memory. After startup, a JournalNode therefore grants nothing
 //! for one TTL, because it may have granted a lease that it no longer remembers.
@@ -43,8 +43,8 @@ wire_enum! {
     pub enum Call {
         /// Acquires or renews the lease. Returns [`Response::Granted`] or [`Response::Refused`].
         0 => Lease { lease: LeaseRequest },
-        /// Releases the lease, or a grant that did not reach a majority. Returns
-        /// [`Response::View`].
+        /// Releases the caller's grant on this JournalNode, whether or not the caller won a
+        /// majority. Returns [`Response::View`].
         1 => Release { term: u64, seq: u64 },
         /// Like `Release`, but for a handover: for one TTL, only NameNode `to` can acquire the
         /// lease. Nothing is reserved unless the caller currently holds the lease on this
@@ -67,16 +67,18 @@ wire_struct! {
         /// The sequence number, which increases with each message within a term.
         pub seq: u64,
         /// The lease duration in the caller's configuration, in milliseconds. A JournalNode
-        /// configured with a shorter duration rejects the request with a fault. Otherwise, it could
-        /// grant the lease to another NameNode while the caller still relied on it.
+        /// configured with a shorter duration rejects the request with a fault. If it accepted, its
+        /// grant would expire early, and it could grant the lease to another NameNode while the
+        /// caller still relied on it.
         pub ttl_ms: u32,
         /// The epoch that the caller is proposing or writing in, or 0 before its first claim
         /// message. A JournalNode rejects a renewal if it has promised a higher epoch, since that
         /// means there is a newer claimant.
         pub epoch: Epoch,
         /// The last epoch in which this process served, or 0 if it has never served. If this equals
-        /// the promised epoch, the caller owns the last epoch. After an outage, the owner gets the
-        /// first chance at the lease, so that the outage does not cause a failover.
+        /// the JournalNode's promised epoch, the caller is the owner of the last epoch. After an
+        /// outage, that owner gets priority for the lease, so that the outage does not cause a
+        /// failover.
         pub last_epoch: Epoch,
         /// Whether the caller is serving, meaning that it has claimed the journal and applied all
         /// of it.
@@ -89,7 +91,8 @@ wire_enum! {
     #[derive(Hash)]
     pub enum Response {
         /// The caller holds the lease for one TTL from now, as measured by the JournalNode's clock.
-        /// The caller itself assumes a shorter duration, starting from when it sent the request.
+        /// To be safe, the caller assumes a shorter duration and measures it from when it sent the
+        /// request.
         0 => Granted { view: ActiveView },
         /// The lease was not granted.
         1 => Refused { refusal: Refusal, view: ActiveView },
@@ -109,8 +112,9 @@ wire_enum! {
         1 => Held,
         /// The lease is reserved for another NameNode.
         2 => Reserved,
-        /// The JournalNode is giving priority to the owner of the last epoch. This lasts for one
-        /// TTL after the startup period in which it grants no leases.
+        /// The JournalNode is giving priority to the owner of the last epoch. The priority period
+        /// starts when the JournalNode first becomes able to grant leases after startup, and lasts
+        /// for one TTL.
         3 => OwnerFirst,
         /// The renewal's epoch is below the promised epoch ([`ActiveView::promised`]), so there is
         /// a newer claimant.

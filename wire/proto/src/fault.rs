@@ -92,7 +92,7 @@ wire_enum! {
 wire_enum! {
     /// The exception that HDFS throws, for cases in which the fault class alone does not determine
     /// it. Hadoop clients match on these exceptions, whereas Hadal's own client needs only the
-    /// class.
+    /// fault class.
     #[derive(Copy)]
     pub enum JavaException {
         /// A plain `IOException`.

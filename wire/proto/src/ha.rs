@@ -22,9 +22,9 @@ wire_enum! {
         /// Queries the NameNode's health and readiness. Returns [`Response::Health`] in any state.
         0 => GetHealth,
         /// Tells the receiver to stand for election now, regardless of `ha.automatic`, because the
-        /// caller (`from`) has released the lease in its favor. Returns `Done` once the receiver is
-        /// a candidate. Use [`Request::GetHealth`] to find out when it is active. A NameNode that
-        /// is not ready rejects the request and gives the reason.
+        /// caller (`from`) has released the lease and reserved it for the receiver. Returns `Done`
+        /// once the receiver is a candidate. Use [`Request::GetHealth`] to find out when it is
+        /// active. A NameNode that is not ready rejects the request and gives the reason.
         1 => Stand { from: String },
         /// Hands over the active role to NameNode `to`. Returns `Done` once `to` is active.
         2 => Yield { to: String, force_active: bool },
@@ -53,8 +53,9 @@ wire_struct! {
         /// The reason the NameNode is unhealthy. Empty if it is healthy.
         pub reason: String,
         /// Whether the NameNode could accept a handover now: it has loaded its image, is not in
-        /// safe mode, and has a full report from every storage on the live DataNodes. An election
-        /// after the active NameNode crashes does not wait for any of this.
+        /// safe mode, and has a full report from every storage on the live DataNodes. These
+        /// conditions apply only to handovers, not to the election that follows a crash of the
+        /// active NameNode.
         pub ready: bool,
         /// The reason the NameNode is not ready. Empty if it is ready.
         pub not_ready: String,
@@ -62,8 +63,8 @@ wire_struct! {
         pub applied: TxId,
         /// The last edit known to be committed.
         pub committed: TxId,
-        /// How long the NameNode has lagged behind the edits it knows to be committed, in
-        /// milliseconds. Zero if it is caught up.
+        /// How long the NameNode has had committed edits waiting to be applied, in milliseconds.
+        /// Zero if it is caught up.
         pub lag_ms: u64,
         /// The epoch that the NameNode is serving in or following.
         pub epoch: Epoch,

@@ -9,7 +9,7 @@ const INODES: &str = "/.reserved/.inodes/";
 
 /// Returns the path that addresses an inode by ID, as in HDFS: `/.reserved/.inodes/16392`.
 ///
-/// Every call except `Concat` accepts such a path, and further components may follow the ID. The
+/// Every call except `Concat` accepts inode paths, and further components may follow the ID. The
 /// path still resolves after the inode is renamed, but not after it is deleted. Permissions are
 /// checked along the inode's current path.
 #[must_use]

@@ -132,8 +132,8 @@ impl<T: Wire> Wire for Vec<T> {
 
     fn decode(input: &mut Input) -> Result<Self, DecodeError> {
         let count = input.count(T::MIN_LEN, "list")?;
-        // The list grows as elements are decoded, so a large count in a short message allocates
-        // little.
+        // Cap the initial capacity, so that a bogus count cannot force a large allocation. The list
+        // grows as elements are decoded.
         let mut list = Self::with_capacity(count.min(1024));
         for _ in 0..count {
             list.push(T::decode(input)?);

@@ -74,9 +74,9 @@ impl ProtocolId {
 pub trait Protocol: 'static {
     /// The protocol's number on the wire.
     const ID: ProtocolId;
-    /// The maximum request size, in bytes. Protocols that are open to users set a low limit,
-    /// because the receiver buffers each request until it is complete, and a user can start a large
-    /// number of them.
+    /// The maximum request size, in bytes. Protocols that are open to users set a low limit to
+    /// bound memory use, because the receiver buffers each request until it is complete, and one
+    /// user can have many requests in flight.
     const REQUEST_CAP: usize = CALL_FRAME_CAP;
     /// The request type.
     type Request: Wire;

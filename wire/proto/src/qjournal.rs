@@ -69,8 +69,9 @@ impl core::fmt::Display for LogDigest {
 }
 
 wire_struct! {
-    /// States that the log is committed up to `txid`, where its running digest is `digest`. A
-    /// JournalNode serves records as committed only up to a mark that matches its own digest.
+    /// States that the log is committed up to `txid`, and that its running digest at that point is
+    /// `digest`. A JournalNode treats records as committed only if the mark's digest matches the
+    /// digest of its local log.
     #[derive(Copy, Default, PartialOrd, Ord, Hash)]
     pub struct CommitMark {
         /// The last committed edit, or 0 if none is known.
@@ -83,8 +84,8 @@ wire_struct! {
 wire_struct! {
     /// Identifies a version of a JournalNode's state, so that peers can detect whether the node may
     /// have lost state since they last heard from it. For a given node name, `count` only
-    /// increases, even across disk wipes, so an old copy of a disk has a lower count. A wiped node
-    /// gets a new `uuid`.
+    /// increases, even across disk wipes. A disk restored from an old copy can therefore be
+    /// recognized by its lower count. A wiped node gets a new `uuid`.
     #[derive(Copy, Default, PartialOrd, Ord, Hash)]
     pub struct Incarnation {
         /// Incremented at startup, before each promise and each new segment, and while
@@ -113,7 +114,8 @@ wire_enum! {
         /// Has no namespace yet.
         #[default]
         0 => Unformatted,
-        /// Has started, but its peers have not yet confirmed that its disk is not an old copy.
+        /// The node has started, but its peers have not yet confirmed that its disk is current
+        /// rather than an old copy.
         1 => Unconfirmed,
         /// Makes promises, acknowledges edits and counts toward majorities.
         2 => Voter,
@@ -138,19 +140,18 @@ wire_struct! {
         pub digest_before: LogDigest,
         /// The running digest at `last`.
         pub digest_end: LogDigest,
-        /// The txid of a record after `last` that exists but is unreadable. This node may have
-        /// acknowledged that record and any number of later ones. `None` if there is nothing after
-        /// `last`.
+        /// The txid of the first unreadable record, if there is data after `last`. This node may
+        /// have acknowledged that record and any number of later ones. `None` if there is nothing
+        /// after `last`.
         pub doubtful_from: Option<TxId>,
-        /// The total size of the records up to `last`, including their headers. Records are
-        /// contiguous, so identical logs have the same size, and each record starts at the same
-        /// offset in all of them.
+        /// The total size of the records up to `last`, including their headers. Records are stored
+        /// without padding, so identical logs have the same size and the same record offsets.
         pub bytes: u64,
         /// An upper bound on the extent of the corruption when `doubtful_from` is set. Every record
         /// that this node ever made durable starts below this offset, measured from the first
-        /// record. If another node's log matches up to this offset, it therefore has everything
-        /// that this node could have acknowledged. `None` if the number of affected records is
-        /// unknown.
+        /// record. A matching log on another node that reaches this offset therefore contains
+        /// everything that this node could have acknowledged. `None` if the number of affected
+        /// records is unknown.
         pub doubtful_bytes: Option<u64>,
     }
 }
@@ -227,9 +228,9 @@ wire_struct! {
     /// an unformatted JournalNode.
     #[derive(Hash)]
     pub struct Request {
-        /// The value of `NamespaceInfo::namespace_id`. JournalNodes send each other
-        /// `NamespaceInfo::history` instead, because they copy edits from one another and must not
-        /// copy edits from an abandoned history.
+        /// The value of `NamespaceInfo::namespace_id`. Calls between JournalNodes carry
+        /// `NamespaceInfo::history` instead, which also changes when an upgrade is rolled back.
+        /// This keeps JournalNodes from copying rolled-back edits from one another.
         pub namespace_id: u64,
         /// The operation and its arguments.
         pub call: Call,
@@ -246,8 +247,9 @@ wire_enum! {
         /// a learner. `force` wipes existing data.
         1 => Format { info: NamespaceInfo, initial: bool, force: bool },
         /// Requests a promise to reject all writers with an epoch below `epoch`. `claim` is a
-        /// random number that identifies the claim. It lets a claimant whose response was lost
-        /// request the same epoch again, while any other claimant is rejected.
+        /// random number that identifies the claimant's attempt. If the response is lost, the
+        /// claimant can request the same epoch again with the same number, while any other claimant
+        /// is rejected.
         2 => NewEpoch { info: NamespaceInfo, epoch: Epoch, claim: u64 },
         /// Starts a segment. `digest_before` lets a node serve this segment even if it is missing
         /// older ones.
@@ -282,9 +284,9 @@ wire_enum! {
         /// mistaken for "no new edits".
         13 => AwaitCommitted { after: TxId, wait_ms: u32, max_bytes: u32 },
         /// Tells a learner that it has caught up. The caller is the writer of `epoch`, which is
-        /// streaming edits to the learner. The learner has received the segment that starts at
-        /// `segment` up to txid `upto`. That range includes everything the writer had sent before
-        /// it first saw the learner.
+        /// streaming edits to the learner. The learner has received all edits from txid `segment`
+        /// (the start of a segment) through txid `upto`. This range includes everything that the
+        /// writer had sent before it first saw the learner.
         ///
         /// If the rest of the learner's log is complete, it becomes a voter again and returns
         /// `Done` once that change is durable. A node that is already a voter also returns `Done`.
@@ -395,7 +397,7 @@ wire_struct! {
     pub struct Manifest {
         /// The segments, sorted by first txid.
         pub segments: Vec<SegmentState>,
-        /// The highest commit mark that matches the node's own log.
+        /// The highest commit mark that is consistent with the responding node's log.
         pub committed: CommitMark,
         /// Segments that contain corrupt records and are awaiting repair.
         pub damaged: Vec<TxId>,
@@ -415,10 +417,10 @@ wire_struct! {
         pub digest_before: LogDigest,
         /// The running digest after the last record.
         pub digest_end: LogDigest,
-        /// The highest commit mark that matches this node's own log.
+        /// The highest commit mark that is consistent with the responding node's log.
         pub committed: CommitMark,
-        /// The last txid in this node's log. After a restart, the node does not know whether the
-        /// edits past `committed` are committed as well.
+        /// The last txid in the responding node's log. This can exceed `committed`, because after a
+        /// restart, the node does not know whether its last edits were committed.
         pub held: TxId,
     }
 }
@@ -430,7 +432,8 @@ wire_struct! {
         pub incarnation: Incarnation,
         /// Whether the responding node may vote.
         pub standing: Standing,
-        /// The incarnation that the node had recorded for the caller before this call, if any.
+        /// The caller's incarnation as the responding node had recorded it before this call, if
+        /// any.
         pub known_of_you: Option<Incarnation>,
         /// All incarnations that the node knows.
         pub known: Vec<PeerCount>,

@@ -23,22 +23,23 @@ impl Protocol for TransferProtocol {
     type Response = Response;
 }
 
-/// How long an open connection is assumed to be alive after it last received anything. If the peer
-/// is killed and restarted, that goes unnoticed until the connection is used. So after this much
-/// idle time, the peer must respond before a pipeline is set up over the connection.
+/// How long an open connection is assumed to be alive after it last received anything. After a
+/// longer idle period, the peer must respond before a pipeline is set up over the connection,
+/// because it may have been killed and restarted in the meantime.
 pub const CONNECTION_TRUSTED_MS: u64 = 1_000;
 
 /// Returns how long a pipeline node with `nodes_behind` downstream nodes waits for the next
-/// acknowledgment. The node just upstream of a stalled node must time out first, so that the right
-/// node is blamed. HDFS uses 60 s plus 5 s per node.
+/// acknowledgment. The timeout grows with the number of nodes, so that the node just upstream of a
+/// stalled node times out first and the right node is blamed. HDFS uses 60 s plus 5 s per node.
 #[must_use]
 pub fn ack_timeout_ms(stream_timeout_ms: u64, nodes_behind: usize) -> u64 {
     let more = (stream_timeout_ms / 12).saturating_mul(nodes_behind as u64);
     stream_timeout_ms.saturating_add(more)
 }
 
-/// Returns how long a pause-tolerant connection may be silent, in milliseconds. An idle Java writer
-/// notices a pause only at its next heartbeat, up to half a stream timeout later.
+/// Returns how long a pause-tolerant connection may be silent, in milliseconds. This is longer than
+/// the stream timeout because an idle Java writer notices a pause only at its next heartbeat, which
+/// can be up to half a stream timeout later.
 #[must_use]
 pub fn pause_timeout_ms(stream_timeout_ms: u64) -> u32 {
     u32::try_from(stream_timeout_ms.saturating_mul(2)).unwrap_or(u32::MAX)
@@ -180,7 +181,7 @@ wire_enum! {
         3 => GetBlockChecksum { pool: BlockPoolId, block: Block, kind: BlockChecksumKind, token: BlockToken },
         /// Copies an open replica to a node that is joining its pipeline.
         4 => TransferReplica { pool: BlockPoolId, block: Block, targets: Vec<ReplicaTarget>, token: BlockToken },
-        /// Copies a FINALIZED replica to `target` for the balancer, to replace the one on
+        /// Copies a FINALIZED replica to `target` for the balancer, to replace the replica on
         /// `delete_hint` (HDFS's replaceBlock and copyBlock combined). Returns once the target has
         /// the replica. The call deletes nothing: the target reports the new replica along with the
         /// hint, and the NameNode decides what to delete. Fails with `Busy` if too many balancer
@@ -267,8 +268,8 @@ wire_struct! {
     pub struct DatanodeInfo {
         /// The DataNode's persistent identity.
         pub uuid: DatanodeUuid,
-        /// The namespace whose data the DataNode stores. With several nameservices, this is the
-        /// first one that it contacted.
+        /// The namespace whose data the DataNode stores. If the DataNode serves several
+        /// nameservices, this is the namespace of the first nameservice that it contacted.
         pub namespace: NamespaceInfo,
         /// The version of the running binary.
         pub software: String,
@@ -377,9 +378,9 @@ wire_struct! {
         /// The offset of the tail record. Unused if `whole` covers the entire block.
         pub tail: u64,
         /// Whether to read through the page cache. Set if the replica was opened recently, which
-        /// makes it worth keeping in memory. Otherwise, the reader should use `O_DIRECT` if the
-        /// file system supports it. All of the offsets above are multiples of 4096 to allow that.
-        /// This is only a hint, and the data is the same either way.
+        /// suggests that it is worth caching. Otherwise, the reader should use `O_DIRECT` if the
+        /// file system supports it. All of the offsets above are multiples of 4096, as direct I/O
+        /// requires. This is only a hint, and the data is the same either way.
         pub cached: bool,
     }
 }

@@ -25,11 +25,11 @@ wire_struct! {
     pub struct RolledBack {
         /// The txid of the edit that started the upgrade.
         pub upgrade: TxId,
-        /// The last generation stamp allocated as of the rollback point. A replica with a newer
-        /// stamp has been modified since then.
+        /// The last generation stamp that had been allocated at the point that the cluster was
+        /// rolled back to. A replica with a newer stamp has been modified since then.
         pub last_stamp: GenerationStamp,
-        /// The highest generation stamp that may have been allocated before the rollback was
-        /// performed. Newer stamps belong to data written after the rollback.
+        /// The highest generation stamp that may have been allocated during the abandoned upgrade.
+        /// Newer stamps belong to data written after the rollback.
         pub given_up_stamp: GenerationStamp,
     }
 }

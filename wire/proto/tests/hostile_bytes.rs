@@ -73,7 +73,8 @@ fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)])
         for _ in 0..200_000 {
             let mut bytes = vec![*tag];
             bytes.extend(rng.bytes());
-            // Long messages need many valid bytes, and zero is the byte most likely to be valid.
+            // Pad with mostly zeros. Long messages need many valid bytes, and zero is the byte most
+            // likely to be valid.
             bytes.extend((0..rng.next() % 300).map(|_| match rng.next() % 32 {
                 0 => 1,
                 _ => 0,

@@ -14,12 +14,12 @@ const MAC_LEN: usize = 32;
 pub enum Access {
     /// Read the block.
     Read,
-    /// Write the block with any generation stamp up to this one. This includes read access, because
-    /// a writer that resumes a block needs its last chunk.
+    /// Write the block with any generation stamp up to the given one. This includes read access,
+    /// because a writer that resumes a block has to read its last chunk.
     ///
-    /// Without the limit on the stamp, a writer could make up generation stamps. If a NameNode sees
-    /// a stamp that it never issued, it must assume that its metadata is stale, and it stops
-    /// accepting changes.
+    /// The generation stamp is capped so that a writer cannot make up stamps. A NameNode that sees
+    /// a stamp it never issued must assume that its metadata is stale, and it stops accepting
+    /// changes.
     Write(GenerationStamp),
 }
 
@@ -28,8 +28,9 @@ pub(crate) struct Content<'a> {
     pub(crate) key: u64,
     pub(crate) block: BlockId,
     pub(crate) access: Access,
-    /// The key's remaining validity at signing time, in milliseconds. This gives the token's age
-    /// without relying on wall-clock time.
+    /// The key's remaining validity at signing time, in milliseconds. A DataNode computes the
+    /// token's age by comparing this with the key's current remaining validity, so no wall clock is
+    /// needed.
     pub(crate) left_ms: u64,
     datanodes: &'a [u8],
     pub(crate) user: &'a [u8],

@@ -3,8 +3,8 @@
 use alloc::collections::BTreeSet;
 use hadal_types::{BlockId, Tick};
 
-/// How long a token can be used to create replicas after it is signed, in milliseconds. Writers
-/// normally create them immediately.
+/// How long after signing a token can still be used to create replicas, in milliseconds. Writers
+/// normally create their replicas immediately.
 pub(crate) const CREATE_MS: u64 = 120_000;
 /// The maximum number of blocks in each of the two sets in `Created`. This takes about 20 MB of
 /// memory.
@@ -14,8 +14,8 @@ const BLOCKS_MAX: usize = 1 << 20;
 const AGE_ERROR_MS: u64 = 10;
 
 /// The blocks created on this DataNode since a cutoff time. Tokens signed before the cutoff cannot
-/// create replicas, because there is no record of whether they have already been used. This also
-/// prevents reusing a token after a restart.
+/// create replicas, because there is no record of whether they have already been used. The first
+/// cutoff is at startup, so a token cannot be reused after a restart either.
 pub(crate) struct Created {
     /// The cutoff. Every block created since then is in one of the two sets.
     since: Tick,

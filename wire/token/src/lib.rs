@@ -3,8 +3,8 @@
 //!
 //! A token specifies a block, a user, whether the user may write, and the highest generation stamp
 //! allowed for writes. A [`Signer`] signs it with HMAC-SHA256. Every NameNode, active or not, has
-//! its own keys and sends them to the DataNodes that are registered with it. Tokens from a failed
-//! NameNode therefore stay valid, and DataNodes already have its successor's keys.
+//! its own keys and sends them to the DataNodes that are registered with it. After a failover, the
+//! old NameNode's tokens therefore stay valid, and DataNodes already have the new NameNode's keys.
 //!
 //! * **A token is valid for as long as its key is.** DataNodes are sent each key's remaining
 //!   validity, so nothing depends on wall clocks, which may differ between machines.

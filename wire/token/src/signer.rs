@@ -126,8 +126,8 @@ impl Signer {
         }
     }
 
-    /// Returns the keys to send to DataNodes, which are all those whose tokens are or will be
-    /// valid.
+    /// Returns the keys to send to DataNodes: every key that has not expired, including the next
+    /// key.
     #[must_use]
     pub fn keys(&self, now: Tick) -> Vec<BlockKey> {
         let keys = self.keys.iter().map(|key| BlockKey {

@@ -73,7 +73,7 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// Adds a NameNode's keys. Its earlier keys stay valid until they expire.
+    /// Adds a NameNode's keys. Keys received earlier stay valid until they expire.
     pub fn learn(&mut self, now: Tick, keys: &[BlockKey]) {
         self.created.get_or_insert_with(|| Created::new(now));
         self.keys
@@ -138,12 +138,9 @@ impl Verifier {
     /// Checks that the token allows creating a replica on this DataNode, and marks it as used. The
     /// token must already have passed [`Self::verify`].
     ///
-    /// Writers still have their tokens after closing a file. Without this check, a writer could
-    /// create another replica with the same generation stamp but different data. The NameNode could
-    /// then not tell which replica was correct.
-    ///
-    /// # Errors
-    /// Returns a [`Refusal`] if the token cannot create a replica here.
+    /// A writer keeps its token after closing a file. Without this check, it could create another
+    /// replica with the same generation stamp but different data, and the NameNode would be unable
+    /// to tell which replica was correct.
     pub fn admit_new(
         &mut self,
         now: Tick,
@@ -319,7 +316,7 @@ mod tests {
         assert_eq!(verify(&verifier, &one), Ok(()));
     }
 
-    /// A DataNode knows the current signing key even if it last received keys a full key lifetime
+    /// A DataNode knows the current signing key even if its last key update was a full key lifetime
     /// ago.
     #[test]
     fn tokens_stay_valid_across_key_rotation() {

@@ -45,9 +45,10 @@ pub const fn mix(id: BlockId) -> u64 {
     x.wrapping_mul(MULTIPLIER)
 }
 
-/// Returns the salt that is XORed into the stored checksum of chunk number `chunk` in a block. If a
-/// disk writes a chunk to the wrong location, the checksum will not match there. This function must
-/// never change, because replica files and short-circuit readers depend on it.
+/// Returns the salt that is XORed into the stored checksum of chunk number `chunk` in a block. The
+/// salt depends on the chunk's position, so a chunk that the disk writes to the wrong location
+/// fails verification. This function must never change, because replica files and short-circuit
+/// readers depend on it.
 #[must_use]
 pub const fn chunk_salt(id: BlockId, chunk: u64) -> u32 {
     let spread = chunk.wrapping_mul(0xd6e8_feb8_6659_fd93);

@@ -11,12 +11,12 @@ pub struct ClusterId(pub String);
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct BlockPoolId(pub String);
 
-/// The identity of a namespace. Nodes compare it before doing anything else, so that they never
-/// accept commands or data from another cluster.
+/// The identity of a namespace. Nodes compare identities before doing anything else, so that they
+/// never accept commands or data from another cluster.
 ///
-/// It changes only when a rolling upgrade is rolled back, which starts a new *history* of the
-/// namespace. Everything written since the upgrade began is abandoned, and a node that was down
-/// during the rollback must not bring it back.
+/// The identity changes only when a rolling upgrade is rolled back. A rollback abandons everything
+/// written since the upgrade began, and starts a new *history* of the namespace. The new identity
+/// keeps a node that was down during the rollback from reintroducing the abandoned data.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct NamespaceInfo {
     /// A random number chosen when the namespace is formatted.
@@ -31,7 +31,7 @@ pub struct NamespaceInfo {
 }
 
 impl NamespaceInfo {
-    /// Returns whether this is a later history of the same namespace as `older`.
+    /// Returns whether this is the same namespace as `older`, but after a later rollback.
     #[must_use]
     pub fn replaces(&self, older: &Self) -> bool {
         let same = self.namespace_id == older.namespace_id
@@ -40,7 +40,8 @@ impl NamespaceInfo {
         same && self.created_ms > older.created_ms
     }
 
-    /// Returns a number that uniquely identifies this history of this namespace.
+    /// Returns a number that identifies both the namespace and its current history. Unlike
+    /// `namespace_id`, it changes with every rollback.
     #[must_use]
     pub const fn history(&self) -> u64 {
         self.namespace_id ^ self.created_ms

@@ -14,8 +14,8 @@ const PERIOD: u64 = 1_000_000_000;
 /// always logged. It can be shared between threads.
 #[derive(Debug, Default)]
 pub struct LogLimit {
-    /// The time up to which the rate limit has been used. Each logged line advances it by one
-    /// period, and it can run ahead of the clock by up to a full burst.
+    /// The time up to which the budget has been spent. Each logged line advances it by one period,
+    /// and it may be ahead of the current time by at most one full burst.
     taken_until: AtomicU64,
     left_out: AtomicU64,
 }

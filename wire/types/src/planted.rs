@@ -1,9 +1,9 @@
 //! Faults that tests plant in the code under test.
 //!
-//! A check is useful only if it notices when a safety rule is broken. Builds with
-//! `--cfg planted_faults` (`tests/sim/README.md`) can therefore disable individual rules, and the
-//! tests must then detect the damage. In all other builds, [`Planted::is_on`] is always `false`,
-//! and the compiler removes the code that depends on it.
+//! A test is useful only if it fails when a safety rule is broken. To verify that, builds with
+//! `--cfg planted_faults` (`tests/sim/README.md`) can disable individual rules, and the tests must
+//! then detect the damage. In all other builds, [`Planted::is_on`] is always `false`, and the
+//! compiler removes the code that depends on it.
 
 macro_rules! faults {
     ($($(#[doc = $text:literal])+ $fault:ident,)+) => {
@@ -35,8 +35,8 @@ faults! {
     CompareLengths,
     /// An unreadable record is treated as absent.
     DropDoubtful,
-    /// An unreadable record is treated as doubtful, but the records that may have followed it are
-    /// not.
+    /// An unreadable record is treated as possibly acknowledged, but any records that may have
+    /// followed it are ignored.
     BoundDoubtEarly,
     /// Records are served as committed without checking the commit mark's digest.
     TrustMarks,
@@ -59,8 +59,8 @@ faults! {
     CountFromReceive,
     /// A NameNode relies on its lease for the full TTL.
     WholeTtl,
-    /// A NameNode measures its lease from the newest request that any JournalNode granted. It
-    /// should use the oldest request among the most recent majority of grants.
+    /// A NameNode measures its lease from the newest request that any single JournalNode granted.
+    /// It should measure from the oldest of the requests that make up its latest majority.
     NewestAckCounts,
     /// A restarted JournalNode grants leases immediately.
     NoSilence,
@@ -144,7 +144,7 @@ faults! {
     AckBeforeDownstream,
     /// The block scanner does not report the corrupt replicas that it finds.
     SilentScanner,
-    /// As in HDFS, an append gets no new generation stamp if its writer keeps the old one.
+    /// As in HDFS, a block gets no new generation stamp on append unless the writer requests one.
     AppendUnderOldStamp,
 
     // Clients.

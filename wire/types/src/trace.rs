@@ -7,7 +7,7 @@ pub struct TraceContext {
     pub trace_id: [u8; 16],
     /// The sender's span, which becomes the parent of the receiver's span.
     pub span_id: [u8; 8],
-    /// Whether the trace is being recorded. If this is `false`, the receiver must not start a trace
-    /// of its own.
+    /// Whether the trace is being recorded. If this is `false`, the receiver must not start a new
+    /// trace for the request.
     pub is_sampled: bool,
 }

@@ -4,16 +4,16 @@ use hadal_types::{DatanodeUuid, Tick};
 
 /// The current phase of a block write.
 ///
-/// Failures change the nodes and the generation stamp, but do not move the block back to an earlier
-/// phase, with one exception. If a finished block's stream breaks before the writer learns the
-/// result, the block is closed again.
+/// Failures change the nodes and the generation stamp, but normally do not move the block back to
+/// an earlier phase. The exception is a stream that breaks after the block is finished but before
+/// the writer learns the result. In that case, the block is closed again.
 #[derive(Debug)]
 pub(super) enum Phase {
     /// No node has accepted the block yet, so it can be abandoned.
     SettingUp { end: Option<End> },
     /// A finished block is being reopened for append. Its replicas start out FINALIZED. If `tried`
-    /// is set, a setup has been attempted or a node has joined, so some replicas may already be
-    /// open.
+    /// is set, pipeline setup has been attempted or a replacement node has joined, so some replicas
+    /// may already be open.
     Reopening { tried: bool },
     /// A pipeline has accepted the block. After any later failure, the block continues on the
     /// remaining nodes.

@@ -250,8 +250,8 @@ fn node_is_replaced_before_any_byte_is_acknowledged() {
     assert_eq!(drain(&mut stream), [0]);
 }
 
-/// Failed nodes are retried only if no others are available, and the node that just failed is never
-/// retried.
+/// A failed node can be chosen again when no others are available, but only if the stream has made
+/// progress since that node failed.
 #[test]
 fn failed_nodes_can_be_retried_after_progress() {
     let mut stream = stream();

@@ -1,8 +1,8 @@
 //! Converts Hadal's types to Hadoop's messages and back.
 //!
-//! Clients send back the DataNode and block descriptions that they receive. They send them to the
-//! NameNode when setting up a new pipeline, and to a DataNode to name its downstream targets.
-//! Anything that Hadal needs to get back must therefore be stored in a field that clients preserve.
+//! Clients echo the DataNode and block descriptions that they receive: to the NameNode when setting
+//! up a new pipeline, and to a DataNode when listing its downstream targets. Any information that
+//! Hadal needs in those requests must therefore be stored in a field that clients preserve.
 
 use super::{
     BlockStoragePolicyProto, ChecksumTypeProto, ContentSummaryProto, DatanodeIdProto,
@@ -23,8 +23,8 @@ use std::net::IpAddr;
 
 /// The token kind that Hadoop uses for block tokens.
 const BLOCK_TOKEN_KIND: &str = "HDFS_BLOCK_TOKEN";
-/// HDFS's default number of bytes per checksum, which differs from Hadal's. File checksums depend
-/// on this value, and users compare them with the checksums of files in HDFS.
+/// HDFS's default number of bytes per checksum, which differs from Hadal's. Hadoop clients get this
+/// value so that their file checksums match those of identical files in HDFS.
 pub const BYTES_PER_CHECKSUM: u32 = 512;
 /// HDFS's ID for the `HOT` storage policy.
 pub const HOT_POLICY_ID: u32 = 7;
@@ -101,8 +101,8 @@ impl DatanodeIdProto {
     ///   address and port that the DataNode's first shard uses for UDP. The first bytes of a
     ///   connection identify the protocol: Hadoop RPC starts with `hrpc`.
     /// * `datanodeUuid` is opaque to clients. It holds Hadal's ID, followed by the shard count if
-    ///   that is not 1 (`dn-0123...cdef/4`). A server that receives it from a client can then dial
-    ///   the shard that owns a block.
+    ///   there is more than one shard (`dn-0123...cdef/4`). When a client sends this value back,
+    ///   the server can use it to dial the shard that owns a block.
     #[must_use]
     pub fn from_target(target: &ReplicaTarget) -> Self {
         let ip = host_of(target.address.ip());
@@ -207,9 +207,9 @@ impl LocatedBlocksProto {
         if let Some(last) = &mut last_block
             && open.is_some_and(|open| !open.may_be_unwritten())
         {
-            // Report at least one byte, so that `DFSInputStream` throws if no DataNode can provide
-            // the real length. It would treat a zero-length block as empty, but zero may only mean
-            // that the writer never recorded a length.
+            // Report at least one byte, because a length of zero may only mean that the writer
+            // never recorded a length. `DFSInputStream` would treat a zero-length block as empty,
+            // whereas a nonzero length makes it throw if no DataNode can provide the real length.
             last.b.num_bytes = last.b.num_bytes.max(Some(1));
         }
         Self {
@@ -311,8 +311,8 @@ impl BlockStoragePolicyProto {
     }
 }
 
-/// Returns the default number of bytes per checksum for Hadoop clients. `FileContext` refuses to
-/// create files unless this divides the default block size.
+/// Returns the default number of bytes per checksum for Hadoop clients. The result is always a
+/// divisor of the default block size, because `FileContext` refuses to create files otherwise.
 #[must_use]
 pub fn bytes_per_checksum(defaults: &ServerDefaults) -> u32 {
     let zeros = defaults.block_size.trailing_zeros();
@@ -428,7 +428,7 @@ mod tests {
         }
     }
 
-    /// Clients send DataNodes and storages back, and Hadal must recognize them.
+    /// Hadal must recognize the DataNode and storage IDs that clients send back to it.
     #[test]
     fn datanode_round_trips() {
         for shards in [1, 4] {

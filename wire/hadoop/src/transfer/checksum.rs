@@ -92,7 +92,7 @@ impl DataChecksum {
     /// Verifies `data`, which must start at a chunk boundary, against its checksums.
     ///
     /// # Errors
-    /// Returns the index of the first bad chunk, or 0 if the number of checksums is wrong.
+    /// Returns the index of the first corrupt chunk, or 0 if the number of checksums is wrong.
     pub fn verify(self, data: &[u8], checksums: &[u8]) -> Result<(), usize> {
         if self.kind == ChecksumTypeProto::ChecksumNull {
             return Ok(());

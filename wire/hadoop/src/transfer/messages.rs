@@ -91,8 +91,8 @@ pub enum BlockConstructionStage {
 /// A `WRITE_BLOCK` request.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OpWriteBlockProto {
-    /// The block, with its current generation stamp, and the writer. Java clients set `numBytes` to
-    /// the file's block size.
+    /// Identifies the writer and the block, including the block's current generation stamp. Java
+    /// clients set `numBytes` to the file's block size.
     #[prost(message, required, tag = "1")]
     pub header: ClientOperationHeaderProto,
     /// The downstream DataNodes.
@@ -231,7 +231,7 @@ pub enum Status {
     ErrorBlockPinned = 13,
 }
 
-/// What a client needs to read the packets that follow.
+/// The checksum settings and start offset for the packets that follow a `READ_BLOCK` response.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct ReadOpChecksumInfoProto {
     /// The algorithm and chunk size of the checksums in the packets.
@@ -346,8 +346,8 @@ impl PipelineAckProto {
         }
     }
 
-    /// Reports that the node at index `node` failed. The Java client removes the last node in the
-    /// list that did not report success.
+    /// Creates an acknowledgment reporting that the node at index `node` failed. The failed node is
+    /// last in the list, because the Java client drops the last node whose status is not success.
     #[must_use]
     pub fn failed(seqno: i64, node: usize, status: Status) -> Self {
         let mut ack = Self::new(seqno, node);

@@ -12,8 +12,8 @@ use crate::hdfs::ChecksumTypeProto;
 pub const BLOCK_FORMAT_VERSION: u32 = 1;
 /// The size of a shared memory segment, in bytes.
 pub const SEGMENT_BYTES: u64 = 8192;
-/// The size of a slot, in bytes. The first eight bytes hold flags, and the slot is invalid if they
-/// are all zero.
+/// The size of a slot, in bytes. The first eight bytes hold flags, and the slot is invalid if all
+/// flags are zero.
 pub const SLOT_BYTES: u64 = 64;
 /// The size of a checksum file's header.
 pub const CHECKSUM_HEADER_BYTES: u64 = 7;

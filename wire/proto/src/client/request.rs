@@ -1,5 +1,5 @@
-//! The call table, which lists every ClientProtocol request along with everything that drivers need
-//! to know about it. [`super::table`] explains the columns.
+//! The call table, which lists every ClientProtocol request along with the properties that drivers
+//! need to handle it. [`super::table`] explains the columns.
 
 use super::table::Cost::{Listing, LongResponse, Small, Walk};
 use super::table::Kind::{ActiveOnly, Read};
@@ -184,8 +184,8 @@ calls! {
         /// The block size, in bytes.
         block_size: u64,
         /// Whether to also allocate the first block, which saves an `AddBlock` call. Set this only
-        /// when data will follow immediately: if the writer dies, a block that was allocated but
-        /// never written has to be recovered.
+        /// when data will follow immediately, because if the writer dies first, the unwritten block
+        /// has to go through recovery.
         first_block: bool,
         /// See `AddBlock`.
         writer_host: Option<IpAddr>,

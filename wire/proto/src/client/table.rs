@@ -17,8 +17,9 @@ pub enum Kind {
     /// May change the namespace. Such a call is journaled, executed at most once, and rejected in
     /// safe mode.
     Mutation {
-        /// The text of HDFS's safe mode error that precedes the call's first path. Some prefixes
-        /// have no trailing space because HDFS omits it, and applications match on the exact text.
+        /// The prefix of HDFS's safe mode error message for this call. The call's first path is
+        /// appended to it. Some prefixes have no trailing space because HDFS omits it, and
+        /// applications match on the exact text.
         refusal: &'static str,
         /// How to respond to a retry.
         retry: Retry,
@@ -148,7 +149,7 @@ impl Audit {
         Self::new(name, Logged::None)
     }
 
-    /// Also logs the file's owner and permissions after the call.
+    /// Also logs the owner and permissions that the file has once the call completes.
     #[must_use]
     pub const fn with_ownership(self) -> Self {
         Self {
