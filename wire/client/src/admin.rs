@@ -75,9 +75,9 @@ impl<R: Runtime> DistributedFileSystem<R> {
         })
     }
 
-    /// Tells `proxy` to copy a block to `target`. The new replica replaces the one on the DataNode
-    /// `delete_hint`. Equivalent to `replaceBlock` in HDFS. Requires a certificate with the admin
-    /// role.
+    /// Tells the DataNode `proxy` to copy a block to `target`. The new replica replaces the one on
+    /// the DataNode identified by `delete_hint`. Equivalent to `replaceBlock` in HDFS. Requires a
+    /// certificate with the admin role.
     ///
     /// Returns once the transfer is complete. The NameNode deletes the old replica when it learns
     /// of the new one.

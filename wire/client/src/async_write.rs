@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::AsyncWrite;
 
-/// The maximum number of bytes that a single write call accepts. The stream copies these bytes.
+/// The maximum number of bytes that a single write call accepts and copies into the stream.
 const WRITE_MAX: usize = 1 << 20;
 
 /// `flush` calls [`DfsOutputStream::hflush`], and `shutdown` calls [`DfsOutputStream::close`]. You

@@ -15,7 +15,7 @@ use hadal_types::InodeId;
 use std::pin::pin;
 use std::sync::Weak;
 
-/// The capacity of the queue of requests to open a call stream. When the queue is full, callers
+/// The maximum number of queued requests to open a call stream. When the queue is full, callers
 /// wait.
 pub(crate) const OPEN_QUEUE: usize = 256;
 
@@ -101,7 +101,8 @@ async fn renew_leases<R: Runtime>(
     shared: Weak<ClientInner<R>>,
     mut first_opened: mpsc::Receiver<()>,
 ) {
-    // Wait for the first open file, because the server's lease limits are unknown until then.
+    // Wait until the first file is opened, because the server's lease limits are unknown before
+    // then.
     while first_opened.next().await.is_some() {
         while let Some(period_ms) = Weak::upgrade(&shared).map(|shared| shared.renewal_period_ms())
         {

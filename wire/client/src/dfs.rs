@@ -28,7 +28,8 @@ const LISTING_PAGE: u32 = 1000;
 const LOCATIONS_PAGE: u32 = 250;
 /// The maximum interval between lease renewals while files are open.
 const RENEWAL_MAX_MS: u64 = 30_000;
-/// The polling interval while waiting for in-flight calls that may open a file.
+/// How often to poll while waiting for in-flight calls to finish, in case one of them opens the
+/// file.
 const OPENING_WAIT_MS: u64 = 10;
 
 /// The state shared by all clones of a client.
@@ -167,9 +168,10 @@ impl<R: Runtime> DistributedFileSystem<R> {
 
     /// Makes a call that may open a file for writing.
     ///
-    /// The file may still be open on behalf of one of this client's own dropped or failed streams.
-    /// In that case, this method first closes it through lease recovery. Only the client can detect
-    /// this situation, because to the NameNode it looks like a second concurrent writer.
+    /// The file may still be open because one of this client's own streams was dropped or failed.
+    /// In that case, this method first closes the file through lease recovery. The client has to
+    /// handle this itself, because the NameNode cannot distinguish it from a second concurrent
+    /// writer.
     pub(crate) async fn call_opening(
         &self,
         request: Request,
@@ -196,7 +198,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
                 reclaiming = Some(shared.reclaiming.lock().await);
                 continue;
             }
-            // Start lease recovery without waiting for it to finish. The next attempt waits for it.
+            // Start lease recovery without waiting for it to finish. The next attempt to open the
+            // file does the waiting.
             call!(self, Request::ReleaseLease { inode }, Response::Flag { .. } => ())?;
         }
     }
@@ -421,8 +424,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         .await
     }
 
-    /// Lists the open files under `path` that have a block that prevents a DataNode from being
-    /// decommissioned.
+    /// Lists the open files under `path` whose blocks prevent a DataNode from being decommissioned.
     pub async fn list_files_blocking_decommission(
         &self,
         path: &str,
@@ -501,7 +503,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
             && let Some(next) = all.blocks.last().map(|it| it.offset + it.block.length)
             && next < end
         {
-            // Use the inode, because the path may refer to a different file by now.
+            // Look up the next page by inode, because the path may refer to a different file by
+            // now.
             let more = page(inode_path(all.inode), next).await?;
             page_len = more.blocks.len();
             let blocks = all.blocks.into_iter().chain(more.blocks).collect();

@@ -52,8 +52,8 @@ pub enum ClientError {
     },
     /// The file's last block is still being written, and no DataNode reported its length.
     ///
-    /// The open fails because the file could otherwise appear shorter than what was flushed.
-    /// Equivalent to `CannotObtainBlockLengthException` in HDFS.
+    /// Opening the file fails in this case, because a reader could otherwise miss bytes that were
+    /// already flushed. Equivalent to `CannotObtainBlockLengthException` in HDFS.
     #[error(
         "could not obtain the length of the open block {block} of {path}: {reason}; if the writer has died, recover the file's lease"
     )]
@@ -75,8 +75,8 @@ pub enum ClientError {
         /// How long the client waited, in milliseconds.
         waited_ms: u64,
     },
-    /// The stream has already been closed or has failed. If it failed, the cause was reported by
-    /// the call that first returned an error.
+    /// The stream has already been closed or has failed. If it failed, an earlier call returned the
+    /// underlying error.
     #[error("the stream for {path} is closed")]
     StreamClosed {
         /// The path of the stream's file.

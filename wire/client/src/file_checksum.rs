@@ -22,7 +22,7 @@ const BUFFER_MIN: usize = 32;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileChecksum {
     /// The algorithm name, which includes the sizes that the checksum depends on. For example,
-    /// `MD5-from_blocks-0MD5-from_blocks-512CRC32C`.
+    /// `MD5-of-0MD5-of-512CRC32C`.
     pub algorithm: String,
     /// The encoded checksum: the bytes per CRC, the CRCs per block, and the MD5.
     pub bytes: Vec<u8>,

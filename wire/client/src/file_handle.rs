@@ -7,8 +7,7 @@ use hadal_proto::FaultClass;
 use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response, ServerDefaults};
 use hadal_types::{Block, BlockPoolId, DatanodeUuid, InodeId};
 
-/// The maximum number of nodes that can fail for one block and still be retried. If more nodes
-/// fail, none of them is retried.
+/// Nodes that have failed for a block are retried only if there are at most this many of them.
 const MAX_RETRYABLE_BAD_NODES: usize = 3;
 
 /// The details of an open file that are needed to make calls about its blocks.
@@ -37,8 +36,8 @@ impl FileHandle {
     /// Allocates a new block and commits `previous`.
     ///
     /// The nodes in `avoid` are used only if no others are available. `bad` lists the nodes that
-    /// have already failed for this block. As a last resort, those are used too, except for the one
-    /// that failed most recently.
+    /// have already failed for this block. As a last resort, the failed nodes are retried too,
+    /// except for the one that failed most recently.
     pub(crate) async fn allocate<R: Runtime>(
         &self,
         dfs: &DistributedFileSystem<R>,

@@ -35,8 +35,8 @@ pub struct DfsInputStream<R: Runtime> {
     dfs: DistributedFileSystem<R>,
     /// The path that the file was opened with, used in error messages.
     path: String,
-    /// The blocks near the current position, with their locations. Other blocks are located on
-    /// demand.
+    /// The locations of the blocks near the current position. Locations for other blocks are
+    /// fetched on demand.
     located: LocatedBlocks,
     /// The offset at which the stream ends.
     length: u64,
@@ -70,8 +70,8 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(stream)
     }
 
-    /// Creates a reader for a single block. The reader stops at the end of that block, regardless
-    /// of the file's length. Used for [`Self::last_chunk`].
+    /// Creates a reader for a single block, on which the caller can use [`Self::last_chunk`]. The
+    /// reader stops at the end of that block, regardless of the file's length.
     pub(crate) fn for_block(
         dfs: DistributedFileSystem<R>,
         file: &FileHandle,
@@ -142,8 +142,8 @@ impl<R: Runtime> DfsInputStream<R> {
         Poll::Ready(outcome)
     }
 
-    /// Returns whether there are bytes to [`peek`](Self::peek) at, or the end of the file has been
-    /// reached.
+    /// Returns `true` if [`peek`](Self::peek) has bytes to return or the stream is at the end of
+    /// the file.
     pub(crate) fn has_next(&self) -> bool {
         !self.ready.is_empty() || self.position >= self.length
     }
@@ -297,8 +297,8 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(all)
     }
 
-    /// Tries to fetch more bytes. If a replica fails, the block's known locations may have changed,
-    /// so this returns without data and the caller must call it again.
+    /// Tries to buffer more bytes. This may return without buffering any, because a replica failure
+    /// can cause the block locations to be refreshed. The caller must then call it again.
     pub(crate) async fn fill(&mut self) -> Result<(), ClientError> {
         let block = self.block_at_position().await?;
         if self.source.is_none() {

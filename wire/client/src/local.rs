@@ -2,10 +2,10 @@
 //! same host.
 //!
 //! A failed short-circuit read never marks a replica as corrupt, even after a checksum mismatch.
-//! Instead, the same bytes are read over the network, starting with the same DataNode, and that
-//! result is authoritative.
+//! Instead, the client rereads the bytes over the network, trying the same DataNode first. Only the
+//! network read can mark the replica as corrupt.
 //!
-//! If no reader on this host has opened a file recently, it is read with direct I/O, at the full
+//! A file that no reader on this host has opened recently is read with direct I/O, at the full
 //! speed of the device. All other files are read through the page cache (see [`ReplicaFile`]).
 
 use crate::dfs::ClientInner;
@@ -30,8 +30,8 @@ const SKIP_DURATION_MS: u64 = 600_000;
 /// evicted. If none have expired, the new entry is dropped.
 const SKIP_LIST_MAX: usize = 1_024;
 
-/// Local DataNodes that do not allow short-circuit reads, each with the time until which it is
-/// skipped.
+/// The local DataNodes that do not allow short-circuit reads. Maps each address to the time at
+/// which it may be tried again.
 #[derive(Default)]
 pub(crate) struct Refusals(Mutex<BTreeMap<SocketAddr, Tick>>);
 
@@ -71,8 +71,8 @@ pub(crate) struct LocalReads {
 }
 
 impl LocalReads {
-    /// Allows another short-circuit attempt for the current block, because its DataNode may have
-    /// rejected an expired token.
+    /// Allows another short-circuit attempt for the current block. Called when the block token is
+    /// renewed, because the previous attempt may have failed only because the token had expired.
     pub(crate) fn retry(&mut self) {
         self.failed = None;
     }

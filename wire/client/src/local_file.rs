@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 
-/// How long a DataNode may take to respond to a ticket.
+/// How long to wait for a DataNode's response after presenting a ticket.
 const TICKET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Presents a ticket to the DataNode and receives the replica's file descriptors in return.

@@ -26,19 +26,20 @@ pub(crate) const CLOSED: u64 = 0;
 const PROBE_SHARED_MS: u64 = 40;
 /// How long a probe waits for the other NameNodes to report whether they are active.
 const PROBE_MAX_MS: u64 = 1_000;
-/// The interval between liveness checks on a node that is still working on a call after the retry
-/// window has ended. Also the timeout for each check.
+/// The interval between liveness checks, and the timeout for each check. A node is checked when a
+/// call to it is still pending after the retry window has ended.
 pub(crate) const LIVENESS_CHECK_MS: u64 = 1_000;
 
-/// The maximum number of retries for a content summary call that loses the active NameNode. Retries
-/// are limited because the call itself may be what is crashing the NameNodes.
+/// The maximum number of times to retry a content summary call after the active NameNode fails
+/// while handling it. Retries are limited because the call itself may be what is crashing the
+/// NameNodes.
 const SUMMARY_RETRIES_MAX: u32 = 1;
 /// Like `SUMMARY_RETRIES_MAX`, but for recursive deletes. This limit is higher because most deletes
 /// are short, and because giving up leaves the caller unsure of the outcome.
 const DELETE_RETRIES_MAX: u32 = 2;
 
-/// Returns an error if a call that may walk a large tree has lost the active NameNode too many
-/// times.
+/// Returns an error if the active NameNode has failed too many times while handling a call that may
+/// walk a large tree.
 fn retry_limit_error(request: &Request, lost: u32) -> Option<ClientError> {
     let (action, path) = match request {
         Request::GetContentSummary { path } if lost > SUMMARY_RETRIES_MAX => ("counted", path),
@@ -105,11 +106,11 @@ impl<R: Runtime> Namenodes<R> {
         TxId(self.seen.load(Ordering::Relaxed))
     }
 
-    /// Sends a request to the active NameNode or, for reads, to the NameNode that the options
-    /// select.
+    /// Sends a request to the active NameNode. Reads may go to another NameNode instead, depending
+    /// on the `read_from` option.
     ///
-    /// Rarely taken branches are boxed, here and below. A future is as large as its largest branch,
-    /// and every call has to create and move it.
+    /// Here and below, the futures of rarely taken branches are boxed. A future is as large as its
+    /// largest branch, so boxing shrinks the future that every call has to create and move.
     pub(crate) async fn call(&self, request: Request) -> Result<Response, ClientError> {
         if self.options.read_from != ReadFrom::Active
             && request.is_standby_read()
@@ -146,9 +147,9 @@ impl<R: Runtime> Namenodes<R> {
         loop {
             let target = failover.current();
             let connected = OnceLock::new();
-            // A single failover can take several attempts on NameNodes that are dead or not active.
-            // So after the first loss, a failed attempt counts as another loss only if its NameNode
-            // reported being active.
+            // Count each loss of the active NameNode only once. During a single failover, several
+            // attempts may fail on NameNodes that are dead or not active. After the first loss, a
+            // failed attempt therefore counts only if its NameNode reported being active.
             let mut was_active = lost == 0;
             let outcome = {
                 let attempt = pin!(self.attempt_or_switch(&call, &mut failover, began, &connected));
@@ -177,8 +178,8 @@ impl<R: Runtime> Namenodes<R> {
                     return Err(error);
                 }
             }
-            // The time and the random number each cost a system call, so fetch them only after a
-            // failed attempt.
+            // Reading the clock and generating a random number each cost a system call, so do both
+            // only after a failed attempt.
             let now_and_jitter = || (self.runtime.now(), self.runtime.random_u64());
             let verdict = match outcome {
                 Some(Either::Left(Ok(reply))) => {
@@ -335,16 +336,16 @@ impl<R: Runtime> Namenodes<R> {
         Ok(client.call(call).await?)
     }
 
-    /// Probes the other NameNodes while an attempt is taking unusually long, and returns the one
-    /// that is active. This is necessary because a dead or paused NameNode does not close its
-    /// connections, and the transport takes seconds to notice.
+    /// Probes the other NameNodes while an attempt is taking unusually long, and returns the index
+    /// of the active NameNode. This is necessary because a dead or paused NameNode does not close
+    /// its connections, and the transport takes seconds to notice.
     ///
-    /// Returns `None` when the call times out. One timer handles both probing and the timeout,
-    /// because every call has to set it.
+    /// Returns `None` when the call times out. Probing and the timeout share one timer, so that
+    /// each call pays for setting only one.
     ///
-    /// A call does not time out while the NameNode that is handling it remains active, because some
-    /// calls are slow, such as the permission check before a very large delete. However, once the
-    /// retry window has ended, the call is not sent to any other NameNode.
+    /// A call does not time out as long as its NameNode remains active, because some calls are
+    /// slow, such as the permission check before a very large delete. However, once the retry
+    /// window has ended, the call is not sent to any other NameNode.
     async fn watch(
         &self,
         failover: &mut Failover,

@@ -25,8 +25,8 @@ pub struct ClientOptions {
     /// How often to run [`msync`](crate::DistributedFileSystem::msync) automatically when reading
     /// from observers or standbys, in milliseconds.
     ///
-    /// The client runs an msync before a read if the previous one is older than this. `Some(0)`
-    /// runs one before every read. `None`, the default, runs one only before the first read.
+    /// Before each read, the client runs an msync if the last msync is older than this. `Some(0)`
+    /// runs an msync before every read. `None`, the default, runs one only before the first read.
     /// Corresponds to `dfs.client.failover.observer.auto-msync-period` in HDFS.
     pub auto_msync_ms: Option<u64>,
     /// The number of data bytes per packet when writing a block. Defaults to 1 MiB, which is also

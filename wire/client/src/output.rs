@@ -29,10 +29,11 @@ const CLOSE_WAIT_MAX_MS: u64 = 400;
 enum BlockCursor<R: Runtime> {
     /// After the block `last`, or at the start of the file. No block is in progress.
     Between { last: Option<Block> },
-    /// Before the first block, which was allocated together with the file.
+    /// Before the first block, which was preallocated when the file was created.
     BeforeFirst(LocatedBlock),
-    /// Before the first block, which is being abandoned or has no DataNodes. That block may no
-    /// longer belong to the file, so the stream allocates a new one before writing.
+    /// Before a preallocated first block that cannot be used, because it is being abandoned or has
+    /// no DataNodes. The block may no longer belong to the file, so the stream allocates a new
+    /// block before writing.
     Returning(Block),
     /// In the middle of a block.
     Inside(Box<Pipeline<R>>),
@@ -122,8 +123,8 @@ impl<R: Runtime> DfsOutputStream<R> {
                     pipeline.send().await?;
                 }
             }
-            // If blocks are not synced when they end, leave a full block open until the next call.
-            // If that call is an hsync, it can then sync this block too.
+            // If blocks are not synced automatically when they end, leave a full block open until
+            // the next call, so that an hsync can still sync it.
             if self.block_is_full() && (self.syncing || self.dfs.shared.options.sync_on_close) {
                 self.end_block().await?;
             }
@@ -155,7 +156,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.cursor = BlockCursor::Inside(pipeline);
         match &mut self.cursor {
             BlockCursor::Inside(pipeline) => Ok((pipeline, &mut self.packetizer)),
-            _ => unreachable!("the stream was moved inside a block above"),
+            _ => unreachable!("the cursor was set to Inside above"),
         }
     }
 
@@ -253,7 +254,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.file.report_length(&self.dfs, Some(length)).await
     }
 
-    /// Finishes ending the current block if an earlier call was canceled partway through doing so.
+    /// Completes an `end_block` call that was canceled partway through, if there is one.
     async fn finish_ending_block(&mut self) -> Result<(), ClientError> {
         match &self.cursor {
             BlockCursor::Inside(pipeline) if pipeline.is_ending() => self.end_block().await,
@@ -303,9 +304,9 @@ impl<R: Runtime> DfsOutputStream<R> {
         Ok(())
     }
 
-    /// Abandons the preallocated first block of an empty file. Once this starts, the stream never
-    /// writes to the block. If the future were dropped, the stream could not tell whether the block
-    /// still belongs to the file.
+    /// Abandons the preallocated first block of an empty file. The block is marked as unusable
+    /// before the call is sent, because if this future is dropped, the stream cannot tell whether
+    /// the block still belongs to the file.
     async fn return_first_block(&mut self) -> Result<(), ClientError> {
         let block = match &self.cursor {
             BlockCursor::BeforeFirst(first) => first.block,
@@ -367,7 +368,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         nodes.iter().map(|node| node.name.clone()).collect()
     }
 
-    /// Returns a description of the file as this stream left it, for use with
+    /// Returns the file's path, inode and last block as known to this stream, for use with
     /// [`DistributedFileSystem::discard`].
     ///
     /// This also works after the stream has been closed or has failed.

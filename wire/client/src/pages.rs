@@ -5,14 +5,15 @@ use hadal_env::ALIGN;
 use rustix::io::Errno;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The size of a pooled buffer, which is large enough for one group from a replica file plus its
-/// header.
+/// The size of a pooled buffer. It is large enough for one group of a replica file, including the
+/// group's header.
 const POOLED_BYTES: usize = 1 << 20;
 /// Reads smaller than this get their own allocation, so that they do not tie up a whole pooled
 /// buffer.
 const SMALL_BYTES: usize = 64 << 10;
 /// The maximum number of idle buffers in the pool, enough for two streams with full read-ahead.
-/// Fresh memory is not free, because the kernel zeroes each page on first write.
+/// Reusing a buffer is cheaper than allocating one, because the kernel zeroes each new page on
+/// first write.
 const IDLE_MAX: usize = 16;
 
 /// A buffer pool. Clones share the same pool.

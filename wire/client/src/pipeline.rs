@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// The timeout for one attempt to reach a restarting node.
 const RESTART_TRY_MS: u64 = 2_000;
 
-/// How far the data must get before a flush returns.
+/// The level of durability that a flush waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flush {
     /// The data is in the page cache of every node in the pipeline (`hflush`).
@@ -51,8 +51,8 @@ pub(crate) struct Pipeline<R: Runtime> {
     /// The previous block, which is committed when this one is allocated.
     previous: Option<Block>,
     token: BlockToken,
-    /// Nodes that failed while writing earlier blocks. They are used only if there are too few
-    /// others.
+    /// Nodes that failed while earlier blocks were being written. They are used only if too few
+    /// other nodes are available.
     avoid: Vec<DatanodeUuid>,
     state: BlockStream,
     /// `None` before the first call, and during recovery until a new pipeline is set up.
@@ -68,8 +68,9 @@ pub(crate) struct Pipeline<R: Runtime> {
 impl<R: Runtime> Pipeline<R> {
     /// Allocates a block and commits `previous` in the same call.
     ///
-    /// If excluding all recently failed nodes leaves too few for a full pipeline, excludes only the
-    /// node that failed last. A short pipeline is worse than retrying a node that may be dead.
+    /// Recently failed nodes are excluded. If that leaves too few nodes for a full pipeline, only
+    /// the most recently failed node is excluded, because a short pipeline is worse than retrying a
+    /// node that may be dead.
     pub(crate) async fn create(
         dfs: DistributedFileSystem<R>,
         file: FileHandle,
@@ -101,9 +102,9 @@ impl<R: Runtime> Pipeline<R> {
         Self::new(dfs, file, located.token, state)
     }
 
-    /// Reopens a file's last block for append. Obtains a new generation stamp, sets up the nodes
-    /// with it, and reports the pipeline to the NameNode. If `keep` is set, the first DataNode does
-    /// this instead.
+    /// Reopens a file's last block for append. Obtains a new generation stamp, sets up the pipeline
+    /// with it, and reports the pipeline to the NameNode. If `keep` is set, the client keeps the
+    /// old generation stamp and leaves these steps to the first DataNode.
     pub(crate) async fn reopen(
         dfs: DistributedFileSystem<R>,
         file: FileHandle,
@@ -190,9 +191,10 @@ impl<R: Runtime> Pipeline<R> {
     pub(crate) async fn flush(&mut self, flush: Flush) -> Result<(), ClientError> {
         self.drive(Goal::Flushed(flush)).await?;
         if !self.is_confirmed {
-            // Lease recovery could have dropped this block before any DataNode had data for it. If
-            // so, this writer has lost the file and must not acknowledge the flush. Once this check
-            // passes, any later lease recovery will find the flushed bytes.
+            // Confirm the lease on the block's first flush. Lease recovery could have dropped the
+            // block before any DataNode had data for it, in which case this writer has lost the
+            // file and must not acknowledge the flush. Once this check passes, any later lease
+            // recovery will find the flushed bytes.
             self.file.report_length(&self.dfs, None).await?;
             self.is_confirmed = true;
         }
@@ -347,8 +349,8 @@ impl<R: Runtime> Pipeline<R> {
     }
 
     /// Returns how long the pipeline may be silent before it is considered failed. The timeout
-    /// grows with the number of nodes, so that the faulty node's neighbor times out first and can
-    /// identify it.
+    /// grows with the number of nodes, so that the node just upstream of a faulty node times out
+    /// first and reports which node failed.
     fn silence_ms(&self) -> u64 {
         let options = &self.dfs.shared.options;
         ack_timeout_ms(options.stream_timeout_ms, self.state.nodes().len())

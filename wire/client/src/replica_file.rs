@@ -159,8 +159,8 @@ impl ReplicaFile {
                 return Err(format!("chunk {number} does not match its checksum"));
             }
         }
-        // Trim the result, because a prefetched part may start before this chunk, and the tail is
-        // always read in full.
+        // Trim both ends, because a prefetched part may start before `at`, and the tail is always
+        // read in full.
         Ok(data.slice((at - part.from) as usize..(part.to.min(self.end) - part.from) as usize))
     }
 
@@ -221,8 +221,8 @@ mod tests {
     const GROUP: usize = 8192;
     const FIRST_HEAD: usize = 32_768;
     const TAIL: usize = 8192;
-    /// The length of three and a half groups. The tail that follows has one full and one partial
-    /// chunk.
+    /// The number of bytes before the tail, which is three and a half groups. The tail has one full
+    /// and one partial chunk.
     const WHOLE: usize = 3 * GROUP + 4096;
     const LENGTH: usize = WHOLE + 700;
     const ID: BlockId = BlockId(77);
@@ -345,8 +345,9 @@ mod tests {
         assert_eq!(error, "chunk 18 does not match its checksum");
     }
 
-    /// Callers cancel a read when it times out. The retry must not read the same bytes from the
-    /// file again, because read-ahead would mistake that for a reader revisiting the range.
+    /// Callers cancel a read when it times out, and then retry it. The retry must reuse the parts
+    /// that are in flight, because the read-ahead logic would treat a repeated file read as a
+    /// second pass over the data.
     #[tokio::test]
     async fn canceled_read_keeps_in_flight_parts() {
         let (mut replica, file) = replica(block(), false);

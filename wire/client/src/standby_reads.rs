@@ -1,5 +1,5 @@
-//! Reads served by a standby or an observer. If one cannot serve a read, the client tries the next,
-//! and finally falls back to the active NameNode.
+//! Routes reads to standbys and observers. If a NameNode cannot serve a read, the client tries the
+//! next one, and finally falls back to the active NameNode.
 
 use crate::error::{AttemptError, ClientError};
 use crate::namenode::Namenodes;
@@ -14,7 +14,7 @@ impl<R: Runtime> Namenodes<R> {
     /// Fetches the txid of the active NameNode's last committed edit.
     pub(crate) async fn msync(&self) -> Result<(), ClientError> {
         let began = self.runtime.now();
-        // Like any other call, this one records the txid from the reply.
+        // There is no need to inspect the reply, because every call records the reply's txid.
         self.call_active(Request::Msync).await?;
         self.with_observers(|observers| observers.handle_synced(began));
         Ok(())

@@ -60,13 +60,14 @@ impl Writers {
         self.state().open.contains_key(&inode)
     }
 
-    /// Returns a marker for the current moment. All calls that started earlier have lower numbers.
+    /// Returns the sequence number that the next call will get. All calls that have already started
+    /// have lower numbers.
     pub(crate) fn mark(&self) -> u64 {
         self.state().next
     }
 
-    /// Returns whether any call that started before `mark` is still pending, and so may have opened
-    /// a file.
+    /// Returns whether any call that started before `mark` is still pending. A pending call may
+    /// already have opened a file.
     pub(crate) fn has_pending_before(&self, mark: u64) -> bool {
         self.state()
             .opening
@@ -117,8 +118,8 @@ pub(crate) struct OpenWriter {
 
 impl OpenWriter {
     /// Returns whether this is the client's newest stream for the file. If not, this stream lost
-    /// its lease before the newer one opened the file. The NameNode cannot tell the two apart,
-    /// because they have the same client ID.
+    /// its lease before the newer stream opened the file. The client has to check this itself,
+    /// because both streams have the same client ID and look identical to the NameNode.
     pub(crate) fn is_newest(&self) -> bool {
         self.writers.state().open.get(&self.inode) == Some(&self.txid)
     }

@@ -6,7 +6,7 @@ use hadal_env::Runtime;
 use hadal_proto::client::{Request, Response};
 use hadal_types::{Block, InodeId};
 
-/// Identifies a file, and the state in which one of this client's streams left it. Returned by
+/// Identifies a file that this client wrote, and records the file's last block. Returned by
 /// [`DfsOutputStream::written_file`](crate::DfsOutputStream::written_file).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WrittenFile {

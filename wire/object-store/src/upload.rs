@@ -85,7 +85,8 @@ impl Parts {
             piece,
             start,
         } = &mut *self.file.lock().await;
-        // The upload has already ended. [`Upload::ended`] reports that error.
+        // The upload has already been completed or aborted. The error for that is reported
+        // elsewhere, by [`Upload::ended`].
         let Some(staged) = staged else {
             return Ok(());
         };

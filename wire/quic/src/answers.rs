@@ -239,8 +239,8 @@ impl<P: Protocol> Responder<P> {
 pub struct PendingWake([Option<Waker>; 2]);
 
 impl PendingWake {
-    /// Whether dropping this value has no effect. That is the case if the sender is already
-    /// running, or if an earlier response will wake it.
+    /// Whether dropping this value has no effect, either because the sending task is already
+    /// running or because the `PendingWake` of an earlier response will wake it.
     #[must_use]
     pub fn is_noop(&self) -> bool {
         self.0.iter().all(Option::is_none)

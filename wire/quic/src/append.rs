@@ -20,7 +20,7 @@ use hadal_types::FormatVersion;
 use std::mem;
 use thiserror::Error;
 
-/// [`Frame::join_small_pieces`] joins pieces whose average size is below this.
+/// The average piece size, in bytes, below which [`Frame::join_small_pieces`] merges a payload.
 const SMALL_PIECE: usize = 16 << 10;
 
 /// Computes the value of [`AppendFrame::crc`].
@@ -307,9 +307,11 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Copies a payload that arrived in many datagrams into one piece. Call this before forwarding
-    /// a frame. quinn scans all unacknowledged pieces for each datagram that it sends. With
-    /// thousands of pieces, the scan costs ten times as much as the copy.
+    /// Merges a payload that arrived in many datagrams into one piece, by copying it.
+    ///
+    /// Call this before forwarding a frame, because quinn scans all unacknowledged pieces for each
+    /// datagram that it sends. With thousands of pieces, the scan costs ten times as much as the
+    /// copy.
     pub fn join_small_pieces(&mut self) {
         let (pieces, length) = (self.payload.len(), self.head.payload_length as usize);
         if pieces > 2 && length / pieces < SMALL_PIECE {

@@ -174,7 +174,7 @@ impl<P: Protocol> CallClient<P> {
         let (client, driver) = Self::open(conn).await?;
         match select(pin!(client.call(request)), pin!(driver)).await {
             Either::Left((answer, _)) => answer,
-            // The stream ended, and the call will report why.
+            // The stream has ended, so the call now fails with the reason.
             Either::Right((_, call)) => call.await,
         }
     }
@@ -262,8 +262,8 @@ struct CallTableState {
     ended: Option<NetError>,
 }
 
-/// A call in flight. Its wire ID combines the slot's generation and index, so a late response can
-/// never reach a newer call in the same slot.
+/// A call in flight. The call's wire ID combines the slot's generation and index, so a late
+/// response is never delivered to a newer call that reuses the slot.
 struct Slot {
     generation: u32,
     progress: Progress,
@@ -378,7 +378,8 @@ impl CallTableState {
                 generation: 0,
                 progress: Progress::Free,
             });
-            u32::try_from(self.slots.len() - 1).expect("calls in flight are bounded")
+            u32::try_from(self.slots.len() - 1)
+                .expect("the number of calls in flight fits in a u32")
         });
         let slot = &mut self.slots[index as usize];
         slot.progress = Progress::Waiting(None);

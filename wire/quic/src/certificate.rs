@@ -12,7 +12,7 @@ pub(crate) fn role_name(role: Role) -> String {
     format!("{role}.hadal")
 }
 
-/// The reason a certificate issued by the cluster's CA does not identify a principal.
+/// The reason no principal could be extracted from a certificate that the cluster's CA issued.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub(crate) enum NoPrincipal {
     #[error("it cannot be parsed: {0}")]
@@ -28,7 +28,7 @@ pub(crate) enum NoPrincipal {
     NameOfRoleMissing { role: Role },
 }
 
-/// What a certificate says about its holder.
+/// The identity and validity period stored in a certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Holder {
     pub(crate) principal: Principal,
@@ -80,7 +80,7 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Result<Holder, NoPrinc
     })
 }
 
-/// What a CA needs to know about a certificate that it issued.
+/// The certificate fields that a CA needs in order to manage a certificate that it issued.
 pub(crate) struct Details {
     /// The serial number, without leading zeros.
     pub(crate) serial: Vec<u8>,

@@ -67,8 +67,8 @@ impl ConnectionInner {
     }
 
     /// Returns the peer and its path statistics, with packet counts since the previous call.
-    /// Returns `None` for closed connections. Also returns `None` for user connections, because
-    /// there can be any number of users.
+    /// Returns `None` for closed connections. User connections are not sampled either, because the
+    /// number of users is unbounded.
     pub(crate) fn sample(&self) -> Option<(&Principal, PathStats)> {
         if is_user(&self.principal) || self.connection.is_closed() {
             return None;

@@ -1,5 +1,5 @@
-//! Tracks how many connections each user or host has open. Connections use memory, so the number
-//! must be limited.
+//! Tracks how many connections each user or host has open. Each connection uses memory, so the
+//! number is limited per owner.
 
 use std::collections::HashMap;
 use std::hash::Hash;

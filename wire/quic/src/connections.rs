@@ -1,5 +1,5 @@
-//! Tracks an identity's open connections. TLS checks a certificate only during the handshake, but
-//! nodes stay connected for months, so this module rechecks certificates on open connections.
+//! Tracks an identity's open connections, so that their certificates can be rechecked. TLS checks a
+//! certificate only during the handshake, but nodes stay connected for months.
 
 use crate::conn::{ConnectionInner, NetworkConn};
 use crate::credentials::Credentials;
@@ -21,7 +21,7 @@ const MAX_TOTAL_PAUSE: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(crate) struct Connections {
     all: Mutex<Vec<Weak<ConnectionInner>>>,
-    /// The previous result of [`Self::paths`]. The next call adds to its packet counts.
+    /// The previous result of [`Self::paths`], which holds the running packet totals.
     paths: Mutex<BTreeMap<Principal, PathStats>>,
 }
 

@@ -22,8 +22,8 @@ use thiserror::Error;
 /// The maximum number of bytes read from a file. This is enough for a few certificates or tens of
 /// thousands of revoked serial numbers.
 const FILE_CAP: u64 = 1 << 20;
-/// How long to wait before rereading inconsistent files, since `hadal tls renew` replaces them one
-/// at a time.
+/// How long to wait before rereading files that do not match each other. A mismatch may be
+/// temporary, because `hadal tls renew` replaces the files one at a time.
 const REREAD_DELAY: Duration = Duration::from_millis(100);
 
 /// An error that makes an identity unusable. Each message names the file and the remedy.
@@ -329,7 +329,8 @@ impl Files {
         if let Some(text) = &texts.revoked {
             let path = self.revoked();
             let revoked = lists(&path, text)?;
-            // Without this check, a corrupt file would undo all revocations.
+            // Reject a file that contains no lists. Otherwise, a corrupt file would silently undo
+            // all revocations.
             if revoked.is_empty() {
                 return Err(IdentityError::Pem {
                     path,
@@ -359,7 +360,8 @@ impl Files {
                 ca_path: self.ca.clone(),
             },
             CertificateFault::Revoked => IdentityError::Revoked { path },
-            // The node's own certificate is currently valid, so the expired one must be the CA's.
+            // The node's certificate already passed the validity check, so a validity error here
+            // must refer to the CA's certificate.
             CertificateFault::Expired => IdentityError::Expired {
                 path: self.ca.clone(),
                 expired_s: 0,

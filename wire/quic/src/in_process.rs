@@ -75,7 +75,8 @@ impl Drop for End {
     }
 }
 
-/// One end of a connection, which closes when its last clone and its last stream are dropped.
+/// One end of a connection. The connection closes once all clones and streams of either end have
+/// been dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct InProcessConn(Arc<End>);
 

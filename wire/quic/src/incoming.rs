@@ -80,8 +80,8 @@ pub async fn accept<C: Conn>(conn: &C) -> Result<Incoming<C>, NetError> {
 /// Runs the checks from [`accept`] on one stream returned by [`Conn::accept`]. Returns `None` if
 /// the stream was rejected.
 ///
-/// Run this in a separate task for each stream. If later streams have filled the connection's
-/// window, this stream's header cannot arrive until they are read.
+/// Run this in a separate task for each stream, to avoid a deadlock. If later streams have filled
+/// the connection's window, this stream's header cannot arrive until those streams are read.
 pub async fn admit<C: Conn>(conn: &C, (mut send, recv): (C::Send, C::Recv)) -> Option<Incoming<C>> {
     let mut reader = Reader::new(recv);
     let refusals = Refusals::of(conn);

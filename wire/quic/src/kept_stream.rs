@@ -4,7 +4,7 @@ use crate::calls::CallClient;
 use futures_util::lock::Mutex as AsyncMutex;
 use hadal_proto::Protocol;
 
-/// A single call stream shared by everything that calls a given peer.
+/// A cached call stream that all callers of a given peer share.
 pub struct KeptStream<P>(AsyncMutex<Option<CallClient<P>>>);
 
 impl<P> Default for KeptStream<P> {

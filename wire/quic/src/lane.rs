@@ -1,4 +1,5 @@
-//! Shares one port among several threads, each with its own socket and endpoint.
+//! Shares one port among several threads. Each thread has its own socket and endpoint, called a
+//! lane.
 //!
 //! The kernel routes each datagram to a socket using the first byte of its connection ID, modulo
 //! the number of sockets (`hadal_shard::udp::bind_lanes`). Each endpoint issues only IDs that route
@@ -61,10 +62,9 @@ impl ConnectionIdGenerator for LaneIds {
         }
     }
 
-    /// Treats IDs from other lanes as invalid, so that they do not trigger a stateless reset. A
-    /// datagram can reach the wrong lane if the kernel coalesces it with one from another
-    /// connection between the same two sockets. A reset in response would kill a healthy
-    /// connection.
+    /// Treats IDs from other lanes as invalid, so that they do not trigger a stateless reset, which
+    /// would kill a healthy connection. A datagram can reach the wrong lane if the kernel coalesces
+    /// it with a datagram from another connection between the same two sockets.
     fn validate(&self, id: &ConnectionId) -> Result<(), InvalidCid> {
         if !self.lane.receives(id) {
             return Err(InvalidCid);

@@ -30,7 +30,8 @@ pub(crate) const LONG_ROUND_TRIP: Duration = Duration::from_millis(4);
 pub const LONG_PATH_FACTOR: u64 = 4;
 /// A packet is declared lost once this many later packets have arrived, or after 9/8 of a round
 /// trip. With QUIC's default of 3, reordering on bonded links would be mistaken for congestion. A
-/// higher threshold would not help, because quinn drops any packet that arrives 128 packets late.
+/// higher threshold would not help, because quinn discards any packet that arrives 128 or more
+/// packets out of order.
 const REORDERING_PACKETS: u32 = 128;
 /// How long a path stays at the minimum MTU after a burst of losses that looked like a black hole.
 const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(1);
@@ -47,7 +48,8 @@ pub(crate) enum PathKind {
 
 impl PathKind {
     pub(crate) fn to(address: SocketAddr, is_long: bool) -> Self {
-        // If the remote address is a loopback address, so is the local one.
+        // Checking the remote address is enough, because if it is a loopback address, so is the
+        // local one.
         match (address.ip().to_canonical().is_loopback(), is_long) {
             (true, _) => Self::Loopback,
             (false, false) => Self::Local,
@@ -91,14 +93,15 @@ pub struct TransportOptions {
     pub idle_timeout_ms: u32,
     /// The idle timeout for connections dialed with [`hadal_env::Expect::may_pause`]. It applies
     /// only if it is longer than `idle_timeout_ms`. A listener offers this timeout to every peer.
-    /// QUIC uses the shorter of the two sides' timeouts, so the dialer decides.
+    /// Because QUIC uses the shorter of the two sides' timeouts, it takes effect only if the dialer
+    /// offers it too.
     pub pause_timeout_ms: u32,
     /// The keepalive interval for idle connections, in milliseconds. Zero disables keepalives.
     pub keep_alive_ms: u32,
     /// The handshake timeout, in milliseconds.
     pub handshake_timeout_ms: u32,
-    /// The flow control window for each stream, which is how many bytes a sender may be ahead of
-    /// the reader.
+    /// The flow control window for each stream, which is the maximum number of bytes that a sender
+    /// may send before the receiver reads them.
     pub stream_window: u32,
     /// The flow control window for a user's connection, in bytes, shared by all of its streams.
     /// This limit does not apply to nodes.
@@ -109,8 +112,8 @@ pub struct TransportOptions {
     /// The maximum number of streams that a peer may have open on a connection.
     pub concurrent_streams: u32,
     /// The stream limit for peers that are nodes. It applies only if it is higher than
-    /// `concurrent_streams`. Each stream can buffer part of a large request, so endpoints that only
-    /// serve calls should keep the limit for users low.
+    /// `concurrent_streams`. This lets an endpoint that only serves calls keep `concurrent_streams`
+    /// low for users, which matters because each stream can buffer part of a large request.
     pub node_streams: u32,
     /// The maximum number of connections that one user may have open to this endpoint. This limit
     /// does not apply to nodes.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Statistics for the path to one peer. If there are several connections to the peer, this holds
-/// the worst round-trip time and MTU, and the sum of each other field.
+/// Statistics for the path to one peer. If there are several connections to the peer, the
+/// round-trip time and MTU are the worst values among them, and the other fields are sums.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PathStats {
     /// The smoothed round-trip time, as defined in RFC 9002.

@@ -12,9 +12,9 @@ use std::net::SocketAddr;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// If a dial fails, callers that requested a connection within this long of its start receive the
-/// same error. Later callers wait for the next dial instead, because the node may have come back in
-/// the meantime.
+/// How long after a dial starts other callers may join it. If the dial fails, the callers that
+/// joined receive the same error. Later callers wait for the next dial instead, because the node
+/// may have come back in the meantime.
 const SHARED_DIAL_WINDOW_MS: u64 = 500;
 
 type ConnOf<R> = <<R as Runtime>::Net as Net>::Conn;
@@ -32,7 +32,8 @@ struct Peer<C, A> {
     conn: Option<C>,
     last_response: Tick,
     attachment: A,
-    /// Held by the caller that is dialing. If that caller is canceled, the next one in line dials.
+    /// A lock held by the caller that is dialing. If that caller is canceled, the next waiting
+    /// caller dials instead.
     dialing: Arc<AsyncMutex<Option<FailedDial>>>,
 }
 
@@ -164,14 +165,11 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
 
     /// Opens a block write stream to the DataNode at `address`.
     ///
-    /// If a connection has been silent for a while, the node may have been killed and restarted.
-    /// Its new process will then reset the connection, which must not count as a node failure. On
-    /// such a connection, this method therefore waits for the first ack before any frames are sent,
-    /// and reconnects if the connection fails in the meantime. The caller is responsible for
-    /// applying a timeout.
-    ///
-    /// # Errors
-    /// Fails if the dial, the connection or the stream fails.
+    /// If the pooled connection has been silent for a while, the node may have been killed and
+    /// restarted. Its new process will then reset the connection, which must not count as a node
+    /// failure. In that case, this method waits for the first ack before any frames are sent, and
+    /// reconnects if the connection fails in the meantime. The caller is responsible for applying a
+    /// timeout.
     pub async fn open_pipeline(
         &self,
         address: SocketAddr,

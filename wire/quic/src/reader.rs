@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 const READ_MAX: usize = 64 << 10;
 
 /// The number of pieces to buffer before joining small ones. At the minimum MTU, a 4 MiB frame
-/// arrives in about 3,500 pieces, so a peer that sends more is fragmenting on purpose.
+/// arrives in about 3,500 pieces, so only a peer that deliberately fragments its data exceeds this
+/// limit.
 const PIECES_MAX: usize = 8192;
 
 /// Pieces smaller than this are joined into pieces of up to twice this size.
@@ -165,8 +166,9 @@ impl<R: RecvStream> Reader<R> {
         }
     }
 
-    /// Joins runs of small pieces. Without this, a peer that sends one byte at a time could make
-    /// this side retain a whole datagram per byte. Each byte is copied at most twice.
+    /// Merges consecutive small pieces. Each piece keeps its whole datagram in memory, so without
+    /// this, a peer that sends one byte at a time could pin one datagram per byte. Each byte is
+    /// copied at most twice.
     fn join_small_pieces(&mut self) {
         let mut run = BytesMut::new();
         let mut out = VecDeque::with_capacity(self.pieces.len());

@@ -1,5 +1,5 @@
-//! Logs rejected requests. Responses for every protocol pass through here, so no node can forget to
-//! log them.
+//! Logs rejected requests. The logging is done in this crate, which sends the responses for every
+//! protocol, so that individual services cannot forget it.
 
 use hadal_env::{Conn, uptime};
 use hadal_proto::{Fault, FaultClass};

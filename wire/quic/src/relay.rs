@@ -55,8 +55,8 @@ impl<T> Relayed<T> {
     }
 }
 
-/// Yields to the other ready tasks on this thread, which are reading other streams. All of them
-/// then relay their bursts at about the same time, so the other thread wakes up once instead of
+/// Yields once, so that the tasks reading other streams on this thread can run. All of these tasks
+/// then relay their bursts at about the same time, and the handling thread wakes up once instead of
 /// once per stream.
 async fn yield_to_other_readers() {
     let mut yielded = false;

@@ -74,8 +74,8 @@ impl<T> Default for Reminder<T> {
 }
 
 impl<T: PartialEq> Reminder<T> {
-    /// Returns whether to log `what` now, either because it is new or because it was last logged
-    /// long ago.
+    /// Returns whether to log the condition `what` now, either because it is new or because it was
+    /// last logged at least `REMINDER` ago.
     fn is_due(&mut self, what: T) -> bool {
         let is_due =
             !matches!(&self.0, Some((logged, at)) if *logged == what && at.elapsed() < REMINDER);

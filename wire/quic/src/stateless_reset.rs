@@ -1,4 +1,4 @@
-//! Resets connections that have outlived the process at one end.
+//! Resets connections whose process at one end has been restarted.
 //!
 //! A killed process cannot close its connections. Its successor on the same port receives packets
 //! for unknown connections and responds with a stateless reset (RFC 9000, 10.3), so peers find out
@@ -35,8 +35,8 @@ impl ResetKey {
     }
 
     /// Derives the token key for an endpoint bound to `local`. The address is mixed in because all
-    /// of a user's clients share one certificate. Without it, an attacker who saw one process's
-    /// connection ID could get the matching token from another process (RFC 9000, 21.11).
+    /// of a user's clients share one certificate. Without the address, an attacker who saw one
+    /// process's connection ID could get the matching token from another process (RFC 9000, 21.11).
     fn tokens(&self, local: SocketAddr) -> hmac::Key {
         let secret = hmac::sign(
             &self.0,

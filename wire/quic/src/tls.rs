@@ -10,12 +10,12 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, ServerConfig, SupportedCipherSuite};
 use std::sync::Arc;
 
-/// The ALPN protocol negotiated when both sides are Hadal but have no version in common. It lets
-/// them exchange the versions that they support.
+/// The ALPN protocol that is negotiated when both sides are Hadal but have no version in common.
+/// Completing the handshake lets them report the versions that they support.
 const NO_COMMON_VERSION: &[u8] = b"hadal";
 
 /// Returns the ALPN protocols to offer and accept: `hadal/2`, `hadal/1`, and so on. The listener
-/// picks the first one that the dialer offers.
+/// picks the first protocol in its list that the dialer also offers.
 fn alpn(formats: FormatRange) -> Vec<Vec<u8>> {
     let versions = formats.newest_first().map(alpn_of);
     versions.chain([NO_COMMON_VERSION.to_vec()]).collect()
@@ -46,7 +46,8 @@ pub(crate) fn provider() -> CryptoProvider {
     CryptoProvider {
         cipher_suites: suites.into(),
         // Use `ring` for everything that needs randomness, because it reads from the kernel. aws-lc
-        // first gathers entropy from CPU jitter, which takes longer than an entire shell command.
+        // first gathers entropy from CPU jitter, which takes longer than the whole run of a typical
+        // CLI command.
         kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
         secure_random: ring::default_provider().secure_random,
         key_provider: ring::default_provider().key_provider,
@@ -173,8 +174,8 @@ mod alert {
 }
 
 /// Describes a TLS failure and its remedy. `alert` is the TLS alert number. `message` is the error
-/// message from the TLS library. If the alert was raised on the peer, QUIC transmits that message
-/// to this side. `ours` is set if the peer rejected this side.
+/// message from the TLS library, which QUIC transmits to this side if the peer raised the alert.
+/// `ours` is `true` if the peer rejected our certificate.
 pub(crate) fn explain(alert: u8, message: &str, ours: bool) -> (NetErrorKind, String) {
     let (whose, location) = if ours {
         ("our certificate", "on this node")

@@ -38,13 +38,13 @@ pub use crate::options::{
 
 /// The byte that the listener sends once it has accepted a peer.
 pub const GREETING: u8 = 1;
-/// The timeout for redialing on a long path, in round trips. If the redial takes longer, the first
-/// connection is used instead.
+/// The timeout for the second dial that enlarges the windows on a long path, in round trips. If it
+/// expires, the first connection is used instead.
 const REDIAL_ROUND_TRIPS: u32 = 10;
 /// The largest datagram payload accepted, which is the maximum for UDP.
 const MAX_PAYLOAD: u16 = 65527;
 /// Limits on the bytes buffered for handshakes that have not been admitted yet, per peer and in
-/// total. Only an attacker sends more than a few datagrams.
+/// total. A legitimate peer sends only a few datagrams at this stage.
 const INCOMING_BUFFER: u64 = 64 << 10;
 const INCOMING_BUFFERS: u64 = 4 << 20;
 
@@ -152,8 +152,8 @@ pub(crate) struct PortState {
     pub(crate) user_connections: ConnectionCounts<Principal>,
     /// Rate-limits the log lines about rejected requests from connected peers.
     pub(crate) refusal_limit: Arc<LogLimit>,
-    /// Rate-limits log lines about handshakes. This is a separate limit so that unauthenticated
-    /// hosts cannot crowd the other lines out of the log.
+    /// Rate-limits log lines about handshakes. This is separate from `refusal_limit`, so that
+    /// unauthenticated hosts cannot use up the budget for messages about connected peers.
     pub(crate) stranger_limit: LogLimit,
 }
 
@@ -342,7 +342,8 @@ impl QuicNet {
     }
 
     /// Waits until all datagrams that can currently be sent have gone out, such as those that close
-    /// a connection. Unlike [`QuicNet::wait_idle`], this does not wait to retransmit lost ones.
+    /// a connection. Unlike [`QuicNet::wait_idle`], this does not wait for lost datagrams to be
+    /// retransmitted.
     pub async fn flush(&self) {
         self.0.endpoint.flush().await;
     }

@@ -11,12 +11,11 @@ use hadal_types::Role;
 const VISIBLE_LENGTH_MAX_MS: u64 = 3_000;
 
 impl<R: Runtime> DfsInputStream<R> {
-    /// Determines how much of an open last block is readable. Retries as many times as a read
-    /// would.
+    /// Determines how much of an open last block is readable. Uses the same retry limit as reads.
     ///
     /// # Errors
-    /// Returns [`ClientError::LengthUnknown`] if no DataNode reports a length, because the file
-    /// could otherwise appear shorter than what was flushed.
+    /// Returns [`ClientError::LengthUnknown`] if no DataNode reports a length. Continuing without
+    /// the length could hide data that the writer has already flushed.
     pub(super) async fn find_visible_length(&mut self) -> Result<(), ClientError> {
         loop {
             let Some(last) = self

@@ -77,7 +77,8 @@ impl<R: Runtime> DfsOutputStream<R> {
         if let Some(block) = reopened {
             let outcome = stream.reopen(block, keep).await;
             if outcome.is_err() && keep == Some(KeepStamp::OrClose) {
-                // Ignore the result, because the caller needs the error that made the append fail.
+                // Ignore any error from closing the file, so that the caller sees the original
+                // append error.
                 drop(stream.complete().await);
             }
             stream.shut_on_error(outcome)?;

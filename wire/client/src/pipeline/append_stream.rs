@@ -95,8 +95,8 @@ impl OutFrame {
     }
 }
 
-/// An open append stream. Every method that may receive acknowledgments takes the [`BlockStream`]
-/// and forwards them to it.
+/// An open append stream. Methods that may receive acknowledgments take a [`BlockStream`] argument
+/// and forward the acknowledgments to it.
 pub(super) struct AppendStream<R: Runtime> {
     runtime: R,
     /// The stream fails if it makes no progress for this long.

@@ -1,5 +1,5 @@
-//! Pipeline recovery. After a failure, either the block continues on the remaining nodes, or a new
-//! block replaces it.
+//! Pipeline recovery. After a failure, the writer either continues on the remaining nodes or
+//! replaces the block with a new one.
 
 use super::Pipeline;
 use super::append_stream::{Failure, FailureKind};
@@ -30,8 +30,9 @@ impl<R: Runtime> Pipeline<R> {
                 self.locate_nodes().await?;
                 next
             }
-            // A file's first block may be written long after its token was issued. Recovery fetches
-            // a new token, and a node that rejects the new one too is treated as failed.
+            // The token may simply have expired, because a file's first block can be written long
+            // after it was allocated. Recovery fetches a new token. A node that also rejects the
+            // new token is treated as failed.
             None if failure.kind == FailureKind::Token => {
                 self.dfs.shared.runtime.count_event("block tokens renewed");
                 self.state.handle_interrupted()
@@ -81,7 +82,8 @@ impl<R: Runtime> Pipeline<R> {
             if failure.kind != FailureKind::WrongShard {
                 return Ok(None);
             }
-            // The node is already responding but has not registered yet, so give it some time.
+            // The node is responding but has not yet registered its new addresses with the
+            // NameNode, so wait before retrying.
             let runtime = &self.dfs.shared.runtime;
             let later = runtime.now().after_ms(RESTART_PAUSE_MS);
             runtime.sleep_until(later).await;
@@ -111,8 +113,8 @@ impl<R: Runtime> Pipeline<R> {
         }
     }
 
-    /// Returns the next recovery step if the faulty node announced a restart. Returns `None` if it
-    /// did not, or if it is not worth waiting for.
+    /// Returns the next recovery step if the faulty node announced a restart. Returns `None` if
+    /// there was no announcement, or if the restart must be handled as an ordinary failure.
     fn handle_restarting(&mut self, failure: &Failure) -> Option<Recovery> {
         if failure.kind != FailureKind::Restarting {
             return None;

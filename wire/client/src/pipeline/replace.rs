@@ -11,8 +11,8 @@ use hadal_proto::transfer;
 use hadal_types::Role;
 
 impl<R: Runtime> Pipeline<R> {
-    /// Adds a replacement node if the policy requires one. If none is available, the write
-    /// continues only in `best_effort` mode.
+    /// Adds a replacement node if the policy requires one. If no node is available, the write fails
+    /// unless `best_effort` is set.
     pub(super) async fn replace_failed(&mut self) -> Result<(), ClientError> {
         let replication = self.file.replication;
         if !self.state.wants_replacement(replication) {

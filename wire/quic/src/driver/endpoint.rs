@@ -31,8 +31,8 @@ impl Endpoint {
         runtime: Arc<dyn Runtime>,
     ) -> io::Result<Self> {
         let is_ipv6 = socket.local_addr()?.is_ipv6();
-        // Enable MTU discovery only if the kernel does not fragment datagrams. A fragmented probe
-        // would prove nothing.
+        // Enable MTU discovery only if the kernel does not fragment datagrams. With fragmentation,
+        // probes larger than the path MTU would also get through.
         let discovers_mtu = !socket.may_fragment();
         let proto = proto::Endpoint::new(Arc::new(config), server, discovers_mtu, None);
         let shared = Arc::new(SharedEndpoint::new(proto, socket, runtime));

@@ -47,8 +47,8 @@ impl RunQueue {
         lock(&self.0).connections.is_empty()
     }
 
-    /// Marks the start of a turn. This clears the task's waker, so that the task does not wake
-    /// itself when it queues a connection.
+    /// Marks the start of a turn, that is, one poll of the endpoint task. This clears the task's
+    /// waker, so that the task does not wake itself when it queues a connection.
     pub(super) fn begin_turn(&self) {
         let mut inner = lock(&self.0);
         inner.task = None;

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 /// The maximum payload of one UDP send over IPv4, across all its segments. The kernel rejects
-/// anything larger with `EMSGSIZE`, which path MTU discovery would mistake for a black hole.
+/// anything larger with `EMSGSIZE`, and path MTU discovery would mistake the resulting loss for a
+/// black hole.
 const MAX_SEND_BYTES: usize = 65507;
 /// The size of a receive buffer slot. It fits the largest datagram, and therefore also the largest
 /// batch that the kernel coalesces.
@@ -32,8 +33,8 @@ fn try_send(socket: &dyn AsyncUdpSocket, transmit: &Transmit, buffer: &[u8]) -> 
 
 /// Sends a datagram that does not belong to a connection, such as a refusal or a stateless reset.
 pub(super) fn respond(socket: &dyn AsyncUdpSocket, transmit: &Transmit, buffer: &[u8]) {
-    // It is safe to drop this if the socket is full, because the peer will resend the datagram that
-    // triggered it.
+    // It is safe to drop the response if the socket is full, because the peer will resend the
+    // datagram that triggered it.
     drop(try_send(socket, transmit, buffer));
 }
 
@@ -122,7 +123,7 @@ impl Receiver {
         };
         for (meta, slot) in metas.iter().zip(&slots).take(filled) {
             let ecn = meta.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
-            // Copy the data, so that a small message does not keep a whole slot alive.
+            // Copy the data out, so that a small message does not pin a whole slot in memory.
             let mut batch = BytesMut::from(&slot[..meta.len]);
             while !batch.is_empty() {
                 handle(meta, ecn, batch.split_to(meta.stride.clamp(1, batch.len())));

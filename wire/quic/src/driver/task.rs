@@ -1,4 +1,5 @@
-//! The endpoint task. On each turn, it sends, receives and fires timers, each within a budget.
+//! The endpoint task. Each time it is polled (a "turn"), it sends datagrams, receives datagrams and
+//! fires timers, each within a budget.
 
 use super::connection::{ConnectionState, SharedConnection};
 use super::lock;
@@ -111,8 +112,8 @@ impl Task {
                 Some(DatagramEvent::ConnectionEvent(handle, event)) => {
                     let connection = &table.connections[&handle];
                     let state = &mut *connection.lock();
-                    // Do not pass events to a drained connection. A malformed packet could revive
-                    // it after it has told the endpoint to forget it, and its timer would then
+                    // Do not pass events to a drained connection. The endpoint has already been
+                    // told to remove it, so if a malformed packet revived it, its timer would
                     // outlive its table entry.
                     if !state.proto.is_drained() {
                         state.proto.handle_event(event);
@@ -219,8 +220,8 @@ impl Task {
             .proto
             .poll_timeout()
             .filter(|_| !state.proto.is_drained());
-        // Keep an existing timer that is earlier than necessary. Nearly every packet postpones the
-        // deadline, and firing early is cheaper than updating the timer each time.
+        // If the existing timer fires earlier than necessary, leave it alone. Nearly every packet
+        // postpones the deadline, and an early wakeup is cheaper than updating the timer each time.
         if let (Some(set), Some(wanted)) = (state.timer, wanted)
             && set <= wanted
         {

@@ -501,8 +501,8 @@ async fn dropping_the_reader_stops_the_sender() {
     assert_eq!(stopped.kind, NetErrorKind::Reset(code::DROPPED));
 }
 
-/// A DataNode copies client-supplied data into the header for the next node, so an oversized header
-/// must not panic.
+/// An oversized header must return an error rather than panic, because a DataNode copies
+/// client-supplied data into the header that it sends to the next node.
 #[tokio::test]
 async fn oversized_header_fails_without_closing_the_connection() {
     let pair = pair().await;

@@ -58,7 +58,8 @@ async fn both_sides_agree_on_a_version() {
     }
 }
 
-/// Users that only make calls need few streams, whereas nodes need more.
+/// Users get a lower stream limit than nodes, because a user that only makes calls needs few
+/// streams.
 #[tokio::test]
 async fn users_may_open_fewer_streams_than_nodes() {
     let options = TransportOptions {
@@ -76,8 +77,8 @@ async fn users_may_open_fewer_streams_than_nodes() {
     }
 }
 
-/// Connections use memory, so one user must not be able to starve the others. Nodes are trusted and
-/// have no limit.
+/// Each connection uses memory, so connections are limited per user to keep one user from starving
+/// the others. Nodes are trusted and have no limit.
 #[tokio::test]
 async fn connections_per_user_are_limited() {
     let options = TransportOptions {
@@ -213,8 +214,9 @@ async fn slow_handshake_does_not_block_others() {
     assert_eq!(peers.len(), 16);
 }
 
-/// Replaying a recorded first handshake datagram has no effect. Once `retry_above` handshakes are
-/// in progress, peers must validate their address, so legitimate peers can still connect.
+/// Replaying the recorded first datagram of a handshake does not lock out legitimate peers. Once
+/// `retry_above` handshakes are in progress, new peers must validate their address, which a replay
+/// cannot do.
 #[tokio::test]
 async fn replayed_handshake_packets_are_harmless() {
     let cluster = Cluster::new();
@@ -413,8 +415,8 @@ async fn out_of_range_options_are_rejected_by_name() {
     }
 }
 
-/// When a process is killed and a new one takes over its port, the new process notifies peers long
-/// before they would time out. A process with a different key cannot reset their connections.
+/// When a process is killed and a new one takes over its port, the new process resets the old
+/// connections long before they would time out. A process with a different key cannot reset them.
 #[tokio::test]
 async fn restarted_process_resets_its_old_connections() {
     let cluster = Cluster::new();

@@ -26,8 +26,8 @@ async fn overtake_full_streams(sender: &QuicConn, receiver: &QuicConn) {
     assert_eq!(first.read_chunk(1).await.unwrap().unwrap(), "!");
 }
 
-/// A stream goes unread when the next DataNode in its pipeline is slow, or when an application
-/// stops reading an open file.
+/// In practice, a stream goes unread when the next DataNode in its pipeline is slow, or when an
+/// application stops reading an open file.
 #[tokio::test]
 async fn unread_streams_from_a_node_do_not_block_others() {
     let options = TransportOptions {

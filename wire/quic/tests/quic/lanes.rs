@@ -123,8 +123,8 @@ async fn connections_are_spread_across_all_lanes() {
     }
 }
 
-/// If the kernel chose the socket by client address, each address change would break two out of
-/// three connections.
+/// If the kernel chose among the three sockets by client address, each address change would break
+/// two out of three connections.
 #[tokio::test]
 async fn connections_survive_client_address_changes() {
     let cluster = Cluster::new();

@@ -97,8 +97,8 @@ async fn ca_can_be_rotated_without_restarting_endpoints() {
     connect(&dialing, &listening).await.unwrap();
 }
 
-/// Once one side learns of a revocation, it closes open connections to the revoked peer and rejects
-/// new ones, no matter which side dials.
+/// Once either side learns of a revocation, it closes its open connections to the revoked peer and
+/// rejects new connections, no matter which side dials.
 #[tokio::test]
 async fn revoked_certificate_is_rejected_until_renewed() {
     let dir = Dir::new();

@@ -125,6 +125,7 @@ async fn rejections_do_not_flood_the_log() {
         }
     }
     // The rate limiter should be nearly exhausted, although it may have regained a line or two
-    // since the last rejection. If the rejections had bypassed it, it would still allow 19 lines.
+    // since the last rejection. If the rejections had bypassed the limiter, it would still allow 19
+    // lines.
     assert!((0..5).any(|_| limit.admit(uptime()).is_none()));
 }
