@@ -11,8 +11,8 @@ use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
 use hadal_proto::inode_path;
 use hadal_types::InodeId;
 
-/// The number of upward steps that cost as much as visiting one inode. Steps are cheap because many
-/// inodes share the same ancestors, which stay in the CPU cache.
+/// The number of parent lookups that cost as much as visiting one inode. These lookups are cheap
+/// because many inodes share the same ancestors, which stay in the CPU cache.
 const STEPS_PER_VISIT: usize = 16;
 
 /// An inode's position relative to a directory.
@@ -36,13 +36,15 @@ impl Tree {
         })
     }
 
-    /// Returns whether `id` is `ancestor` or one of its descendants. The climb is unbounded, so use
-    /// this only in tools or for inodes that were resolved from a path.
+    /// Returns whether `id` is `ancestor` or one of its descendants. There is no limit on the
+    /// number of ancestors visited, so use this only in tools or for inodes that were resolved from
+    /// a path.
     pub(crate) fn is_within(&self, id: InodeId, ancestor: InodeId) -> bool {
         self.upwards(id).any(|at| at == ancestor)
     }
 
-    /// Like [`Self::is_within`], but with a bounded climb, so it is safe for any inode.
+    /// Like [`Self::is_within`], but limits the number of ancestors visited, so it is safe for any
+    /// inode.
     pub(crate) fn whereabouts(&self, id: InodeId, ancestor: InodeId) -> Whereabouts {
         for (steps, at) in self.upwards(id).enumerate() {
             if at == ancestor {
@@ -64,7 +66,8 @@ impl Tree {
 
     /// Returns whether an inode is known to have been deleted and is only waiting to be reclaimed.
     /// An inode that is too deep to check is treated as present until it is reclaimed. No valid
-    /// path leads to such an inode, so only a client that is still writing to it could notice.
+    /// path leads to an inode that deep, so only a client that is still writing to it could notice
+    /// the difference.
     pub(crate) fn is_detached(&self, id: InodeId) -> bool {
         !self.detached().is_empty() && self.whereabouts(id, InodeId::ROOT) == Whereabouts::Outside
     }

@@ -74,8 +74,8 @@ impl State {
         txid
     }
 
-    /// Applies edits that record a journal epoch, the detection of stale metadata, or the decision
-    /// to discard newer metadata.
+    /// Applies edits that update the epoch history: starting a segment, recording that the metadata
+    /// is stale, or discarding newer metadata.
     fn apply_to_history(&mut self, op: &EditOp, time_ms: u64) {
         match op {
             EditOp::StartSegment { epoch } => {
@@ -458,7 +458,8 @@ impl State {
             );
             let changes = file.read().replication != replication;
             let blocks = file.take_blocks();
-            // The blocks were already taken above, so they are not counted as removed.
+            // The source's blocks were detached above, so removing the inode does not count them as
+            // deleted.
             parent = Some(self.tree.remove(*source, |_, _| {}));
             let mut joined = self.file(target);
             let blocks = blocks.as_slice();
@@ -522,8 +523,8 @@ impl State {
     }
 }
 
-/// Cleans up after a removed inode by reporting its blocks as removed and dropping its lease if it
-/// was open.
+/// Cleans up after a removed inode. If the inode was a file, reports its blocks as removed and
+/// drops its lease, if any.
 fn release(id: InodeId, inode: InodeRef<'_>, leases: &mut Leases, effects: &mut Vec<Effect>) {
     let Some(file) = inode.file() else {
         return;

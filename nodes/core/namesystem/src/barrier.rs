@@ -16,8 +16,8 @@ use hadal_types::{FormatVersion, TxId};
 #[derive(Default)]
 pub(crate) struct Barrier {
     committed: TxId,
-    /// Pending segment rolls, each preceded by any batch that the roll closed early. These are
-    /// emitted before the open batch.
+    /// Segment rolls that the driver has not collected yet. A roll closes the open batch, which is
+    /// queued here just ahead of the roll. This queue is drained before the current open batch.
     journal: VecDeque<Output>,
     /// The open batch's first txid. `buffer` holds its encoded edits, and `ends` holds each edit's
     /// end offset.
@@ -30,8 +30,8 @@ pub(crate) struct Barrier {
     /// Whether the driver holds client responses until their edits commit. If so, they are not
     /// queued here.
     pub(crate) driver_holds: bool,
-    /// The number of responses that the driver is holding for each edit that is not yet known to be
-    /// committed.
+    /// For each txid that is not yet known to be committed, the number of responses that the driver
+    /// is holding until it commits.
     held: VecDeque<(TxId, usize)>,
     /// The sum of the counts in `held`.
     held_count: usize,
@@ -96,8 +96,8 @@ impl Barrier {
         self.journal.push_back(Output::RollSegment { next });
     }
 
-    /// Responds to a call that could have observed edits up to `seen`, as soon as those edits are
-    /// committed.
+    /// Sends a response once all edits up to `seen` are committed. `seen` is the last txid that the
+    /// call could have observed.
     pub(crate) fn answer(&mut self, seen: TxId, ticket: u64, answer: Answer) {
         if seen <= self.committed {
             self.send(ticket, answer);

@@ -3,8 +3,8 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use hadal_types::CallId;
 
-/// Maximum number of calls in [`CallIndex::ascending`]. Growing the queue copies all of it, which
-/// stalls every caller.
+/// Maximum number of calls in [`CallIndex::ascending`]. The size is capped because growing the
+/// queue copies its contents, which stalls all other calls.
 const ASCENDING_MAX: usize = 1 << 16;
 
 /// Maps each call to the sequence number of its newest retry cache entry. Entries are added and

@@ -39,14 +39,16 @@ impl Caller {
         }
     }
 
-    /// Returns the ID under which one of this user's clients holds leases and retry cache entries.
+    /// Derives the holder ID that identifies one of this user's clients in leases and in the retry
+    /// cache.
     ///
-    /// Clients choose their own IDs, and those IDs are not secret, because messages and logs name
-    /// lease holders. Mixing in the user name means that knowing a client ID is not enough to write
-    /// to another user's open file or to retrieve the result of another user's call.
+    /// Clients choose their own IDs, and those IDs are not secret, because lease holders appear in
+    /// messages and logs. The holder ID therefore also depends on the user name. Knowing another
+    /// user's client ID is not enough to write to their open files or to retrieve the results of
+    /// their calls.
     pub(crate) fn holder(&self, client: ClientId) -> ClientId {
         if client == ClientId::default() {
-            // The client sent no ID. Calls that require one will reject it.
+            // The client sent no ID. Operations that need a client ID will reject the call.
             return client;
         }
         let digest = Sha256::new()

@@ -8,18 +8,18 @@
 //! * Saving and uploading are independent. A failed upload is retried with the same image after a
 //!   per-target backoff, and never causes a new image to be saved. A NameNode that is down does not
 //!   affect uploads to the others.
-//! * A rejected upload is not a failure: a NameNode that has an equally recent image does not need
-//!   this one.
+//! * A rejected upload is not a failure, because it means that the target already has a recent
+//!   enough image.
 //!
-//! With two NameNodes, the standby uploads every image it saves. With more, one standby is the
-//! *primary checkpointer*. A standby becomes primary when an upload succeeds, and steps down when
-//! an upload is rejected. The other standbys also save images, but upload only if they have neither
-//! uploaded nor received an image during the quiet period.
+//! With two NameNodes, the standby uploads every image it saves. With three or more, one standby is
+//! the *primary checkpointer*. A standby becomes primary when an upload succeeds, and steps down
+//! when an upload is rejected. The other standbys also save images, but upload only if they have
+//! neither uploaded nor received an image during the quiet period.
 
 use alloc::vec::Vec;
 use hadal_types::{Tick, TxId};
 
-/// Minimum interval between checks.
+/// Minimum interval between checks for whether a checkpoint is needed.
 const CHECK_MIN_MS: u64 = 1_000;
 /// Maximum number of times the backoff doubles.
 const BACKOFF_MAX: u32 = 10;
@@ -32,10 +32,11 @@ pub struct CheckpointConfig {
     /// Milliseconds between checkpoints, provided there are new edits
     /// (`dfs.namenode.checkpoint.period`).
     pub period_ms: u64,
-    /// Milliseconds between checks, capped at the period (`dfs.namenode.checkpoint.check.period`).
+    /// How often to check whether a checkpoint is needed, in milliseconds, capped at `period_ms`
+    /// (`dfs.namenode.checkpoint.check.period`).
     pub check_ms: u64,
-    /// The quiet period as a percentage of the checkpoint period
-    /// (`dfs.namenode.checkpoint.check.quiet-multiplier`, 1.5 in HDFS).
+    /// How long a non-primary standby waits before uploading, as a percentage of the checkpoint
+    /// period (`dfs.namenode.checkpoint.check.quiet-multiplier`, 1.5 in HDFS).
     pub quiet_percent: u64,
 }
 
@@ -71,7 +72,8 @@ pub enum CheckpointCommand {
 pub enum UploadOutcome {
     /// The image is durable and published on the target.
     Published,
-    /// The target already has an image that is at least as recent, with this txid.
+    /// The target already has an image that is at least as recent. Contains the txid of the
+    /// target's image.
     HasOne(TxId),
     /// The target does not want an image yet. Retry after this many milliseconds.
     Later(u64),
@@ -85,7 +87,8 @@ pub enum UploadOutcome {
 /// reason as an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unwanted {
-    /// This NameNode already has an image that is at least as recent, with this txid.
+    /// This NameNode already has an image that is at least as recent. Contains the txid of the
+    /// local image.
     HasOne(TxId),
     /// The previous image arrived too recently. The sender can retry after this many milliseconds.
     TooFresh(u64),
@@ -113,7 +116,7 @@ pub struct Checkpointer {
     config: CheckpointConfig,
     /// The txid of the newest local image.
     image: TxId,
-    /// When that image was saved or received, or when this NameNode became standby.
+    /// When the newest local image was saved or received, or when this NameNode became standby.
     image_at: Tick,
     /// The time of the last successful upload, received image, or transition to standby.
     upload_at: Tick,
@@ -297,10 +300,9 @@ impl Checkpointer {
             left.retain(|other| *other != number);
             if left.is_empty() {
                 self.work = None;
-                // Do not wait a full check period if a checkpoint became necessary during the
-                // upload. However, schedule nothing if this NameNode has left standby, because the
-                // driver would cancel each upload immediately and then be told to start it again,
-                // forever.
+                // If a checkpoint became necessary during the upload, do not wait a full check
+                // period. Skip this if the NameNode has left standby. Otherwise, the driver would
+                // loop forever, canceling each upload and then being told to restart it.
                 if self.next_check != Tick::NEVER {
                     self.next_check = self.next_check.min(now.after_ms(self.check_ms()));
                 }
@@ -355,8 +357,9 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Records that an image from another NameNode was published locally. It counts as a local
-    /// checkpoint, and the sender also uploads it to the other NameNodes.
+    /// Records that an image from another NameNode was published locally. The image counts as a
+    /// local checkpoint. It does not need to be forwarded, because the sender uploads it to the
+    /// other NameNodes too.
     pub fn handle_received(&mut self, now: Tick, txid: TxId) {
         self.note_image(now, txid);
         self.received_at = Some(now);

@@ -8,11 +8,11 @@ use core::cmp::Ordering;
 const CHUNK_MAX: usize = 256;
 const ID_BITS: u32 = 48;
 const ID_MASK: u64 = (1 << ID_BITS) - 1;
-/// How many entries with a matching fingerprint a lookup compares before it falls back to a binary
-/// search by name. Normally only one or two entries in a chunk share a fingerprint, but a user
-/// could choose names that all collide.
+/// Maximum number of fingerprint matches to check before falling back to a binary search by name.
+/// Normally only one or two entries in a chunk share a fingerprint, but a user could choose names
+/// that all collide.
 const COLLISIONS_MAX: usize = 4;
-/// How many entries a lookup scans before it checks for a match.
+/// Number of fingerprints that a lookup compares in one vectorized batch.
 const SCAN_BATCH: usize = 32;
 
 /// Compares two names in directory order. HDFS compares Java's signed bytes, so non-ASCII names
@@ -41,9 +41,9 @@ fn fingerprint(name: &[u8]) -> u64 {
     hash_of(name) & !ID_MASK
 }
 
-/// Hashes a name. The upper bits of the result are the best mixed. The name is read eight bytes at
-/// a time, and the final read covers its last eight bytes. The hash is never persisted, so the
-/// algorithm is safe to change.
+/// Hashes a name. The upper bits of the result are the best mixed. The name is processed in
+/// eight-byte words. The final word is the last eight bytes, so it may overlap the previous one.
+/// The hash is never persisted, so the algorithm is safe to change.
 pub(crate) fn hash_of(name: &[u8]) -> u64 {
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
     // Multiplication only carries bits upward, so fold the upper half back down before the next
@@ -402,8 +402,8 @@ mod tests {
         let look_up = |name: &[u8]| {
             name_reads.set(0);
             let found = children.get(name, name_of);
-            // The limit allows for reading the directory's last name, the names whose fingerprints
-            // match, and those visited by a binary search within the chunk.
+            // The limit covers one read of the directory's last name, the reads for fingerprint
+            // matches, and a binary search within the chunk.
             assert!(
                 name_reads.get() <= COLLISIONS_MAX + 11,
                 "{} name reads",

@@ -80,7 +80,8 @@ pub(crate) struct CommittedView {
     next: Option<Snapshot>,
     /// All edits after the base that have been sent to the journal.
     batches: VecDeque<Records>,
-    /// The state built for the most recent read. Its counters record the txid.
+    /// The state that was rebuilt for the most recent read. `counters.txid` is the txid it
+    /// corresponds to.
     built: Option<State>,
     /// Number of edits since the last snapshot. Large edits are weighted more heavily.
     edits: u64,
@@ -100,8 +101,9 @@ impl CommittedView {
 
     /// Counts an applied edit, and takes a new snapshot once enough edits have accumulated.
     pub(crate) fn edited(&mut self, state: &State, op: &EditOp) {
-        // A reclaim edit removes many inodes. The snapshot keeps them in memory and later frees
-        // them all at once, so take the next snapshot sooner.
+        // A reclaim edit removes many inodes, but they stay in memory until the snapshot is dropped
+        // and are then freed all at once. Weight such edits more heavily so that the snapshot is
+        // replaced sooner.
         let is_large = matches!(op, EditOp::Reclaim { .. });
         self.edits += if is_large { INTERVAL / 32 } else { 1 };
         if self.next.is_none() && self.edits >= INTERVAL {

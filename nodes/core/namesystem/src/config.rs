@@ -28,9 +28,9 @@ pub struct NamesystemConfig {
     pub superuser: String,
     /// Initial group of the root directory (`dfs.permissions.superusergroup`).
     pub supergroup: String,
-    /// Whether DataNodes restrict clients to writing blocks that a NameNode allocated to them.
-    /// Without this check, a client could make up a block ID, so the IDs of reported replicas
-    /// cannot be trusted.
+    /// Whether DataNodes restrict clients to writing blocks that a NameNode allocated to them. If
+    /// this is off, a client can make up a block ID, and the IDs of reported replicas cannot be
+    /// trusted.
     pub block_tokens: bool,
     /// Whether permission checking is enabled (`dfs.permissions.enabled`).
     pub permissions_enabled: bool,
@@ -45,9 +45,11 @@ pub struct NamesystemConfig {
     /// The access time precision in milliseconds (`dfs.namenode.accesstime.precision`). Opening a
     /// file updates its access time only if the stored time is older than this. 0 disables updates.
     pub access_time_precision_ms: u64,
-    /// Lease soft limit in milliseconds. Once it expires, another client may take over the file.
+    /// Lease soft limit in milliseconds. If a lease is not renewed within this time, another client
+    /// may take over the file.
     pub lease_soft_limit_ms: u64,
-    /// Lease hard limit in milliseconds. Once it expires, the NameNode closes the file.
+    /// Lease hard limit in milliseconds. If a lease is not renewed within this time, the NameNode
+    /// closes the file.
     pub lease_hard_limit_ms: u64,
     /// Interval between lease monitor runs, in milliseconds.
     pub lease_check_ms: u64,
@@ -61,11 +63,12 @@ pub struct NamesystemConfig {
     pub retry_cache_max: usize,
     /// Maximum number of replies waiting at the commit barrier. Further calls fail with `Busy`.
     pub awaiting_commit_max: usize,
-    /// How long a standby or observer holds a read while catching up to the edits the client has
-    /// seen, in milliseconds. After that, it redirects the client to the active NameNode.
+    /// Maximum time in milliseconds that a standby or observer delays a read in order to catch up
+    /// to the last txid the client has seen. After this timeout, it redirects the client to the
+    /// active NameNode.
     pub standby_read_wait_ms: u64,
-    /// Maximum number of held reads. Further reads are redirected to the active NameNode
-    /// immediately.
+    /// Maximum number of reads waiting for a standby or observer to catch up. Further reads are
+    /// redirected to the active NameNode immediately.
     pub standby_reads_max: usize,
     /// Minimum block size in bytes (`dfs.namenode.fs-limits.min-block-size`).
     pub min_block_size: u64,

@@ -46,8 +46,8 @@ impl<'a> Context<'a> {
     }
 
     /// Returns a context for a preparatory edit that precedes the call's main edit. The preparatory
-    /// edit is not recorded in the retry cache. If it were, and the main edit was lost in a
-    /// failover, a retry would be treated as already done.
+    /// edit is not recorded in the retry cache. Otherwise, if a failover lost the main edit, the
+    /// client's retry would find the cache entry and wrongly be reported as successful.
     pub(crate) fn without_call(self) -> Self {
         Self {
             holder: None,

@@ -1,9 +1,9 @@
 //! A digest of the whole namespace, used to compare the active and the standby at the same txid.
 //!
-//! The digest is the sum, modulo 2^128, of keyed hashes of the ID counters and of every inode
-//! (including its lease, if the file is open). It is therefore independent of iteration order,
-//! owner numbering, and the edits that produced the tree. The hash detects bugs and corruption, but
-//! does not resist deliberate collisions.
+//! The ID counters and each inode (with its lease, if the file is open) are hashed separately with
+//! a keyed hash, and the digest is the sum of these hashes modulo 2^128. It is therefore
+//! independent of iteration order, owner numbering, and the edits that produced the tree. The hash
+//! detects bugs and corruption, but does not resist deliberate collisions.
 
 use crate::lease::Lease;
 use crate::state::{Counters, View};

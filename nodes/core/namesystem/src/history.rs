@@ -15,24 +15,24 @@ use hadal_types::{BlockId, Epoch, GenerationStamp, HaState, Tick, TxId};
 /// reported.
 const MARGIN: u64 = 1 << 20;
 /// The number of IDs to skip after a rollback. This margin is larger because an upgrade can stay
-/// open for weeks, and the rollback cannot look up the highest IDs used. It reads nothing written
-/// since the upgrade began, because that data may be the reason for rolling back.
+/// open for weeks, and the highest IDs used during that time are unknown. A rollback does not read
+/// anything written since the upgrade began, because that data may be the reason for rolling back.
 const UPGRADE_MARGIN: u64 = 1 << 32;
-/// Maximum number of discarded histories to remember. Each one requires an operator decision, so
-/// they are rare.
+/// Maximum number of [`DiscardedMetadata`] records to keep. They are rare, because each one
+/// requires an operator decision.
 const DISCARDED_MAX: usize = 16;
 
 /// The namespace's record of newer metadata that has been detected or discarded. This state is
 /// journaled and stored in images.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct History {
-    /// The highest known epoch. This covers epochs that wrote to this namespace, epochs that were
-    /// discarded, and epochs that DataNodes saw but that produced no newer state.
+    /// The highest known epoch. Includes epochs that wrote to this namespace, discarded epochs, and
+    /// epochs that DataNodes saw but that produced no newer state.
     pub(crate) epoch: Epoch,
     /// The newest IDs that DataNodes had seen when the metadata was found to be stale. Remains set
     /// until an operator intervenes.
     pub(crate) stale_metadata: Option<Newest>,
-    /// Newer histories that operators have discarded, oldest first.
+    /// A record of each time newer metadata was discarded, oldest first.
     pub(crate) given_up: Vec<DiscardedMetadata>,
 }
 
@@ -41,9 +41,9 @@ impl History {
     /// newer, nothing was lost: older metadata was in use for a while, and then the current
     /// metadata was restored. In that case, it is enough to claim the journal with a higher epoch.
     ///
-    /// A history that really is newer has higher txids. It advanced past the backup by at least one
-    /// edit per epoch, whereas a restored NameNode writes hardly any edits before DataNodes contact
-    /// it.
+    /// Comparing txids distinguishes the two cases. Metadata that really is newer has a higher
+    /// txid, because it gained at least one edit per epoch after the backup was taken. A restored
+    /// NameNode, in contrast, writes hardly any edits before DataNodes contact it.
     pub(crate) fn learn_of_newer(&mut self, newest: Newest, counters: &Counters) {
         let is_nothing_lost = newest.txid <= counters.txid
             && newest.block <= counters.block
@@ -55,7 +55,7 @@ impl History {
         }
     }
 
-    /// Discards the newer history and resumes allocating block IDs and generation stamps from the
+    /// Discards the newer metadata and resumes allocating block IDs and generation stamps from the
     /// given values. `upgrade` identifies the upgrade being rolled back, if any.
     pub(crate) fn keep_older(
         &mut self,
@@ -111,8 +111,8 @@ impl Namesystem {
     }
 
     /// Returns whether discarded metadata used an epoch at least as high as this NameNode's. If so,
-    /// DataNodes that saw that epoch ignore this NameNode until it claims the journal with a higher
-    /// one.
+    /// DataNodes that saw the discarded epoch ignore this NameNode until it claims the journal with
+    /// a higher epoch.
     #[must_use]
     pub fn needs_higher_epoch(&self) -> bool {
         let history = &self.state.history;
@@ -130,18 +130,18 @@ impl Namesystem {
     }
 
     /// On the active NameNode, journals the fact that DataNodes have seen a newer state than this
-    /// namespace. A deposed NameNode also hears about newer state, but that is harmless because its
-    /// edit never commits.
+    /// namespace. A deposed NameNode can also get here, because DataNodes have seen its successor's
+    /// state. That is harmless, because the deposed NameNode's edit never commits.
     pub(crate) fn journal_newer_history(&mut self, wall_ms: u64) {
         if self.ha != HaState::Active || !self.blocks.datanodes_know_newer() {
             return;
         }
         let newest = self.blocks.newest();
-        // Without block tokens, any client can create a replica with a made-up ID. Txids are better
-        // evidence of newer metadata, because DataNodes learn them only from NameNodes, on every
-        // heartbeat. However, a DataNode forgets the txids when it restarts. A replica can
-        // therefore be dismissed as made up only if it appeared after its storage registered with
-        // this NameNode.
+        // Without block tokens, any client can create a replica with a made-up ID, so a high block
+        // ID does not prove that newer metadata exists. Txids are better evidence, because
+        // DataNodes learn them only from NameNodes, on every heartbeat. However, a DataNode forgets
+        // the txids when it restarts. A replica is therefore treated as forged only if it appeared
+        // after its storage registered with this NameNode.
         let may_be_forged = !self.config.block_tokens
             && !self.blocks.datanodes_brought_newer()
             && newest.txid <= self.applied()
@@ -165,8 +165,8 @@ impl Namesystem {
     }
 
     /// Implements `dfsadmin -safemode forceExit`, which leaves safe mode regardless of what is
-    /// missing. If this NameNode is active and its metadata is stale, it keeps that metadata and
-    /// discards the newer history.
+    /// missing. If this NameNode is active and its metadata is stale, it keeps the stale metadata
+    /// and discards the newer state that DataNodes have seen.
     pub(crate) fn force_exit(&mut self, now: Tick, wall_ms: u64) {
         if self.ha == HaState::Active && self.has_stale_metadata() {
             let newest = self.blocks.newest();

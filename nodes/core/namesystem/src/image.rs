@@ -43,15 +43,15 @@ pub enum Section {
     /// * The format version, txid, last inode ID, last block ID and last generation stamp.
     /// * The totals that the other sections must match: directories, files, blocks, owners, open
     ///   files and retry entries.
-    /// * The retry cache clock: its time, followed by 1 and the last edit's timestamp, or by 0 if
-    ///   there is no such edit.
+    /// * The time on the retry cache clock, then a presence flag (0 or 1) and, if set, the last
+    ///   edit's timestamp.
     /// * The highest known epoch.
-    /// * 1 and the fields of [`hadal_proto::datanode::Newest`] if DataNodes have seen a newer
-    ///   history, or 0 otherwise.
-    /// * A count, followed by the fields of each [`hadal_blocks::DiscardedMetadata`] (0 means no
-    ///   upgrade).
-    /// * 1 and the fields of [`hadal_proto::upgrade::OpenUpgrade`] if a rolling upgrade is open, or
-    ///   0 otherwise.
+    /// * A presence flag and, if the metadata is stale, the fields of
+    ///   [`hadal_proto::datanode::Newest`].
+    /// * A count, followed by the fields of each [`hadal_blocks::DiscardedMetadata`]. Its `upgrade`
+    ///   field is stored as 0 if absent.
+    /// * A presence flag and, if a rolling upgrade is open, the fields of
+    ///   [`hadal_proto::upgrade::OpenUpgrade`].
     /// * The IDs of detached directories, which fill the rest of the chunk.
     Header = 1,
     /// (owner, group) pairs, ordered by owner number.
@@ -69,8 +69,8 @@ pub enum Section {
     Directories = 4,
     /// Open files. Each record holds the inode ID, the lease holder (16 bytes, little-endian), the
     /// generation stamp that the holder uses to identify a reopened block (0 if none), and the
-    /// number of pipeline members. Each member is stored as its storage, encoded as in
-    /// [`Self::Storages`], followed by its name.
+    /// number of pipeline members. For each member, the storage (encoded as in [`Self::Storages`])
+    /// and the name follow.
     OpenFiles = 5,
     /// Retry cache entries, oldest first. Each record holds the client ID (16 bytes,
     /// little-endian), call ID, txid, timestamp, cache clock time and outcome.
@@ -102,8 +102,9 @@ impl Section {
         Self::Locations,
     ];
 
-    /// Returns whether this is a side section. Side sections are excluded when two NameNodes
-    /// compare images at the same txid, because each NameNode has its own view of the replicas.
+    /// Returns whether this is a side section, which holds block locations rather than namespace
+    /// state. Side sections are excluded when two NameNodes compare images at the same txid,
+    /// because each NameNode has its own view of the replicas.
     #[must_use]
     pub fn is_side(self) -> bool {
         matches!(self, Self::Storages | Self::Locations)
@@ -118,8 +119,8 @@ impl Section {
     }
 }
 
-/// An error decoding a namespace image. The container has already verified the checksums, so this
-/// indicates a bug or a newer version, not a torn write.
+/// An error decoding a namespace image. The container has already verified the checksums, so the
+/// cause is a bug or an unsupported format version, not a torn write.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ImageError {
     /// A chunk ends in the middle of a record or contains an out-of-range value.
@@ -287,7 +288,8 @@ impl ImagePiece {
         usize::try_from(self.end.saturating_sub(self.next)).unwrap_or(usize::MAX)
     }
 
-    /// Fills one chunk. The piece is finished when this returns `false` and leaves the chunk empty.
+    /// Fills one chunk. The piece is finished when this method returns `false` without writing
+    /// anything.
     fn fill(&mut self, out: &mut Vec<u8>) -> bool {
         match self.section {
             Section::Header if self.next == 0 => {

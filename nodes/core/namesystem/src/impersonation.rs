@@ -63,8 +63,8 @@ impl NamesystemConfig {
         if proxied.is_none_or(|user| user.may_be_superuser) {
             return Ok(Cow::Borrowed(caller));
         }
-        // Dropping the superuser privilege is not enough, because that user and group own most of
-        // the tree.
+        // Reject the superuser outright. Dropping its privilege would not be enough, because the
+        // superuser and the supergroup own most of the tree.
         if caller.user == self.superuser {
             let message = format!(
                 "superuser {} is not allowed to connect from this host; see hadoop.remote_superuser",

@@ -332,8 +332,8 @@ impl InodePage {
     /// dependent cache misses. Touching them all now lets those misses overlap.
     pub(crate) fn name_with_prefetch(&self, slot: u32) -> Option<&[u8]> {
         let at = self.at(slot)?;
-        // Guess the index: a page usually has either one set of shared attributes or one set per
-        // inode.
+        // Guess the index into `common` so that this load does not have to wait for the record. A
+        // page usually has either one set of shared attributes in total or one set per inode.
         let common = &self.common[at.min(self.common.len() - 1)];
         black_box((self.records[at].common, common.owner));
         Some(self.name_of(slot))
@@ -379,7 +379,8 @@ impl InodePage {
         self.present |= other.present;
     }
 
-    /// Builds a record, and stores its shared attributes and overflow content in the page.
+    /// Builds the record for `inode`, and stores the inode's shared attributes and overflow content
+    /// in the page.
     fn new_record(&mut self, inode: Inode) -> Record {
         let common = self.intern(Common::of(&inode));
         let (kind, content) = match inode.body {

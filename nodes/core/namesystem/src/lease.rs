@@ -10,7 +10,8 @@ use hadal_types::{ClientId, GenerationStamp, InodeId, Tick};
 pub const NAMENODE_HOLDER: ClientId = ClientId(u128::MAX);
 /// The lease holder for files whose last block is being truncated. Like [`NAMENODE_HOLDER`], it
 /// represents the NameNode, but it also tells block recovery to truncate to the recorded length.
-/// The holder is stored in edits and images, so a truncate survives restarts and failovers.
+/// The holder is stored in edits and images, so a pending truncation survives restarts and
+/// failovers.
 pub const TRUNCATE_HOLDER: ClientId = ClientId(u128::MAX - 1);
 
 /// Returns whether `holder` is the NameNode itself rather than a client.
@@ -18,8 +19,8 @@ pub(crate) fn is_namenode(holder: ClientId) -> bool {
     holder == NAMENODE_HOLDER || holder == TRUNCATE_HOLDER
 }
 
-/// The number of extra entries allowed in the bulk renewal table for clients that hold no lease.
-/// Beyond this, the table is pruned.
+/// Extra entries allowed in the bulk renewal table, beyond two per open file. When the table
+/// exceeds this size, clients that hold no lease are removed from it.
 const IDLE_HOLDERS_MAX: usize = 1_000;
 
 /// The state of an open file that is persisted in edits and images.
@@ -28,8 +29,8 @@ pub(crate) struct Lease {
     pub(crate) holder: ClientId,
     /// The pipeline of the last block. Empty unless a writer has that block open.
     pub(crate) pipeline: Pipeline,
-    /// The generation stamp that the holder still uses for a reopened block, if it appended without
-    /// requesting a new stamp. See `ops/kept_stamp.rs`.
+    /// The old generation stamp of a reopened block, which the holder keeps using if it appended
+    /// without requesting a new stamp. See `ops/kept_stamp.rs`.
     pub(crate) kept_stamp: Option<GenerationStamp>,
 }
 
@@ -159,17 +160,16 @@ impl Leases {
         self.holders.insert(holder, now);
         let open = usize::try_from(self.count).unwrap_or(usize::MAX);
         if self.holders.len() > open.saturating_mul(2).saturating_add(IDLE_HOLDERS_MAX) {
-            // Clients can pick arbitrary IDs, so bound the table. It is safe to forget clients
-            // without a lease, because a new lease starts out renewed.
+            // Limit the size of the table, because clients can make up any number of IDs. It is
+            // safe to forget clients without a lease, because a new lease counts as just renewed.
             let with_lease: BTreeSet<ClientId> = self.open.range(0).map(|it| it.1.holder).collect();
             self.holders.retain(|holder, _| with_lease.contains(holder));
         }
     }
 
     /// Checks up to `most` client leases, oldest first, and returns the files whose leases are
-    /// older than `limit_ms`. Also returns whether the caller should check again soon. That is the
-    /// case if the limit was reached and some of the checked leases turned out to have been renewed
-    /// in bulk.
+    /// older than `limit_ms`. Also returns whether the caller should check again soon, which is
+    /// true if `most` leases were checked and some of them turned out to have been renewed in bulk.
     pub(crate) fn expired(
         &mut self,
         now: Tick,
@@ -293,8 +293,8 @@ mod tests {
         leases.renew_all_of(A, Tick::from_ms(500));
         let now = Tick::from_ms(560);
         assert!(!leases.is_expired(ONE, now, 60));
-        // Check one lease at a time. The first was renewed in bulk, so the caller is told to check
-        // again soon.
+        // Check one lease per call. The first lease was renewed in bulk, so the first call reports
+        // that there is more to check.
         assert_eq!(leases.expired(now, 60, 1), (Vec::new(), true));
         assert_eq!(leases.expired(now, 60, 1), (Vec::from([TWO]), false));
         let later = Tick::from_ms(600);

@@ -1,4 +1,4 @@
-//! The schedule of lease recoveries. `ops::recovery` carries them out.
+//! Schedules lease recovery attempts. `ops::recovery` performs them.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -102,7 +102,8 @@ impl LeaseMonitor {
         self.files.remove(&inode).is_some()
     }
 
-    /// Records the first attempt for a file. `is_running` says whether it started a block recovery.
+    /// Records the first recovery attempt for a file. `is_running` is true if the attempt started a
+    /// block recovery.
     pub(crate) fn first_attempt(&mut self, now: Tick, inode: InodeId, is_running: bool) {
         self.files.remove(&inode);
         if is_running {
@@ -128,14 +129,14 @@ impl LeaseMonitor {
         attempts.is_some_and(|attempts| attempts.failed > 0 && attempts.next <= now)
     }
 
-    /// Makes the next attempt for a file due immediately.
+    /// Schedules the file's next attempt to run immediately.
     pub(crate) fn wake(&mut self, inode: InodeId) {
         if let Some(attempts) = self.files.get_mut(&inode) {
             attempts.next = Tick::default();
         }
     }
 
-    /// Makes the next attempt for every file due immediately.
+    /// Schedules every file's next attempt to run immediately.
     pub(crate) fn wake_all(&mut self) {
         for attempts in self.files.values_mut() {
             attempts.next = Tick::default();

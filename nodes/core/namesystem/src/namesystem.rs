@@ -97,15 +97,16 @@ impl Namesystem {
         namesystem
     }
 
-    /// Returns the block map work left over from [`Self::load`], in pieces that can run on any
-    /// thread. Every piece must be passed back to [`Self::handle_sorted`] before any other method
-    /// is called. This step is optional, because [`Self::start`] finishes any remaining work.
+    /// Returns the block map sorting that [`Self::load`] deferred, split into work items that can
+    /// run on any thread. The result of every item must be passed to [`Self::handle_sorted`] before
+    /// any other method is called. This step is optional, because [`Self::start`] finishes any
+    /// remaining work.
     #[must_use]
     pub fn take_sorting(&mut self) -> Vec<Sorting> {
         self.blocks.take_sorting()
     }
 
-    /// Accepts a completed piece of work from [`Self::take_sorting`].
+    /// Accepts the result of a work item from [`Self::take_sorting`].
     pub fn handle_sorted(&mut self, sorted: Sorted) {
         self.blocks.handle_sorted(sorted);
     }
@@ -176,7 +177,8 @@ impl Namesystem {
         self.count_blocks(now);
     }
 
-    /// Makes safe mode start counting the blocks known so far, even though edits may be missing.
+    /// Starts the safe mode block count using the blocks known so far, even if some edits have not
+    /// been applied yet.
     pub fn count_blocks(&mut self, now: Tick) {
         self.blocks.start_counting(now);
         self.drain_block_events();
@@ -472,7 +474,8 @@ impl Namesystem {
             self.ha == HaState::Active,
             "only the active NameNode may write edits"
         );
-        // The edit that ends an upgrade is itself stored in the old version.
+        // Read the version before applying the edit, because the edit that finishes an upgrade is
+        // itself stored in the old version.
         let version = self.state.format.version;
         let txid = self.state.apply(&edit, &mut self.effects);
         self.barrier.push_edit(txid, &edit, version);

@@ -294,9 +294,9 @@ impl Namesystem {
     /// Rebuilds the original response for a retried call. `time_ms` is the timestamp of the call's
     /// edit.
     ///
-    /// A response that contains a block gets a new block token, so this checks that the caller is
-    /// still that block's writer. The check is needed because the file may have a different writer
-    /// by now, and the call ID is the only evidence that this is the same request.
+    /// If the response contains a block, it also gets a new block token, so the caller must still
+    /// be the block's writer. This has to be checked because the file may have a different writer
+    /// by now, and only the call ID identifies the request as a retry.
     pub(crate) fn repeat(
         &mut self,
         context: Context<'_>,

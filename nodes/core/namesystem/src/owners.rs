@@ -4,8 +4,8 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The table of (owner, group) pairs. Pairs are never removed, since there are barely more pairs
-/// than users.
+/// The table of (owner, group) pairs. Pairs are never removed. The table stays small anyway,
+/// because there is roughly one pair per user.
 #[derive(Clone, Default)]
 pub(crate) struct Owners {
     pairs: Vec<(String, String)>,

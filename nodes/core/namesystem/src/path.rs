@@ -149,7 +149,8 @@ impl<'a> Resolved<'a> {
             return Err(not_found("File for given inode path does not exist", self));
         };
         self.components.drain(..3);
-        // NFS gateways use this to look up a parent. HDFS ignores any components that follow.
+        // NFS gateways use `..` to look up an inode's parent. HDFS ignores any components that
+        // follow it.
         if self.components.first() == Some(&"..") {
             self.components.clear();
             if id != InodeId::ROOT {
@@ -291,7 +292,8 @@ impl<'a> Resolved<'a> {
             let message = format!("\"{name}\" is a reserved name.");
             return invalid(JavaException::HadoopIllegalArgument, message);
         }
-        // The next two errors can occur here only if the path starts with an inode ID.
+        // Earlier checks reject these two cases for ordinary paths, so they can occur here only if
+        // the path starts with an inode ID.
         if name == ".." {
             return Err(invalid_path(self));
         }

@@ -28,7 +28,7 @@ impl PathHints {
         &self.0[(hash_of(path.as_bytes()) >> 48) as usize % SLOTS]
     }
 
-    /// Returns the ID of the directory that may be at `path`.
+    /// Returns the cached directory ID for `path`. The caller must verify it.
     pub(crate) fn get(&self, path: &str) -> InodeId {
         InodeId(self.slot(path).load(Ordering::Relaxed))
     }

@@ -1,8 +1,8 @@
-//! A sparse array indexed by ID, with copy-on-write pages. A clone is a point-in-time view.
+//! A sparse array indexed by ID. Cloning it creates a copy-on-write snapshot, called a view.
 //!
-//! Three levels of shared nodes sit above pages of [`PAGE_IDS`] IDs. Cloning copies only a handful
-//! of pointers, and a later write copies only the nodes on its path, once per view. A checkpoint
-//! can therefore read a view without blocking the writer.
+//! The array is a tree with three levels of shared nodes, and pages of [`PAGE_IDS`] IDs as leaves.
+//! Cloning copies only a handful of pointers. The first write to a page after a clone copies that
+//! page and the nodes above it. A checkpoint can therefore read a view without blocking the writer.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;

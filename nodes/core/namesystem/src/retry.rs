@@ -7,14 +7,14 @@
 //! from them ([`Retry`]). If a call writes several edits, only one of them records the call ID.
 //!
 //! A call that changes nothing (it fails, returns `false`, or creates a directory that already
-//! exists) leaves no edit and no entry. Retrying such a call is safe, because it looks as if the
-//! original call had simply arrived later.
+//! exists) leaves no edit and no entry. Running such a call again is safe, because the result is
+//! the same as if the original call had been delayed until then.
 //!
 //! # Expiry
 //!
 //! Outcomes expire according to the cache's own clock, the [`EditClock`]. With each edit, the clock
-//! advances by the time elapsed since the previous edit's timestamp. It stands still if time goes
-//! backward, and each step is capped at the retention time divided by [`STEPS`].
+//! advances by the time elapsed since the previous edit's timestamp. It does not advance if time
+//! goes backward, and each step is capped at the retention time divided by [`STEPS`].
 //!
 //! * The clock depends only on the edits, so it is the same on the active, on the standby and
 //!   during replay.
@@ -223,8 +223,8 @@ pub(crate) struct RetryCache {
     /// The sequence number of the first entry in the first chunk. Numbering starts with the first
     /// entry ever added.
     base: u64,
-    /// Maps a client and call to the entry's sequence number. This is a tree because a large hash
-    /// table has to move all its entries when it grows, which would stall every call.
+    /// Maps a client and call to the entry's sequence number. A B-tree is used because a large hash
+    /// table would have to move all its entries when it grows, stalling every call.
     index: BTreeMap<ClientId, CallIndex>,
     clock: EditClock,
 }

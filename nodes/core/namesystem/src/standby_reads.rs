@@ -42,8 +42,8 @@ pub(crate) struct StandbyReads {
 }
 
 impl StandbyReads {
-    /// Returns the earliest deadline among the waiting reads, or an already expired deadline if one
-    /// of them can now be served.
+    /// Returns the earliest deadline among the waiting reads. If a read can already be served,
+    /// returns a time in the past so that the timer fires immediately.
     pub(crate) fn poll_timeout(&self, applied: TxId) -> Option<Tick> {
         let (seen, _) = self.waiting.first_key_value()?.0;
         if *seen <= applied {
@@ -201,8 +201,8 @@ impl Namesystem {
 /// Finds a block in the response that the reader may need but that has no known healthy replica.
 fn unlocated_block(response: &Response) -> Option<BlockId> {
     let mut blocks = response.located_files().flat_map(|file| {
-        // Regardless of the range, a reader queries the replicas of an open block to get the file's
-        // length.
+        // Include an open last block even if it is outside the requested range, because the reader
+        // queries its replicas to get the file's length.
         let open = file.tail.iter().filter(|tail| tail.under_construction);
         file.blocks.iter().chain(open)
     });

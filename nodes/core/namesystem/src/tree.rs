@@ -29,8 +29,7 @@ impl Counts {
     }
 }
 
-/// All inodes in the namespace. A clone is a point-in-time view that shares all data not modified
-/// afterward.
+/// All inodes in the namespace. Cloning creates a copy-on-write snapshot.
 #[derive(Clone, Default)]
 pub(crate) struct Tree {
     inodes: Radix<InodePage>,
@@ -321,8 +320,8 @@ impl Tree {
         parent
     }
 
-    /// Removes detached subtrees until `most` inodes and blocks have been freed or nothing is left.
-    /// Calls `removed` for each inode.
+    /// Removes detached subtrees, stopping early once the number of inodes and blocks freed reaches
+    /// `most`. Calls `removed` for each inode.
     pub(crate) fn reclaim(&mut self, most: u64, mut removed: impl FnMut(InodeId, InodeRef<'_>)) {
         let mut left = most;
         while let Some(top) = self.detached.first().copied() {
@@ -355,12 +354,12 @@ impl Tree {
     }
 
     /// Removes an unlinked inode and its descendants bottom-up, starting with the last entries.
-    /// Each inode and each block uses one unit of the budget `left`. If the budget runs out, some
-    /// inodes remain and the result is `false`.
+    /// Each inode and each block uses one unit of `left`. Returns `false` if the subtree was not
+    /// removed completely.
     ///
-    /// Every call descends from the top again, and renames can make the tree arbitrarily deep. To
-    /// bound that cost, the descent stops at `depth_max` and detaches the lower half of the path as
-    /// a separate subtree.
+    /// Every call has to descend from the subtree's root again, and renames can make the tree
+    /// arbitrarily deep. To bound that cost, the descent stops at `depth_max` and detaches the
+    /// lower half of the path as a separate subtree.
     fn remove_subtree(
         &mut self,
         top: u64,
@@ -498,7 +497,8 @@ impl Tree {
         }
         let inodes = self.counts.directories + self.counts.files;
         let share = u128::from(bytes) * u128::from(inodes) / u128::from(seen.max(1));
-        // Directory sizes vary too much for sampling, so count one entry per inode instead.
+        // Add the memory used by directory entries. Directory sizes vary too much for sampling, so
+        // assume one 8-byte entry per inode.
         u64::try_from(share)
             .unwrap_or(u64::MAX)
             .saturating_add(8 * inodes)

@@ -10,7 +10,8 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
 use hadal_types::{FormatVersion, Tick, TxId};
 
-/// What this NameNode knows about a rolling upgrade, beyond what the namespace records.
+/// This NameNode's in-memory state for a rolling upgrade. Unlike the state in the namespace, it is
+/// not journaled.
 pub(crate) struct UpgradeProgress {
     /// A view of the namespace that a rollback would restore. It is kept here until the driver
     /// takes it.
@@ -50,8 +51,8 @@ impl Namesystem {
         self.blocks.set_format(format.version, format.upgrade);
     }
 
-    /// Takes the view captured right after the edit that started a rolling upgrade. Returns `Some`
-    /// once per such edit. The driver saves the view as the rollback image. On an active NameNode,
+    /// Takes the view captured right after the edit that started a rolling upgrade. Each view is
+    /// returned only once. The driver saves the view as the rollback image. On an active NameNode,
     /// the edit may not be committed yet.
     pub fn take_rollback_view(&mut self) -> Option<View> {
         self.upgrade.rollback_view.take()
@@ -99,8 +100,8 @@ impl Namesystem {
             (UpgradeAction::Prepare, None) => {
                 // Without high availability, HDFS requires operators to enter safe mode before
                 // preparing an upgrade, and the NameNode then leaves safe mode automatically. Hadal
-                // has no such requirement, but existing scripts still enter safe mode, so leave it
-                // here too.
+                // does not require safe mode, but existing scripts still enter it, so exit safe
+                // mode here as HDFS does.
                 if self.config.alone && !self.blocks.safe_mode_ends_by_itself() {
                     self.blocks.leave_safe_mode(now);
                 }
@@ -168,8 +169,8 @@ impl Namesystem {
         if version >= since {
             return Ok(());
         }
-        // The version does not increase if any node was still running old software when the last
-        // upgrade was finalized.
+        // The version can be too old even with no upgrade in progress, if some node was still
+        // running old software when the last upgrade was finalized.
         let remedy = match self.state.format.upgrade {
             Some(_) => {
                 "finalize the rolling upgrade first (hadal dfsadmin -rollingUpgrade finalize)"

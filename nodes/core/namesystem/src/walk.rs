@@ -168,14 +168,14 @@ impl Walker {
             return Ok(());
         };
         if entry.id != self.top {
-            // The inode was reachable by path when it changed. If it is too deep now, one of its
-            // ancestors has since been renamed, and the deep visit of that ancestor will check this
-            // inode.
+            // Skip an inode that is outside the subtree or too deep to locate. A deep inode was
+            // reachable by path when it changed, so one of its ancestors must have been renamed
+            // since then. The recursive visit of that ancestor will check it.
             if tree.whereabouts(entry.id, self.top) != Whereabouts::Within {
                 return Ok(());
             }
-            // The change may have added an entry to an empty directory, which was previously exempt
-            // from the check.
+            // Check the parent too. Empty directories are exempt from the check, and the parent may
+            // have been empty before this change.
             if let Some(rights) = self.rights {
                 let parent = InodeId(entry.inode.parent());
                 let parent = tree.get(parent).expect("the parent exists");
@@ -238,8 +238,8 @@ impl Tally {
     }
 
     /// Returns the content summary, counting each block under construction at its full size. The
-    /// tree alone cannot identify those blocks: after an append that starts a new block, an open
-    /// file ends with a complete block.
+    /// block manager is needed to identify those blocks, because an open file does not always end
+    /// with one: after an append that starts a new block, the last block is still complete.
     pub(crate) fn into_summary(mut self, blocks: &BlockManager) -> ContentSummary {
         for (block, room) in self.open_blocks {
             if !blocks.is_complete(block) {

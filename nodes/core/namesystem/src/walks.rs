@@ -1,11 +1,12 @@
-//! Calls that visit a large part of the namespace: content summaries, permission checks before a
-//! large delete or move to the trash, and the namespace digest. They walk a copy-on-write clone of
-//! the tree on another core while the namespace keeps serving other calls.
+//! Calls that visit a large part of the namespace: content summaries, the namespace digest, and the
+//! permission checks that precede deleting a large directory or moving it to the trash. These calls
+//! walk a copy-on-write clone of the tree on another core while the namespace keeps serving other
+//! calls.
 //!
 //! A read returns the state as of the moment its walk started. A delete cannot rely on that state,
 //! because another client may modify the directory during the walk. The delete therefore resumes
-//! with a list of those changes and checks them, in another walk if necessary. This repeats until
-//! the remaining changes are few enough to check atomically with the edit.
+//! with a list of the changes made during the walk and checks them, in another walk if necessary.
+//! This repeats until the remaining changes are few enough to check atomically with the edit.
 //!
 //! Each user runs one walk at a time, so no user can occupy more than one core.
 
@@ -99,9 +100,9 @@ enum WalkResult {
 }
 
 impl Walk {
-    /// Runs one short step of a client's walk, or the whole of an operator's digest. Returns the
-    /// result once the walk has finished. Drop the walk on the same thread, because freeing the
-    /// cloned namespace can also be slow.
+    /// Runs one short step of a tree walk, or computes an entire digest. Returns the result once
+    /// the walk has finished. Drop the walk on the thread that ran it, because freeing the cloned
+    /// namespace can also be slow.
     #[must_use]
     pub fn step(&mut self) -> Option<Walked> {
         let found = match &mut self.work {
@@ -189,7 +190,8 @@ impl Walks {
         Err((pending.ticket, fault))
     }
 
-    /// Records the inode that an edit changed, for deletes whose walk is in progress.
+    /// Records the inode that an edit changed, so that any delete whose walk is in progress can
+    /// recheck it.
     pub(crate) fn edited(&mut self, op: &EditOp) {
         if self.running.is_empty() {
             return;
@@ -382,8 +384,9 @@ impl Namesystem {
     /// batch has elapsed.
     pub(crate) fn reclaim(&mut self, now: Tick, wall_ms: u64) {
         if self.reclaim_timeout().is_some_and(|at| at <= now) {
-            // Removing an inode is slower than visiting it. It is slowest during a walk, because
-            // the walk holds a clone of the tree, so pages must be copied before they are modified.
+            // Use a smaller batch than for walks, because removing an inode is slower than visiting
+            // it. Shrink the batch further while a walk is running. The walk holds a clone of the
+            // tree, so pages must be copied before they are modified.
             let share = if self.walks.running.is_empty() { 2 } else { 10 };
             let most = (self.config.inodes_at_once / share).max(1);
             self.reclaimed = self.own_edit(wall_ms, EditOp::Reclaim { most });

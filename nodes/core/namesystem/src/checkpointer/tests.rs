@@ -58,8 +58,8 @@ fn simulate(
     }
 }
 
-/// No checkpoint starts at startup. After that, each periodic check starts one if enough edits or
-/// time have accumulated.
+/// No checkpoint runs at startup. Afterward, each periodic check starts a checkpoint if enough
+/// edits have accumulated or enough time has passed.
 #[test]
 fn edit_count_and_period_trigger_checkpoints() {
     let mut policy = policy(1);

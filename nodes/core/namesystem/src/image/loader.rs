@@ -60,8 +60,8 @@ struct Header {
 /// other cores: [`Self::begin`] returns a work item, [`ChunkWork::run`] executes it, and
 /// [`Self::take`] merges the result. Work items from the same section may run concurrently. Their
 /// results must be merged in the order the items were issued, and before the next section begins.
-/// Both approaches produce the same namespace, but if an image contains several errors, they may
-/// not report the same one.
+/// Both approaches produce the same namespace. If an image contains several errors, the error that
+/// is reported may differ between them.
 pub struct ImageLoader {
     readable: FormatRange,
     header: Option<Header>,
@@ -75,9 +75,9 @@ pub struct ImageLoader {
     /// The directory currently being read, and the entries read so far.
     directory: u64,
     entries: Vec<u64>,
-    /// Completed directories. Their entries are attached when the section ends. Until then, the
-    /// tree is shared with the threads that validate entries, and modifying it would copy its
-    /// pages.
+    /// Directories whose entries have all been read. The entries are not attached to the tree until
+    /// the section ends, because the tree is shared with the threads that validate entries, and
+    /// modifying it would copy its pages.
     children: Vec<(u64, Children)>,
     /// Total number of entries across all directories.
     linked: u64,
@@ -143,8 +143,8 @@ impl ImageLoader {
         }
     }
 
-    /// Accepts the next chunk. May return a work item that can run on another core. The item covers
-    /// either this chunk or earlier ones.
+    /// Accepts the next chunk, and may return a work item that can run on another core. Location
+    /// chunks are buffered, so the work item may cover earlier chunks instead of this one.
     pub fn begin(
         &mut self,
         section: Section,
@@ -224,7 +224,8 @@ impl ImageLoader {
         }
     }
 
-    /// Reads one record from a section that is usually short.
+    /// Reads one record from a section that is usually small enough to decode on the current
+    /// thread.
     fn short_record(&mut self, section: Section, input: &mut Reader<'_>) -> Result<(), ImageError> {
         match section {
             Section::Header | Section::Inodes | Section::Directories | Section::Locations => {
@@ -488,8 +489,9 @@ impl ImageLoader {
 }
 
 /// Counts the directories reachable from the root and from detached directories, including those
-/// starting points. If some directories form a cycle, the count is lower than the total.
-/// [`Directories`] has already verified that each directory is listed only once, by its parent.
+/// starting points. Directories that form a cycle are unreachable, so a cycle makes this count
+/// lower than the total. The traversal needs no visited set, because [`Directories`] has already
+/// verified that each directory is listed only once, by its parent.
 fn reachable(subdirectories: &[(u64, u64)], detached: &BTreeSet<u64>) -> u64 {
     let mut count = 0;
     let mut pending = alloc::vec![InodeId::ROOT.0];

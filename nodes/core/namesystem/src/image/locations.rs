@@ -41,7 +41,7 @@ pub(crate) struct LocationCursor<'a> {
     input: Reader<'a>,
     /// Number of storages in the image.
     storages: usize,
-    /// The file whose blocks come next, or `None` at the end.
+    /// The ID of the file that the current record describes, or `None` at the end of the section.
     file: Option<u64>,
     /// The last file ID read from this chunk. The next ID is a delta from it.
     before: u64,

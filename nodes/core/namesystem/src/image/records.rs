@@ -116,7 +116,7 @@ pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
     }
 }
 
-/// Appends the record of newer histories.
+/// Appends the [`History`], which records stale and discarded metadata.
 pub(crate) fn put_history(out: &mut Vec<u8>, history: &History) {
     put(out, history.epoch.0);
     put(out, u64::from(history.stale_metadata.is_some()));
@@ -197,8 +197,8 @@ impl<'a> Reader<'a> {
 
     /// Reads a varint.
     pub(crate) fn number(&mut self) -> Result<u64, ImageError> {
-        // Most varints are one byte long. Most of the rest fit in eight bytes and need only one
-        // load.
+        // Fast paths: most varints are one byte long, and most longer ones can be decoded from a
+        // single eight-byte load.
         match *self.bytes {
             [first, ref rest @ ..] if first < 0x80 => {
                 self.bytes = rest;
@@ -324,7 +324,7 @@ impl<'a> Reader<'a> {
         Ok((inode, name))
     }
 
-    /// Reads the record of newer histories.
+    /// Reads the [`History`], which records stale and discarded metadata.
     pub(crate) fn history(&mut self) -> Result<History, ImageError> {
         let epoch = Epoch(self.number()?);
         let stale_metadata = match self.number()? {

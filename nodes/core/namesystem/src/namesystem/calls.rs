@@ -15,8 +15,8 @@ use hadal_proto::{Fault, FaultClass, JavaException, admin, datanode};
 use hadal_types::{ClientId, HaState, Planted, Principal, Tick};
 
 impl Namesystem {
-    /// Handles a client call. [`Self::poll_output`] yields the reply with the same ticket once
-    /// every edit the call could have observed is committed.
+    /// Handles a client call. Once every edit that the call could have observed is committed,
+    /// [`Self::poll_output`] yields the reply, tagged with `ticket`.
     ///
     /// The driver must hold the active lease, and must check the lease after reading the request.
     /// Otherwise, the reply could miss changes made by another active NameNode.
@@ -99,7 +99,8 @@ impl Namesystem {
             return self.barrier.send(ticket, Answer::Client(outcome));
         }
         let seen = self.applied();
-        // Record the access after capturing `seen`, so that the reader does not wait for this edit.
+        // Update the access time only after reading the applied txid, so that the reply does not
+        // wait for the access time edit to commit.
         if opens
             && let Ok(reply) = &outcome
             && let Response::Locations { locations } = &reply.response
@@ -196,8 +197,8 @@ impl Namesystem {
                 let time_ms = entry.time_ms;
                 let response = self.repeat(context, time_ms, (retry, outcome), &request)?;
                 let txid = match response {
-                    // The call wrote two edits, and the cache recorded the first. The edit that
-                    // added the block comes right after it.
+                    // The call wrote two edits, one to create the file and one to add its first
+                    // block. The cache recorded the first edit, and the second has the next txid.
                     Response::Created { block: Some(_), .. } => txid.next(),
                     _ => txid,
                 };
@@ -229,8 +230,8 @@ impl Namesystem {
     /// Builds the HDFS error for an operation that safe mode blocks. `what` is the first sentence
     /// of the message.
     pub(crate) fn safe_mode_fault(&self, what: &str) -> Fault {
-        // Shells print only the first line of an error. Stale metadata needs the operator's
-        // attention, so keep its explanation on that line.
+        // Shells print only the first line of an error. If the metadata is stale, keep the
+        // explanation on the first line so that the operator sees it.
         let separator = if self.blocks.has_stale_metadata() {
             ' '
         } else {
@@ -311,9 +312,10 @@ impl Namesystem {
         }
     }
 
-    /// Handles an admin call. Status, statistics, DataNode report and safe mode requests get an
-    /// immediate reply. Other requests pass through the barrier like client calls. The driver
-    /// handles image, HA state and health requests, so this method rejects them with `Unsupported`.
+    /// Handles an admin call. Requests for status, statistics, the DataNode report or safe mode get
+    /// an immediate reply. Other requests pass through the barrier like client calls. Requests
+    /// related to images, HA state and health are the driver's responsibility, so this method
+    /// rejects them with `Unsupported`.
     pub fn handle_admin(&mut self, now: Tick, wall_ms: u64, ticket: u64, request: admin::Request) {
         self.state.leases.set_now(now);
         // Monitoring must keep working while the journal is stuck. These replies can skip the

@@ -108,7 +108,7 @@ impl Namesystem {
     /// replies. [`Self::poll_output`] then yields each reply immediately, along with the txid that
     /// must be committed before the reply is sent. This lets the sending threads wait for commits
     /// without waking the namespace thread. When this NameNode stops being active, the driver must
-    /// respond with [`Self::outcome_unknown`] in place of any replies that it still holds.
+    /// replace each reply that it still holds with [`Self::outcome_unknown`].
     pub fn let_driver_hold_answers(&mut self) {
         self.barrier.driver_holds = true;
     }
@@ -160,7 +160,8 @@ impl Namesystem {
         }
     }
 
-    /// Explains what this NameNode is waiting for, if it is in safe mode and no NameNode is active.
+    /// Returns a message suffix that explains what safe mode is waiting for. The suffix is empty
+    /// unless this NameNode is in safe mode and knows of no active NameNode.
     fn why_no_active(&self) -> String {
         if !self.active_hint.is_empty() || !self.in_safe_mode() {
             return String::new();

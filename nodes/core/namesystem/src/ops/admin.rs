@@ -134,8 +134,8 @@ impl Namesystem {
         })
     }
 
-    /// Returns the detailed status of every DataNode. For a decommissioning DataNode, this includes
-    /// the files that are blocking it.
+    /// Returns the detailed status of every DataNode. For a DataNode that is being decommissioned,
+    /// this includes the files that are blocking the decommission.
     fn datanode_report(&self, now: Tick) -> Vec<DatanodeStatus> {
         let mut nodes = self.blocks.datanode_report(now);
         for node in &mut nodes {

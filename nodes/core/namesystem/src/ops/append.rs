@@ -44,8 +44,8 @@ impl Namesystem {
         let located = reopened.and_then(|block| self.blocks.locate(block.id, writer_host));
         let mut replicas = located.map(|block| block.locations).unwrap_or_default();
         // A file can close as soon as the first replicas are reported, and the next append may
-        // arrive before the remaining reports. Include the DataNodes that have not reported yet, or
-        // the block would lose replicas on every such append.
+        // arrive before the remaining reports. Include the DataNodes that have not reported yet.
+        // Otherwise, each append that wins this race would cost the block some of its replicas.
         if let Some(block) = reopened {
             replicas.extend(self.blocks.unreported_replicas(block.id));
         }

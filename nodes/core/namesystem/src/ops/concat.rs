@@ -46,8 +46,8 @@ impl Namesystem {
                 "Concat operation doesn't support .reserved relative path : {path}"
             )));
         }
-        // Each source has at least one block, so too many sources can be rejected before resolving
-        // them.
+        // Each source has at least one block, so the block limit also limits the number of sources.
+        // Check that before resolving any paths.
         if sources.len() > self.config.max_blocks_per_file {
             return Err(illegal(format!(
                 "concat: {} sources are over the limit on maximum number of blocks \
@@ -107,7 +107,8 @@ impl Namesystem {
             .parent()
             .expect("a file always has a parent directory");
         let Some(entry) = sibling_file(tree, resolved, source) else {
-            // The call is going to fail, so it is fine to do a full lookup to find the right error.
+            // The source is not a file in the target's directory, so the call will fail. Do a full
+            // lookup to find out which error to return.
             let elsewhere = checker.resolve_for(source, Intent::Write, Access::target(READ))?;
             checker.check(&elsewhere, Access::REMOVE)?;
             elsewhere.require_file()?;
@@ -115,9 +116,9 @@ impl Namesystem {
                 "Source file {source} is not in the same directory with the target {resolved}"
             )));
         };
-        // Concat exposes the source's data under another name and removes the source's own name, so
-        // the caller needs permission to read and to remove it. Access to the directory was already
-        // checked for the target.
+        // Concat makes the source's data readable through the target and then deletes the source,
+        // so the caller needs permission to both read and delete it. Access to the directory was
+        // already checked for the target.
         if !checker.exempt() {
             checker.need(entry, READ)?;
             checker.sticky(directory, entry)?;

@@ -50,8 +50,8 @@ impl Namesystem {
         if let Some(existing) = replaced
             && !new.overwrite
         {
-            // If the existing file's writer has died, recover its lease even though this call
-            // fails. A dead writer must not block the name forever.
+            // This call is going to fail, but first recover the existing file's lease if its writer
+            // has died. Otherwise, a dead writer could block the name forever.
             self.recover_for(context, path, existing, Opening::Create)?;
             return Err(Fault::new(
                 FaultClass::AlreadyExists,

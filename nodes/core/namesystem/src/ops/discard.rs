@@ -56,8 +56,8 @@ impl Namesystem {
         }
         let is_same_block = match (now, last) {
             (None, None) => true,
-            // The writer may already have a newer generation stamp for a pipeline it has not
-            // reported yet.
+            // The writer may have obtained a newer generation stamp for a pipeline update that it
+            // has not reported yet.
             (Some(now), Some(last)) => {
                 now.id == last.id && now.generation_stamp <= last.generation_stamp
             }

@@ -14,8 +14,8 @@ use alloc::vec::Vec;
 use hadal_proto::client::{Reply, Request, Response};
 use hadal_types::{BlockId, BlockState, InodeId, Tick};
 
-/// How long to hold a call, in milliseconds. After that, the lease monitor replies `false` on its
-/// next run.
+/// Maximum time to delay the reply to a `recoverLease` call, in milliseconds. After that, the lease
+/// monitor replies `false` on its next run.
 const HOLD_MS: u64 = 5_000;
 
 /// Maps each file to the ticket and deadline of the call that started its recovery.

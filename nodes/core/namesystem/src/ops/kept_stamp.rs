@@ -1,11 +1,11 @@
 //! Supports appends from writers that keep the old generation stamp, such as the Go client and
 //! hdfs-native.
 //!
-//! A new generation stamp is the only way to tell replicas that took part in an append from those
-//! that missed it. These writers skip the two calls that allocate and record a new stamp, so the
-//! first DataNode in the pipeline makes the calls on their behalf. After that, the block behaves
-//! like any other. The lease records the stamp that the writer still uses, so that the NameNode can
-//! substitute the new stamp in the writer's later calls.
+//! A new generation stamp is the only way to distinguish replicas that received an append from
+//! replicas that missed it. The Go client and hdfs-native skip the two calls that allocate and
+//! record a new stamp, so the first DataNode in the pipeline makes the calls on their behalf. After
+//! that, the block behaves like any other. The lease records the stamp that the writer still uses,
+//! so that the NameNode can substitute the new stamp in the writer's later calls.
 
 use super::invalid;
 use crate::context::Context;
@@ -55,7 +55,8 @@ impl Namesystem {
             generation_stamp,
             ..block
         };
-        // The DataNode retries the call if the response is lost.
+        // This may be a retry after a lost response, in which case the block already has the new
+        // stamp.
         if self.check_reopened(renewed).is_ok() {
             return Ok(Response::Done);
         }
@@ -63,7 +64,8 @@ impl Namesystem {
         if self.state.leases.kept_stamp(inode) != Some(block.generation_stamp) {
             return Err(invalid(format!("no append to {block} is in progress")));
         }
-        // The Go client does not forward storage IDs, so take the members from the append edit.
+        // The Go client does not forward storage IDs, so use the pipeline members that the append
+        // edit recorded.
         let mut members = self.state.leases.pipeline(inode).to_vec();
         members.retain(|member| pipeline.contains(&member.datanode));
         let edit = EditOp::UpdatePipeline {
@@ -78,8 +80,9 @@ impl Namesystem {
     /// Returns the file whose last block matches `block` exactly, provided a client may still write
     /// that block.
     ///
-    /// DataNodes do not know who holds a lease, but the generation stamp fences a former holder.
-    /// The stamp changes on lease recovery and on every append that writes data.
+    /// The caller is a DataNode, which does not know who holds the lease. A former holder is still
+    /// fenced off, because the generation stamp changes on lease recovery and on every append that
+    /// writes data.
     fn check_reopened(&self, block: Block) -> Result<InodeId, Fault> {
         if self.blocks.in_safe_mode() {
             return Err(self.safe_mode_fault(&format!("Cannot append to {block}")));
@@ -115,8 +118,9 @@ impl Namesystem {
         };
         if generation_stamp == reported.generation_stamp {
             // If pipeline setup fails, the Go client closes the file at its old length. By then,
-            // some or all of the live DataNodes may have reopened their replicas, which would no
-            // longer match the closed block. Only block recovery can finalize them again.
+            // some or all of the live DataNodes may have reopened their replicas, and reopened
+            // replicas would not match the closed block. Start lease recovery instead, because only
+            // block recovery can finalize those replicas again.
             self.release_lease(context.now, context.wall_ms, inode)?;
             return Err(Fault::new(
                 FaultClass::LeaseExpired,

@@ -20,8 +20,7 @@ const BATCH_PATHS_MAX: usize = 100;
 /// Blocks are limited because computing a file's length requires summing its blocks.
 const LARGEST_FILES_PAGE: usize = 25;
 
-/// The remaining budget for a page. The page ends with the entry that exhausts any of the three
-/// limits.
+/// The remaining budget for a page. The page ends as soon as any of the three limits is reached.
 struct PageBudget {
     entries: usize,
     blocks: usize,
@@ -168,8 +167,8 @@ impl Namesystem {
         }))
     }
 
-    /// Converts `start_after` to an entry name. NFS gateways identify the last entry of the
-    /// previous page only by its inode path.
+    /// Converts `start_after` to an entry name. It may be an inode path, because that is how NFS
+    /// gateways identify the last entry of the previous page.
     fn name_to_start_after<'a>(&'a self, start_after: &'a str) -> Result<&'a str, Fault> {
         if !start_after.starts_with('/') || !has_reserved_prefix(start_after) {
             return Ok(start_after);

@@ -26,9 +26,9 @@ impl Namesystem {
         let checker = self.checker(caller);
         // For this call only, HDFS reports a missing file before checking permissions.
         let resolved = checker.permissive().resolve(path, Intent::Read)?;
-        // Do not report a missing file early for reserved paths. The error includes the resolved
-        // path, so a caller could guess inode IDs to learn the names inside directories it cannot
-        // access.
+        // For reserved paths, check permissions first. The "file not found" error includes the
+        // resolved path, so a caller could otherwise guess inode IDs to learn the names inside
+        // directories it cannot access.
         if !has_reserved_prefix(path) {
             resolved.require_file()?;
         }
@@ -40,8 +40,9 @@ impl Namesystem {
             .file()
             .expect("the inode was checked to be a file");
         let mut locations = self.locate_range(entry.id, file, range, limit as usize, reader_host);
-        // In safe mode, a block without locations may just not have been reported yet. A standby
-        // redirects the reader to the active NameNode instead.
+        // In safe mode, a block may have no locations only because its replicas have not been
+        // reported yet, so fail with a safe mode error. A standby redirects the reader to the
+        // active NameNode instead.
         let is_unlocated = |block: &LocatedBlock| block.locations.is_empty();
         if opens
             && self.ha == HaState::Active
@@ -64,8 +65,8 @@ impl Namesystem {
         self.locate_range(inode, file, 0..u64::MAX, usize::MAX, reader_host)
     }
 
-    /// Returns whether the last block of an open file has its final length, as it does after an
-    /// append that starts a new block.
+    /// Returns whether the last block of an open file already has its final length. This happens
+    /// when a client appends to a new block instead of reopening the last one.
     fn is_finished(&self, block: Block) -> bool {
         let stored = self.blocks.stored(block.id);
         stored.is_some_and(|stored| stored.state == BlockState::Complete && stored.block == block)
@@ -85,8 +86,8 @@ impl Namesystem {
             let found = self.blocks.locate(block.id, reader_host);
             let found = found.or_else(|| self.blocks.locate_removed(block.id));
             LocatedBlock {
-                // Use the tree's version of the block, because the block manager may be ahead of a
-                // committed view.
+                // Use the block as recorded in the tree. When reading from a committed view, the
+                // block manager may already reflect later edits.
                 block,
                 offset,
                 under_construction,

@@ -24,8 +24,8 @@ pub(super) struct Missing {
     pub(super) group: String,
     /// The names of the missing directories, outermost first.
     pub(super) names: SmallVec<[String; 1]>,
-    /// Why the next path component cannot be created, if it is invalid. As in HDFS, the directories
-    /// above it are still created.
+    /// The error for the first invalid path component, if any. As in HDFS, the directories above
+    /// that component are still created.
     pub(super) refusal: Option<Fault>,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn implicit_permission(template: u16) -> u16 {
 pub(super) enum Subtree {
     /// Small enough to remove in a single edit.
     Small,
-    /// Too large for a single edit. The caller is allowed to delete all of it.
+    /// Too large for a single edit. The permission check has passed for the whole subtree.
     Large,
     /// So large that checking the caller's permissions requires a walk.
     Unchecked(Walker),
@@ -103,11 +103,12 @@ impl Namesystem {
         Ok(Response::Flag { value: true })
     }
 
-    /// Creates nested directories and returns the deepest one. Intermediate directories get the
-    /// mode `above`.
+    /// Creates nested directories and returns the deepest one. The `permission` argument is the
+    /// mode of the deepest directory, and the `above` argument is the mode of the intermediate
+    /// directories.
     ///
     /// # Errors
-    /// Returns [`Missing::refusal`] after creating the directories above the rejected name.
+    /// Returns [`Missing::refusal`] after creating the ancestors of the rejected component.
     pub(super) fn make_directories(
         &mut self,
         context: Context<'_>,

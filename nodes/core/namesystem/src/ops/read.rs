@@ -19,8 +19,8 @@ use hadal_types::{BlockId, InodeId};
 
 /// Limit on the total path bytes in a page, so that the response fits in a frame.
 const OPEN_FILES_BYTES: usize = 1 << 20;
-/// Maximum number of replicas a client can report as corrupt in one call. Replicas of deeply nested
-/// files are weighted more heavily.
+/// Maximum number of replicas a client can report as corrupt in one call. A replica of a deeply
+/// nested file counts as several, because its permission check costs more.
 const SUSPECTS_MAX: u64 = 1000;
 /// Number of files with missing blocks per page (100, as in HDFS).
 const CORRUPT_FILES_PAGE: usize = 100;

@@ -126,14 +126,14 @@ impl Namesystem {
                 opening.name(),
                 context.client()
             );
-            // If the caller holds the lease, report the ID that it chose for itself, so that it
-            // recognizes the lease as its own.
+            // If the caller holds the lease, report the client's own ID rather than the derived
+            // holder ID, so that the client can recognize itself as the holder.
             let named = if is_own { context.own_id } else { holder };
             let fault = Fault::new(class, message).with_value(inode.0);
             Err(fault.with_hint(format!("{named}")))
         };
-        // The client may have lost the stream that acquired this lease. Only the client knows
-        // whether that happened, and if so, it requests lease recovery.
+        // The caller holds the lease, but may have lost the stream that acquired it. Only the
+        // client can know that, so leave it to the client to request lease recovery.
         if is_own {
             return refuse(
                 FaultClass::AlreadyBeingCreated,

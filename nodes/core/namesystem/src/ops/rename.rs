@@ -1,5 +1,5 @@
 //! The two HDFS rename operations. They share the same checks, but the original `rename` returns
-//! `false` where `rename2` fails.
+//! `false` in cases where `rename2` returns an error.
 
 use super::namespace::Subtree;
 use super::refused;

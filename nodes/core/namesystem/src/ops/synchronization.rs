@@ -11,7 +11,8 @@ use hadal_types::{Block, BlockId, GenerationStamp};
 
 impl Namesystem {
     /// Applies the result of a block recovery. The caller has already checked that this NameNode is
-    /// active. On a standby, the call fails and the new active NameNode starts another recovery.
+    /// active. If the result reaches a standby instead, it is rejected, and the new active NameNode
+    /// starts another recovery.
     pub(crate) fn commit_synchronization(
         &mut self,
         wall_ms: u64,

@@ -1,8 +1,8 @@
 //! The `truncate` operation. It completes immediately if the new length falls on a block boundary.
 //! Otherwise, block recovery shortens the last block.
 //!
-//! Replicas are truncated in place and keep their block ID, whereas HDFS gives the shorter copy a
-//! new one. During a rolling upgrade, DataNodes first save a copy of the replica in the trash.
+//! Replicas are truncated in place and keep their block ID, whereas HDFS gives the truncated copy a
+//! new ID. During a rolling upgrade, DataNodes first save a copy of the replica in the trash.
 
 use super::illegal;
 use super::recovery::Opening;
@@ -102,8 +102,8 @@ impl Namesystem {
     }
 }
 
-/// Returns the block that `length` falls inside, with its truncated length. Returns `None` on a
-/// block boundary.
+/// Returns the block that contains offset `length`, shortened to end at that offset. Returns `None`
+/// if the offset is on a block boundary.
 fn truncated_block(blocks: BlocksRef<'_>, length: u64) -> Option<Block> {
     let mut start = 0;
     for block in blocks.iter() {

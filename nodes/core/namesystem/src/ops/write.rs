@@ -69,7 +69,8 @@ impl Namesystem {
         Ok(checker.resolve(path, Intent::Write)?.require()?.id)
     }
 
-    /// Identifies the file for a call that may specify only the block being written.
+    /// Identifies the file that a call refers to. If the call has neither a path nor an inode ID,
+    /// looks up the file by the block being written.
     pub(super) fn file_by_block(
         &self,
         path: &str,
@@ -265,9 +266,9 @@ impl Namesystem {
     }
 
     /// Adds the first block of a file that this call just created. The edit carries no call ID,
-    /// because the retry cache already records the new file as the call's outcome, and a retry
-    /// finds the block through that file. If no DataNode is available, the file is still created,
-    /// and the writer gets the error when it calls AddBlock.
+    /// because the retry cache already records the new file as the call's outcome, and a retry can
+    /// look up the block in that file. If no DataNode is available, the file is still created, and
+    /// the writer gets the error when it calls AddBlock.
     pub(super) fn add_first_block(
         &mut self,
         context: Context<'_>,
@@ -337,8 +338,8 @@ impl Namesystem {
             .map_err(|error| Fault::new(FaultClass::NoDatanodes, format!("File {path} {error}")))
     }
 
-    /// Returns a file's last block and pipeline to a writer that requests it again. Chooses new
-    /// DataNodes if no pipeline member is usable.
+    /// Returns a file's last block and its pipeline when the writer repeats a request for that
+    /// block. Chooses new DataNodes if no pipeline member is usable.
     fn locate_last(
         &mut self,
         context: Context<'_>,
@@ -348,7 +349,8 @@ impl Namesystem {
     ) -> Result<LocatedBlock, Fault> {
         let mut targets = self.blocks.usable_pipeline(last.id);
         if targets.is_empty() {
-            // Retries are served even in safe mode, but no edit may be written in safe mode.
+            // Choosing a new pipeline writes an edit, which safe mode forbids. Check here, because
+            // retried calls skip the usual safe mode check.
             let path = self.state.tree.path_of(open.inode);
             if self.blocks.in_safe_mode() {
                 return Err(self.safe_mode_fault(&format!("Cannot add block to {path}")));
@@ -416,7 +418,8 @@ impl Namesystem {
         // Any block other than the last has either been abandoned already or is in use. Either way,
         // there is nothing to do.
         if open.last.is_some_and(|last| last.id == block.id) {
-            // After an append, the last block may be one that an earlier writer completed.
+            // After an append, the last block may have been completed by an earlier writer, so it
+            // must not be abandoned.
             if self.blocks.is_complete(block.id) {
                 return Err(block_is_complete(block));
             }
@@ -661,7 +664,8 @@ impl Namesystem {
                 favored: &[],
                 exclude,
             })
-            // The writer decides whether the remaining nodes are enough
+            // Failing to find more DataNodes is not an error. The writer decides whether the
+            // remaining ones are enough
             // (`dfs.client.block.write.replace-datanode-on-failure.min-replication`).
             .unwrap_or_default();
         let block = located(last, offset, [existing, &added].concat());

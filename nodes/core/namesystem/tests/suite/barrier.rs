@@ -181,8 +181,9 @@ fn stepping_down_fails_waiting_calls_and_says_whether_to_reload() {
     assert_eq!(fault.class, FaultClass::Retry);
 }
 
-/// A driver that sends replies from other threads receives client replies immediately, each with
-/// the txid that it must wait for. Replies to DataNodes and operators still wait at the barrier.
+/// In the mode for drivers that send replies from other threads, client replies are emitted
+/// immediately, each with the txid that the driver must wait for. Replies to DataNodes and
+/// operators still wait at the barrier.
 #[test]
 fn driver_held_replies_carry_the_txid_to_wait_for() {
     let mut world = World::new();

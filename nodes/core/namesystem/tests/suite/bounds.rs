@@ -1,5 +1,6 @@
 //! Tests that every call does a bounded amount of work, no matter how large its arguments are or
-//! how deep the tree is. Renames can build a tree that exceeds the path depth limit.
+//! how deep the tree is. Depth matters because renames can build a tree that exceeds the path depth
+//! limit.
 
 use crate::datanode::{Node, YES, add, cluster, complete, open_replicated, written};
 use crate::support::{World, config, delete, info, list, mkdirs, reload, rename};

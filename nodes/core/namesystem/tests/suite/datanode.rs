@@ -145,7 +145,8 @@ impl Node {
         self.report_empty_as(1, world);
     }
 
-    /// Sends an empty full block report. `report_id` must be new for this storage.
+    /// Sends an empty full block report. `report_id` must not have been used for this storage
+    /// before.
     pub(crate) fn report_empty_as(&self, report_id: u64, world: &mut World) {
         self.beat(world);
         let report = hadal_proto::datanode::BlockReport {

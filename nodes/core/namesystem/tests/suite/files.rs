@@ -322,8 +322,8 @@ fn abandon_fsync_and_pipeline_updates() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// Sending INVALIDATE before the delete is committed would destroy a file that may still exist
-/// after a failover.
+/// Replicas are not invalidated until the delete is committed. If a failover lost the uncommitted
+/// delete, the file would still exist but its data would be gone.
 #[test]
 fn no_replica_is_deleted_before_the_delete_is_committed() {
     let (mut world, mut nodes) = cluster();

@@ -168,9 +168,9 @@ fn overwrite_removes_an_unwritten_block() {
     assert_replays(&world);
 }
 
-/// A retried create returns the file's existing block. This holds on the original NameNode, on one
-/// that replayed the edits, and on one that loaded an image. The retry writes no edit, even if the
-/// original response had no block.
+/// A retried create returns the file's existing block. This holds on the original NameNode, on a
+/// NameNode that replayed the edits, and on a NameNode that loaded an image. The retry writes no
+/// edit, even if the original response had no block.
 #[test]
 fn retried_create_returns_the_same_block() {
     let (mut world, _nodes) = cluster();

@@ -15,7 +15,7 @@ use hadal_types::{Block, CallId, GenerationStamp, Tick, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A NameNode creates files, deletes them recursively, steps down, and becomes active again. While
-/// it is standby, it applies the other NameNode's edits to its existing tree without reloading.
+/// it is standby, it applies the other NameNode's edits to the tree it already has in memory.
 #[test]
 fn namenode_becomes_active_again_without_reloading() {
     let mut one = World::new();
@@ -58,7 +58,8 @@ fn namenode_becomes_active_again_without_reloading() {
 
 /// Fifty clients create and delete directories while the NameNode switches between active and
 /// standby. The standby must change nothing, and every acknowledged call must be in the journal. If
-/// the tree contains uncommitted edits when the NameNode steps down, it is discarded.
+/// the NameNode steps down with uncommitted edits, the test discards its tree and reloads it from
+/// the journal.
 #[test]
 fn no_write_takes_effect_while_standby() {
     for seed in 0..10 {
@@ -153,7 +154,8 @@ fn no_write_takes_effect_while_standby() {
     }
 }
 
-/// Formats a response without its DataNodes, which may differ after a failover.
+/// Formats a response for comparison, omitting the DataNode locations because they may differ after
+/// a failover.
 fn without_locations(response: &Response) -> String {
     match response {
         Response::LocatedBlock { block: Some(block) } => format!("{:?}", block.block),
@@ -239,8 +241,8 @@ impl Caller {
 }
 
 /// Every mutating call is retried as if its response had been lost, both on the same NameNode and
-/// on a new active one. The call must return the same response and run only once, and both
-/// NameNodes must have identical retry caches.
+/// after a failover. The call must return the same response and run only once, and both NameNodes
+/// must have identical retry caches.
 #[test]
 fn every_mutating_call_runs_once() {
     let (world, nodes) = cluster();

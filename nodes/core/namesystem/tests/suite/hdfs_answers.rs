@@ -64,7 +64,7 @@ fn repeated_and_trailing_slashes_are_ignored() {
     assert_eq!(world.ok(delete("//new//g/", false)), YES);
 }
 
-/// Multi-byte names catch bugs in code that computes offsets into the path.
+/// Uses multi-byte names to catch bugs in code that computes offsets into the path.
 #[test]
 fn extra_slashes_never_change_the_response() {
     const NAMES: [&str; 9] = [

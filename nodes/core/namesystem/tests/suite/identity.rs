@@ -1,4 +1,5 @@
-//! Tests for calls that refer to one specific file, even if another file has since taken its path.
+//! Tests for calls that identify a file by inode ID, and must not affect another file that has
+//! since taken its path.
 
 use crate::datanode::{
     NO, YES, add, added, append, cluster, complete, locate, of_length, received, truncate, written,
@@ -154,8 +155,8 @@ fn only_listed_files_are_renewed() {
     assert!(world.call(renew(&many)).is_err());
 }
 
-/// The client uses the lease holder and inode ID to tell whether the conflicting writer is one of
-/// its own lost streams.
+/// The error for a lease conflict includes the holder and the inode ID. The client uses them to
+/// detect whether the conflicting writer is a stream that it lost itself.
 #[test]
 fn lease_conflict_reports_the_holder_and_inode() {
     let mut world = World::new();
@@ -198,9 +199,9 @@ fn clients_cannot_use_the_namenode_holder_id() {
     }
 }
 
-/// A response that contains a block includes a token for it. A writer must therefore not be able to
-/// get tokens for other blocks by reusing a call ID with a different request. Nor may a retry
-/// return a token for the writer's own block once another client is writing to it.
+/// A response that contains a block includes a token for that block. A writer must therefore not be
+/// able to get tokens for other blocks by reusing a call ID with a different request. Once another
+/// client has reopened the writer's block, a retry must not return a token for that block either.
 #[test]
 fn retried_call_grants_no_access_to_other_blocks() {
     let (mut world, mut nodes) = cluster();

@@ -66,8 +66,8 @@ fn writer_can_close_the_file_with_the_old_stamp() {
     let closed = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
     assert_eq!(closed.block, of_length(new, 300));
     assert_eq!(closed.locations.len(), 2);
-    // A writer whose lease was recovered also holds an old generation stamp, and its close must not
-    // appear to succeed. The old stamp is therefore rejected once the file is closed.
+    // Once the file is closed, the old stamp is rejected. Otherwise, a writer that lost its lease
+    // to recovery, and therefore also has an old stamp, would see its close succeed.
     assert_eq!(world.fails(close()).0, LeaseExpired);
 }
 
@@ -134,9 +134,9 @@ fn new_stamp_is_issued_only_while_the_block_is_open() {
     refused(&mut world, first);
 }
 
-/// Writers that keep their generation stamp never add DataNodes to a short pipeline. If the
-/// pipeline left out DataNodes whose reports are still in flight, back-to-back appends would end up
-/// with a single replica.
+/// Writers that keep their generation stamp never add DataNodes to a short pipeline. The append
+/// pipeline must therefore include DataNodes whose reports are still in flight, or a series of
+/// back-to-back appends would shrink it to a single replica.
 #[test]
 fn append_includes_datanodes_with_reports_in_flight() {
     let (mut world, mut nodes) = cluster();

@@ -114,8 +114,8 @@ fn mass_expiry_yields_to_other_calls() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// Until the failover, clients sent their lease renewals only to the old active NameNode, so the
-/// new one renews all leases when it becomes active.
+/// The new active NameNode renews all leases on promotion, because clients had been sending their
+/// renewals only to the old one.
 #[test]
 fn leases_are_renewed_at_promotion() {
     let mut world = World::new();
@@ -237,7 +237,8 @@ fn wait(world: &mut World, nodes: &[Node], minutes: u64) {
     }
 }
 
-/// The NameNode knows the pipeline, so it queries those DataNodes without waiting for any others.
+/// The NameNode knows the block's pipeline, so it queries the DataNodes in that pipeline without
+/// waiting for the rest of the cluster.
 #[test]
 fn an_unwritten_block_is_dropped_right_after_a_restart() {
     for from_image in [false, true] {
@@ -279,7 +280,8 @@ fn held_call_gets_a_reply_even_if_recovery_never_finishes() {
     }
 }
 
-/// The registered pipeline members may have lost data that the missing member still has.
+/// Recovery waits for the whole pipeline, because the members that have registered may have lost
+/// data that the missing member still has.
 #[test]
 fn recovery_waits_for_a_member_that_has_not_registered_yet() {
     let (mut world, _) = restarted_after_add_block(false);
@@ -293,7 +295,8 @@ fn recovery_waits_for_a_member_that_has_not_registered_yet() {
     assert_eq!((work.locations.len(), work.awaits_others), (3, false));
 }
 
-/// A replica that is still being written contains every flushed byte.
+/// If a DataNode reports a replica as still being written, it has not restarted, so its replica
+/// contains every flushed byte.
 #[test]
 fn recovery_does_not_wait_for_other_members_if_one_has_kept_running() {
     let (mut world, block) = restarted_after_add_block(false);

@@ -375,8 +375,8 @@ fn chunks_may_end_at_any_record_boundary() {
             loaded,
         ))
     };
-    // The deltas are zigzag-encoded. They lead from directory 1 to entries 2, 4 and 5, and from
-    // directory 2 to entry 3.
+    // Each record is [directory, count, zigzag delta]. Directory 1 has the entries 2, 4 and 5, and
+    // directory 2 has the entry 3.
     let good = load(&[[1, 1, 2], [1, 1, 6], [1, 1, 8], [2, 1, 2]]).unwrap();
     let whole: Vec<_> = ImageSource::new(good.view()).collect();
     let of = |section| whole.iter().filter(move |(of, _)| *of == section);

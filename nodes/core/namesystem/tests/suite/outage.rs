@@ -172,8 +172,8 @@ fn reads_use_committed_permissions() {
     assert_eq!(outcome.unwrap_err().class, FaultClass::AccessDenied);
 }
 
-/// A file can still be read while its delete is uncommitted, because its replicas are deleted only
-/// after that commit.
+/// A file can still be read while its delete is uncommitted, because its replicas are not removed
+/// until the delete commits.
 #[test]
 fn file_with_an_uncommitted_delete_keeps_its_locations() {
     let mut world = World::with(alone());

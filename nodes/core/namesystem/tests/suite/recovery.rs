@@ -45,9 +45,9 @@ fn next_commands(world: &mut World, nodes: &[Node]) -> (u64, Vec<(usize, Recover
     panic!("no recovery command was sent");
 }
 
-/// If the primary DataNode never responds, another one takes over after the timeout with a higher
-/// recovery ID. A late result from the first primary is rejected, and the result from the last one
-/// closes the file.
+/// If the primary DataNode never responds, recovery is retried after a timeout, with another
+/// primary and a higher recovery ID. A late result from the first primary is rejected, and the
+/// result from the last primary closes the file.
 #[test]
 fn a_lost_recovery_is_retried_with_another_primary() {
     let (mut world, mut nodes) = cluster();
@@ -162,8 +162,8 @@ fn recovery_that_finds_no_data_leaves_an_empty_file() {
     assert_replays(&world);
 }
 
-/// If an hsync recorded data that no DataNode has anymore, the file is not silently truncated. It
-/// is closed, and its block is reported as missing.
+/// If an hsync recorded a length but no DataNode has the data anymore, the file is not silently
+/// truncated. It is closed, and its block is reported as missing.
 #[test]
 fn lost_hsynced_data_is_reported_as_a_missing_block() {
     let (mut world, mut nodes) = cluster();

@@ -217,8 +217,8 @@ fn corrupt_image_is_rejected() {
     }
 }
 
-/// A directory cycle that is unreachable from the root leaves the image's counts consistent. The
-/// loader must still reject it, because following its parent links would loop forever.
+/// A directory cycle that is unreachable from the root does not change the image's totals. The
+/// loader must still reject it, because following the parent links in the cycle would loop forever.
 #[test]
 fn image_with_a_directory_cycle_is_rejected() {
     let rest = [0, 0, 3, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];

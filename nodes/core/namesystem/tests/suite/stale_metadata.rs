@@ -10,8 +10,7 @@ use hadal_proto::client::{Request, Response};
 use hadal_proto::datanode::{ChangeKind, Newest};
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, TxId};
 
-/// One day longer than the one-week retention period for replicas that are newer than the
-/// namespace.
+/// Eight days. Replicas that are newer than the namespace are retained for seven.
 const PAST_RETENTION_MS: u64 = 8 * 24 * 3_600_000;
 
 /// Writes a single-block file to a DataNode.
@@ -140,8 +139,8 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
         node.deleted.borrow().is_empty(),
         "the replica must be kept in case it is needed"
     );
-    // A forged replica that the NameNode first hears about when the DataNode re-registers does not
-    // block clients either.
+    // A forged replica also does not block clients if the NameNode first learns of it when the
+    // DataNode re-registers.
     let later = Block {
         id: BlockId(next.id.0 + 5_000),
         ..next
@@ -159,8 +158,8 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
     assert!(world.ns.has_stale_metadata());
 }
 
-/// DataNodes forget txids when they restart, so their replicas are the only evidence that the
-/// metadata is stale.
+/// DataNodes forget txids when they restart. After a restart, their replicas are the only evidence
+/// that the metadata is stale.
 #[test]
 fn restore_without_block_tokens_deletes_nothing_after_datanodes_restart() {
     let mut world = World::with(NamesystemConfig {

@@ -1,7 +1,6 @@
 //! Tests for reads from a follower, which is a standby or an observer. A client never reads state
-//! older than what it has already seen. Reads that the follower cannot serve reliably are
-//! redirected to the active NameNode. So are all calls from clients that did not opt in to standby
-//! reads.
+//! older than what it has already seen. The follower redirects a call to the active NameNode if it
+//! cannot serve the call reliably, or if the client did not opt in to standby reads.
 
 use crate::datanode::{Node, add, added, complete, of_length};
 use crate::support::{World, config, create, delete, fresh, info, locations, mkdirs, renew, root};
@@ -122,7 +121,8 @@ fn no_read_is_older_than_what_its_client_has_seen() {
     assert_eq!(read_from_lagging_follower(), None);
 }
 
-/// The check above fails if the standby does not wait.
+/// Plants a fault that makes the standby serve reads without waiting, and checks that the scenario
+/// above detects it.
 #[cfg(planted_faults)]
 #[test]
 fn planted_stale_standby_read_is_detected() {

@@ -80,7 +80,8 @@ impl World {
 
     /// Wraps a namesystem that is not active yet.
     pub(crate) fn standby(ns: Namesystem) -> Self {
-        // Start above the call IDs in the existing edits, which are already in the retry cache.
+        // Start call IDs above those in the existing edits, so that new calls are not mistaken for
+        // retries.
         let calls = 1_000 * ns.applied().0;
         Self {
             ns,
