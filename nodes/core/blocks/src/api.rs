@@ -35,9 +35,9 @@ pub struct PlacementRequest<'a> {
     pub existing: &'a [DatanodeUuid],
     /// DataNodes that the client has excluded.
     pub exclude: &'a [DatanodeUuid],
-    /// DataNodes that the client prefers, even if they violate the rack rule. If no DataNode has
-    /// the exact address, any DataNode on that host is used. Unknown or unsuitable DataNodes are
-    /// skipped.
+    /// DataNodes that the client prefers. They are chosen even if that violates the rack rule. If
+    /// no DataNode has the exact address, any DataNode on that host is used. Unknown or unsuitable
+    /// DataNodes are skipped.
     pub favored: &'a [SocketAddr],
 }
 
@@ -67,9 +67,9 @@ pub enum RecoveryError {
     /// The operator has declared that every DataNode that may hold a replica is permanently lost.
     #[error("all DataNodes that may hold a replica of {0} are permanently lost")]
     GivenUp(BlockId),
-    /// A pipeline member has not registered yet, and it may have the only complete replica. The
-    /// other members have restarted, so they may have lost flushed data, or they have not reported
-    /// a replica.
+    /// A pipeline member has not registered yet, and it may have the only complete replica. Each of
+    /// the other members has either restarted, possibly losing flushed data, or not reported a
+    /// replica.
     #[error(
         "a DataNode that may hold a longer replica of {0} has not registered yet; try again later"
     )]

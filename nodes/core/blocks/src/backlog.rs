@@ -18,7 +18,8 @@ const WAITING_MAX: usize = 1_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     waiting: VecDeque<(TxId, PartitionCommand)>,
-    /// The newest edit, and the number of blocks that it has updated immediately.
+    /// The txid of the newest edit, and the number of blocks that were updated immediately for that
+    /// edit.
     newest: (TxId, usize),
 }
 
@@ -36,8 +37,8 @@ impl BlockManager {
         !self.backlog.is_empty()
     }
 
-    /// Runs a command now or in a later step. Use this only for commands that nothing else depends
-    /// on.
+    /// Runs a command immediately or queues it for a later step. Use this only if nothing depends
+    /// on the command having run.
     pub(crate) fn command_soon(&mut self, txid: TxId, command: PartitionCommand) {
         let backlog = &mut self.backlog;
         if backlog.newest.0 != txid {

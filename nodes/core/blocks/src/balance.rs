@@ -48,10 +48,10 @@ impl Partition {
 }
 
 impl BlockManager {
-    /// Returns a page of blocks of at least `min_bytes` that can be moved off a DataNode, or `None`
-    /// if the DataNode is unknown or dead. `after` is the end of the previous page. A page holds at
-    /// most `limit` blocks and never more than 1000. If the search takes too long, the page can be
-    /// short or empty even though more blocks follow.
+    /// Returns a page of blocks that can be moved off a DataNode, or `None` if the DataNode is
+    /// unknown or dead. Blocks smaller than `min_bytes` are skipped. `after` is the end of the
+    /// previous page. A page holds at most `limit` blocks and never more than 1000. If the search
+    /// takes too long, the page can be short or empty even though more blocks follow.
     #[must_use]
     pub fn movable_blocks(
         &self,

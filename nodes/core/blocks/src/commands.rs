@@ -1,5 +1,5 @@
-//! Commands for one DataNode. Each command is held until the edit that caused it is committed, then
-//! numbered and resent until it is executed.
+//! The commands for one DataNode. Each command is held until the edit that caused it is committed.
+//! It is then assigned a sequence number and resent until the DataNode executes it.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -36,9 +36,9 @@ impl Outbox {
         };
     }
 
-    /// Continues numbering above `sequence`. If the NameNode forgets a DataNode that later returns
-    /// in the same epoch, the DataNode still remembers the highest number it executed and would
-    /// ignore lower numbers as duplicates.
+    /// Makes future sequence numbers higher than `sequence`. This matters when the NameNode forgets
+    /// a DataNode that later returns in the same epoch. The DataNode still remembers the highest
+    /// number it executed and would ignore lower numbers as duplicates.
     pub(crate) fn number_above(&mut self, sequence: u64) {
         self.sequence = self.sequence.max(sequence);
     }
@@ -49,8 +49,8 @@ impl Outbox {
     }
 
     pub(crate) fn push(&mut self, cause: TxId, mut action: Action) {
-        // Transfers from the same round share a command, because the number of outstanding commands
-        // is limited.
+        // Merge transfers from the same round into one command, because the number of outstanding
+        // commands is limited.
         if let Action::Transfer { work } = &mut action
             && let Some((last, Action::Transfer { work: before })) = self.waiting.back_mut()
             && *last == cause
@@ -222,8 +222,8 @@ impl Deletions {
         }
     }
 
-    /// Returns up to `limit` replicas whose deletions are committed and ready to send. Deletions
-    /// that are still listed `timeout_ms` after being sent are returned again.
+    /// Returns up to `limit` replicas whose deletions are committed and ready to send. A deletion
+    /// that is still unconfirmed `timeout_ms` after it was sent is returned again.
     pub(crate) fn take(
         &mut self,
         now: Tick,
@@ -255,8 +255,8 @@ impl Deletions {
                 continue;
             }
             if deletion.cause > committed {
-                // Apart from a few resent deletions, txids increase along the queue, so the
-                // remaining deletions are not committed either.
+                // Txids increase along the queue, except for a few resent deletions. Stop here,
+                // because the remaining deletions are not committed either.
                 held.push(key);
                 break;
             }

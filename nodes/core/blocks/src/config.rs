@@ -35,8 +35,8 @@ pub struct BlockConfig {
     pub replication_work_multiplier: u32,
     /// The block size that counts as one full transfer against the transfer limits. A smaller block
     /// counts proportionally less, down to a minimum of one sixteenth. HDFS counts every block as
-    /// one transfer. At two blocks per heartbeat, it therefore takes hours to re-replicate a
-    /// DataNode full of small files while the disks sit idle.
+    /// one transfer and sends two per heartbeat. As a result, it takes hours to re-replicate a
+    /// DataNode full of small files, even though the disks are idle.
     pub whole_copy_bytes: u64,
     /// Maximum number of concurrent transfers per DataNode
     /// (`dfs.namenode.replication.max-streams`).
@@ -59,11 +59,11 @@ pub struct BlockConfig {
     /// Maximum number of replica reports that a standby queues for blocks whose edits it has not
     /// applied. Beyond this limit, the DataNode must re-register.
     pub queued_reports_max: usize,
-    /// Maximum number of pending deletions per DataNode. Any more are rediscovered by a later full
-    /// report.
+    /// Maximum number of pending deletions per DataNode. Replicas beyond this limit are found again
+    /// by a later full report.
     pub deletions_max: usize,
-    /// How long to keep replicas that are newer than the metadata once an operator has discarded
-    /// the newer metadata with `-safemode forceExit`.
+    /// How long to keep replicas that belong to discarded metadata. An operator discards newer
+    /// metadata with `-safemode forceExit`.
     pub discarded_retention_ms: u64,
     /// The fraction of complete blocks that must be reported before leaving safe mode
     /// (`dfs.namenode.safemode.threshold-pct`).

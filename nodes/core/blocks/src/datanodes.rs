@@ -89,9 +89,9 @@ impl BlockManager {
                 target,
             } => {
                 let source = self.caller(from, uuid)?;
-                // If the target is no longer known, it cannot be chosen again anyway, so record the
-                // source as the failed target. This is harmless because the source already has the
-                // block and is never chosen as a target.
+                // If the target is no longer known, record the source as the failed target instead.
+                // An unknown target cannot be chosen again anyway, and blaming the source is
+                // harmless, because a node that already has the block is never chosen as a target.
                 let blamed = self.nodes.find(target).unwrap_or(source);
                 let target = (target != DatanodeUuid::default()).then_some(blamed);
                 self.with(block.id, |partition, view, out| {
@@ -108,10 +108,10 @@ impl BlockManager {
         }
     }
 
-    /// Handles corruption reports from clients and from DataNodes that do not hold the replica.
-    /// Such a report may be mistaken, or forged to get good replicas deleted. The DataNode that
-    /// holds the replica is therefore told to verify it and report it if it is corrupt. Unknown
-    /// blocks, DataNodes and replicas are ignored.
+    /// Handles corruption reports that come from a client, or from a DataNode other than the one
+    /// that holds the replica. These reports may be mistaken, or forged to get good replicas
+    /// deleted. The DataNode that holds the replica is therefore asked to verify it and to report
+    /// any corruption itself. Unknown blocks, DataNodes and replicas are ignored.
     pub fn suspect_blocks(&mut self, now: Tick, blocks: &[BadReplica]) {
         self.advance(now);
         for bad in blocks {
@@ -133,9 +133,9 @@ impl BlockManager {
         }
     }
 
-    /// Marks replicas as corrupt after their own DataNodes have reported them. They are no longer
-    /// returned to readers, and they are deleted once there are enough good replicas. Unknown
-    /// blocks, DataNodes and replicas are ignored.
+    /// Marks replicas as corrupt, based on reports from the DataNodes that hold them. These
+    /// replicas are no longer returned to readers, and they are deleted once there are enough good
+    /// replicas. Unknown blocks, DataNodes and replicas are ignored.
     pub fn report_bad_blocks(&mut self, now: Tick, blocks: &[BadReplica]) {
         self.advance(now);
         for bad in blocks {
@@ -215,7 +215,7 @@ impl BlockManager {
         Ok(self.nodes.enter_storage(node, &report))
     }
 
-    /// Marks a storage as gone. Its replicas stay in the map until they are removed.
+    /// Marks a storage as lost. Its replicas stay in the map until they are removed separately.
     pub(crate) fn mark_storage_gone(&mut self, storage: u32) {
         self.admission.release(storage);
         let entry = self.nodes.storage_mut(storage);

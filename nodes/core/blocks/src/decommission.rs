@@ -123,12 +123,13 @@ pub(crate) enum Standing {
 /// The progress of recounting a DataNode's replicas, in key order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Recount {
-    /// Replicas at or above this key are still counted according to `before`.
+    /// Replicas at or above this key have not been recounted yet, so their standing is still
+    /// `before`.
     pub(crate) next: u64,
     pub(crate) before: Standing,
 }
 
-/// The blocks left to check in this round for a DataNode that is leaving service.
+/// The number of blocks left to check in this round for a DataNode that is leaving service.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Check {
     node: u32,
@@ -156,8 +157,8 @@ impl AdminState {
             | (WantedState::Decommission, Self::Decommissioning { .. } | Self::Decommissioned) => {
                 None
             }
-            // Leave a dead, decommissioned node as it is, because it was shut down permanently. If
-            // it does come back, it will register again.
+            // A dead, decommissioned node was shut down permanently, so leave its state unchanged.
+            // If it does come back, it will register again.
             (WantedState::InService, Self::Decommissioned) if !alive => None,
             (WantedState::InService, _) => Some(Self::Normal),
             // As in HDFS, the operator declares a dead node permanently lost by adding it to the
@@ -219,8 +220,9 @@ impl Partition {
     }
 
     /// Returns how many replicas a block needs on in-service DataNodes. This is the replication
-    /// factor minus the number of replicas in maintenance, since those are expected to return. The
-    /// result is at least `maintenance_min_replication` (HDFS: `getExpectedLiveRedundancyNum`).
+    /// factor minus the number of replicas in maintenance, since those replicas are expected to
+    /// return. The result is at least `maintenance_min_replication` (HDFS:
+    /// `getExpectedLiveRedundancyNum`).
     pub(crate) fn wanted(&self, entry: &Entry, view: &View<'_>) -> usize {
         let wanted = usize::from(entry.replication);
         if view.nodes.maintained == 0 {
@@ -514,8 +516,8 @@ impl BlockManager {
         let entry = self.nodes.node_mut(check.node);
         entry.held = held;
         let ready = clean && !is_held && next.is_none();
-        // An under-replicated block is checked again in the next round. After the last block, a new
-        // pass starts.
+        // If a block is under-replicated, check this batch again in the next round. After the last
+        // block, start a new pass.
         let (next, clean) = match next {
             _ if is_held => (from, false),
             Some(next) => (next, clean),

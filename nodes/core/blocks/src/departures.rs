@@ -6,7 +6,7 @@ use crate::view::{Effect, View};
 use crate::{BlockEvent, BlockManager};
 use alloc::vec::Vec;
 
-/// What was lost.
+/// What was lost in a departure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Gone {
     /// A DataNode that died or is no longer allowed in the cluster.

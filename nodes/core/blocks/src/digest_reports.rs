@@ -25,9 +25,9 @@ use hadal_types::{
 const LEAVES_MAX: usize = DIGEST_LEAVES / 2;
 
 impl BlockManager {
-    /// Handles one round of a digest report. The digests are compared only if this NameNode has
-    /// applied exactly the same incremental reports that the digests reflect. If it has not, or if
-    /// a round is missing, the DataNode gets an error and starts over.
+    /// Handles one round of a digest report. The digests are compared only if they reflect exactly
+    /// the incremental reports that this NameNode has applied. If they do not, or if a round is
+    /// missing, the DataNode gets an error and starts over.
     pub(crate) fn digest_report(
         &mut self,
         from: &str,
@@ -203,9 +203,9 @@ impl BlockManager {
         })
     }
 
-    /// Drops the corrupt replicas and pending deletions that a full report would have shown to be
-    /// gone. `merge` has already done this for the leaves that differed, so this handles the leaves
-    /// that matched.
+    /// Drops corrupt replicas and pending deletions that no longer exist on the DataNode, as a full
+    /// report would. This handles the leaves that matched, because `merge` has already handled the
+    /// leaves that differed.
     fn forget_unlisted(&mut self, storage: u32, session: &DigestSession, newer: &[u64]) {
         let agreed = |key: u64| {
             !session.merged.contains(&(digest_leaf(key) as u16))

@@ -32,7 +32,8 @@ type Believed = SmallVec<[(u32, Block); 4]>;
 #[derive(Debug)]
 pub(crate) struct PartitionDigests {
     key: DigestKey,
-    /// Indexed by storage. Each storage with replicas in this partition takes 256 bytes.
+    /// The leaves, indexed by storage. Each storage with replicas in this partition takes 256
+    /// bytes.
     leaves: Vec<Option<Box<Leaves>>>,
 }
 
@@ -67,7 +68,7 @@ impl PartitionDigests {
         self.leaf_mut(storage, key).add(digest);
     }
 
-    /// Adds many replicas, given the sums of their digests.
+    /// Adds many replicas at once. `sums` holds their combined digest for each leaf.
     pub(crate) fn add_leaves(&mut self, storage: u32, sums: &Leaves) {
         for (leaf, sum) in self.leaves_mut(storage).iter_mut().zip(sums) {
             leaf.add(*sum);
@@ -159,8 +160,8 @@ impl Partition {
                 note(report.storage, is_finalized.then_some(report.block));
             }
         }
-        // Add good replicas last so that they override the others. A report that omitted a good
-        // replica would change the map.
+        // Add good replicas last so that they override the other sources. They must be part of the
+        // digest, because a report that omitted one would change the map.
         if let Some(entry) = self.table.get(key).filter(|entry| entry.count > 0) {
             for storage in self.table.replicas(key) {
                 note(storage, Some(entry.block()));
@@ -169,8 +170,8 @@ impl Partition {
         believed
     }
 
-    /// Returns whether the digests match the block map, and whether the digest sums for remembered
-    /// locations match those locations. This scans the whole partition and is intended for tests.
+    /// Returns whether the digests match the block map, and whether the cached digest sums for
+    /// remembered locations are correct. This scans the whole partition and is intended for tests.
     pub(crate) fn digests_hold(&self) -> bool {
         if !self.sums_hold() {
             return false;

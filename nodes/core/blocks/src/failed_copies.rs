@@ -13,9 +13,9 @@ const REMEMBERED_MAX: usize = 16;
 /// The failed transfers of one block, kept until the block needs no more replicas.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FailedCopies {
-    /// Sources whose transfers failed or timed out, oldest failure first. They are tracked because
-    /// a replica that has never been read may be corrupt, which shows only when it is used as a
-    /// source.
+    /// Sources whose transfers failed or timed out, oldest failure first. Sources are tracked
+    /// because a corrupt replica that has never been read goes unnoticed until a transfer from it
+    /// fails.
     sources: SmallVec<[u32; 2]>,
     /// Targets that rejected the transfer or were unreachable.
     targets: SmallVec<[u32; 2]>,
@@ -38,8 +38,8 @@ impl FailedCopies {
         note(&mut self.targets, node);
     }
 
-    /// Returns the sources that have not failed. If all have failed, returns the one that failed
-    /// longest ago.
+    /// Returns the sources that have not failed. If all have failed, returns the source with the
+    /// oldest failure.
     pub(crate) fn best(&self, sources: &[u32]) -> Vec<u32> {
         let age = |node: &u32| self.sources.iter().position(|other| other == node);
         let fresh: Vec<u32> = sources

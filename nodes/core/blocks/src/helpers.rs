@@ -1,5 +1,5 @@
-//! Compares large reports with the block map on several threads. The block map's own thread waits
-//! for them, so a partially applied report is never visible.
+//! Compares large reports with the block map on several threads. The thread that owns the block map
+//! waits for the helpers to finish, so a partially applied report is never visible.
 
 use crate::BlockManager;
 use crate::merge::{Reported, Unsorted, partition_keys};

@@ -1,6 +1,6 @@
 //! Loads the blocks from an image, optionally on several threads. [`Staged`] collects the blocks
-//! for a subset of the files, and [`Sorting`] sorts the blocks in one partition. Neither shares
-//! state with the map. Any partition that is not sorted up front is sorted on first use.
+//! for a subset of the files, and [`Sorting`] sorts the blocks in one partition. Neither type
+//! shares state with the map. Any partition that is not sorted up front is sorted on first use.
 
 use crate::entry::{Entry, INLINE};
 use crate::manager::BlockManager;
@@ -86,7 +86,8 @@ impl Staged {
     /// Creates an empty set with capacity for about `blocks` blocks.
     #[must_use]
     pub fn with_room(blocks: usize) -> Self {
-        // Keys are evenly distributed, so few partitions exceed their share by more than an eighth.
+        // Keys are evenly distributed, so few partitions exceed the average size by more than an
+        // eighth.
         let share = blocks / PARTITION_COUNT;
         let room = if blocks == 0 {
             0
@@ -152,15 +153,15 @@ impl Sorting {
 
 /// Image loading.
 impl BlockManager {
-    /// Sets the storage list that the indices passed to [`Self::load_remembered`] and
-    /// [`Staged::push`] refer to. Call this before loading any blocks.
+    /// Sets the image's storage list. The indices passed to [`Self::load_remembered`] and
+    /// [`Staged::push`] refer to this list. Call this before loading any blocks.
     pub fn remember_storages(&mut self, storages: Vec<(DatanodeUuid, StorageUuid)>) {
         self.nodes.remember(storages);
     }
 
     /// Reserves capacity for `blocks` blocks to be added with [`Self::load`].
     pub fn reserve(&mut self, blocks: u64) {
-        // Keys are evenly distributed, so few partitions exceed their share by more than a few
+        // Keys are evenly distributed, so few partitions exceed the average size by more than a few
         // percent.
         let share = blocks as usize / PARTITION_COUNT;
         for partition in &mut self.partitions {

@@ -75,7 +75,7 @@ pub struct BlockManager {
     pub(crate) now: Tick,
     /// When the next round of checks and replication work starts.
     pub(crate) round: Tick,
-    /// The partition and key reached by the scan that fills the replication queues, or `None` if
+    /// The position (partition and key) of the scan that fills the replication queues, or `None` if
     /// the scan is finished.
     pub(crate) scan: Option<(usize, u64)>,
     /// Set when a storage reports to this active NameNode, which means that postponed blocks must
@@ -195,8 +195,8 @@ impl BlockManager {
 
     /// Becomes active in `epoch`, without blocking. This applies queued reports, restarts command
     /// numbering at 1, and starts a background scan to fill the replication queues. Every storage
-    /// becomes *content stale*, because the previous active may have sent its DataNode deletions
-    /// that this NameNode does not know about.
+    /// becomes *content stale*, because the previous active may have issued deletions that this
+    /// NameNode does not know about.
     pub fn become_active(&mut self, now: Tick, epoch: Epoch) {
         self.change_role(now, HaState::Active, epoch);
         self.active_since = now;
@@ -258,8 +258,8 @@ impl BlockManager {
     pub fn claim(&self, committed: TxId) -> Claim {
         if self.newer.has_stale_metadata {
             // Claim to be a standby, because this NameNode issues no commands while its metadata is
-            // stale. The newer metadata may have a lower epoch. If DataNodes acknowledged the
-            // current epoch, they would reject that metadata when an operator restores it.
+            // stale. DataNodes must not acknowledge the current epoch: the newer metadata may have
+            // a lower epoch, and they would then reject it when an operator restores it.
             return Claim {
                 state: HaState::Standby,
                 epoch: Epoch(0),
@@ -314,9 +314,9 @@ impl BlockManager {
     }
 
     /// Reopens the last block of a closed file (Append, Truncate) with the given generation stamp
-    /// and length. Pass the old generation stamp, and bump it with [`Self::updated`] once a
-    /// pipeline or recovery is using the new one. Replicas with a lower generation stamp than the
-    /// block's are treated as stale.
+    /// and length. Pass the old generation stamp here, because replicas with a lower stamp than the
+    /// block's are treated as stale. Call [`Self::updated`] with the new stamp once a pipeline or
+    /// recovery is using it.
     pub fn reopened(&mut self, txid: TxId, block: Block) {
         self.command(txid, PartitionCommand::Reopen { block });
     }
@@ -397,7 +397,7 @@ impl BlockManager {
         })
     }
 
-    /// Returns the read-only view of the rest of the NameNode that partitions use.
+    /// Returns the read-only view through which partitions access the rest of the NameNode.
     pub(crate) fn view(&self) -> View<'_> {
         View {
             active: self.is_active(),

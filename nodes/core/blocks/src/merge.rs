@@ -61,8 +61,8 @@ pub(crate) struct Reported<'a> {
     pub(crate) chunks: &'a [Bytes],
     /// The key range that the chunks cover, which is either a whole partition or one of its leaves.
     pub(crate) keys: (u64, u64),
-    /// The sorted keys of replicas that changed after the report was generated. The report is
-    /// ignored for these keys.
+    /// The sorted keys of replicas that changed after the report was generated. The report's
+    /// information about these replicas is ignored.
     pub(crate) newer: &'a [u64],
 }
 
@@ -161,9 +161,10 @@ impl Partition {
     /// Merges the complete list of a storage's FINALIZED replicas for a key range in this
     /// partition. Known replicas that are not listed are removed.
     ///
-    /// A known replica costs one comparison, and a new replica costs one push. Comparing replica
-    /// counts shows whether any replica is missing from the report, so a report from a storage with
-    /// few replicas does not require a search of the whole map.
+    /// A known replica costs one comparison, and a new replica costs one push. To detect missing
+    /// replicas, this compares the number of known replicas in the report with the storage's count
+    /// in the table. If the counts match, the map does not have to be searched, which keeps small
+    /// reports cheap.
     pub(crate) fn merge(
         &mut self,
         report: Reported<'_>,

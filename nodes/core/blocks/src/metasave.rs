@@ -48,8 +48,8 @@ fn name(block: &Block) -> String {
 }
 
 impl BlockManager {
-    /// Returns the part with the zero-based index `part`, or `None` past the last part. A part can
-    /// be empty. `path_of` returns a file's path.
+    /// Returns the part with the zero-based index `part`, or `None` if the index is past the last
+    /// part. A part can be empty. `path_of` returns a file's path.
     pub fn metasave_part(
         &self,
         part: usize,

@@ -79,9 +79,9 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Returns one block's contribution to the counters. `live` is the number of good replicas,
-    /// `staying` is how many of those are on in-service DataNodes, and `needed` is how many are
-    /// required there.
+    /// Returns one block's contribution to the counters. `live` is the number of good replicas.
+    /// `staying` is the number of good replicas on in-service DataNodes, and `needed` is the number
+    /// required on those DataNodes.
     pub(crate) fn of(
         entry: &Entry,
         live: usize,

@@ -1,8 +1,8 @@
 //! An open block's pipeline, which is the list of DataNodes that the writer sends the block to.
 //!
-//! The pipeline is recorded in an edit before the writer can use it, so every acknowledged byte is
-//! on the recorded members. A NameNode that has just started therefore knows which DataNodes to
-//! query and wait for, even before any of them has registered.
+//! The pipeline is recorded in an edit before the writer can use it, so all acknowledged data is on
+//! the recorded members. This tells a newly started NameNode which DataNodes to query and wait for,
+//! even before any of them has registered.
 
 use crate::BlockManager;
 use crate::decommission::AdminState;
@@ -75,7 +75,7 @@ impl BlockManager {
         });
     }
 
-    /// Returns the members of an open block's pipeline that a writer can currently use, in order.
+    /// Returns the currently usable members of an open block's pipeline, in order.
     #[must_use]
     pub fn usable_pipeline(&self, block: BlockId) -> Vec<ReplicaTarget> {
         let open = self.partitions[partition_of(block)].open.get(&mix(block));
@@ -96,8 +96,8 @@ impl BlockManager {
             && open.is_none_or(|open| open.replicas(0).next().is_none())
     }
 
-    /// Returns the members of a complete block's last pipeline that are still expected to report
-    /// their replicas.
+    /// Returns the DataNodes that were in a complete block's last pipeline and are still expected
+    /// to report their replicas.
     #[must_use]
     pub fn unreported_replicas(&self, block: BlockId) -> Vec<ReplicaTarget> {
         let pending = self.partitions[partition_of(block)]

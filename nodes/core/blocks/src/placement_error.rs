@@ -9,8 +9,8 @@ use core::fmt::{Display, Formatter, Result};
 /// Maximum number of DataNodes listed by name for each reason. The rest are only counted.
 const NAMED_MAX: usize = 8;
 
-/// Why a DataNode was not chosen. The variants are in the order that error messages list them.
-/// Being stale or busy is not a reason, because such nodes are still used as a last resort.
+/// Why a DataNode was not chosen. Error messages list the reasons in this order. There are no
+/// variants for stale or busy nodes, because those are still used as a last resort.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Reason {
     /// No volume has room for a full block.

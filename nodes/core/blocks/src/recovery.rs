@@ -67,8 +67,9 @@ impl BlockManager {
         let finalized = partition.live_replicas(key);
         let mut candidates: Vec<u32> = reported().map(|replica| replica.storage).collect();
         candidates.extend(&finalized);
-        // Add each DataNode only once. The DataNode finds the volume itself, and a second request
-        // to it would preempt the recovery.
+        // Add each DataNode only once, even if it has several candidate storages. The DataNode
+        // finds the right volume itself, and a second request to the same node would preempt the
+        // recovery.
         for storage in open.into_iter().flat_map(|open| open.expected(&self.nodes)) {
             let is_same_node = |it: &u32| self.nodes.node_of(*it) == self.nodes.node_of(storage);
             let mut usable = candidates.iter().filter(|it| self.nodes.is_usable(**it));
@@ -90,10 +91,10 @@ impl BlockManager {
             let mut members = pipeline.iter();
             members.any(|it| !self.nodes.is_member_alive(it) && !self.is_permanently_lost(it))
         };
-        // A replica has every flushed byte if its DataNode has not restarted or if the replica has
-        // the committed length. If no such replica is available, wait for the missing pipeline
-        // members, because they may hold acknowledged data that recovery would otherwise lose. HDFS
-        // does not wait.
+        // A replica has all flushed data if its DataNode has not restarted, or if the replica has
+        // the committed length. If no available replica meets either condition, wait for the
+        // missing pipeline members. They may hold acknowledged data that recovery would otherwise
+        // lose. HDFS does not wait.
         let has_all = |replica: &OpenReported| entry.is_final() && replica.block == known;
         let usable = || reported().filter(|replica| self.nodes.is_usable(replica.storage));
         let awaits_others = lacks_member && self.expects_datanodes() && !usable().any(has_all);
@@ -120,8 +121,8 @@ impl BlockManager {
         self.now.ms_since(since) < self.config.dead_interval_ms
     }
 
-    /// Explains why no DataNode is available to recover a block. `unavailable` lists the
-    /// unavailable storages that may hold it.
+    /// Returns the error that explains why no DataNode can recover a block. `unavailable` lists the
+    /// unavailable storages that may hold a replica.
     fn why_no_candidate(
         &self,
         block: BlockId,
@@ -140,8 +141,9 @@ impl BlockManager {
             .map(|member| member.name)
             .collect();
         if awaited.is_empty() {
-            // A DataNode that started without its disks looks like a new node replacing the old
-            // one, but the operator may soon restart it with the disks attached.
+            // The lost members may not really be lost. A DataNode that started without its disks
+            // looks like a replacement node, but the operator may soon restart it with the disks
+            // attached.
             return if self.expects_datanodes() {
                 RecoveryError::AwaitsOthers(block)
             } else {

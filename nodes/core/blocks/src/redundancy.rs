@@ -152,8 +152,9 @@ impl Partition {
     }
 
     /// Picks the replicas to delete from an over-replicated block. If any replica is on a
-    /// content-stale storage, the block is postponed. The previous active may have scheduled
-    /// *other* replicas for deletion, and the two sets of deletions together could remove them all.
+    /// content-stale storage, the decision is postponed. The previous active may have scheduled
+    /// *other* replicas for deletion, and the two sets of deletions together could remove every
+    /// replica.
     fn choose_excess(&mut self, key: u64, surplus: usize, view: &View<'_>, out: &mut Vec<Effect>) {
         let mut candidates = self.staying_replicas(key, view);
         candidates.retain(|storage| view.nodes.is_usable(*storage));
@@ -211,8 +212,8 @@ impl Partition {
         self.leave_level(key);
     }
 
-    /// Abandons pending transfers and requeues their blocks. If `dead` is set, this affects the
-    /// transfers that involve that DataNode. Otherwise, it affects those that have timed out.
+    /// Abandons pending transfers and requeues their blocks. If `dead` is set, abandons the
+    /// transfers to or from that DataNode. Otherwise, abandons the transfers that have timed out.
     pub(crate) fn expire_pending(
         &mut self,
         dead: Option<u32>,
@@ -283,8 +284,9 @@ impl Partition {
 }
 
 /// Picks a replica to delete. The hinted replica is chosen unless deleting it would leave the
-/// remaining replicas concentrated on one rack. Otherwise, this picks one of the replicas that
-/// share a rack, preferring a stale DataNode and then the storage with the least free space.
+/// remaining replicas concentrated on one rack. The fallback is a replica that shares its rack with
+/// another. Among those replicas, one on a stale DataNode is preferred, followed by the one whose
+/// storage has the least free space.
 fn choose_one(candidates: &[u32], hint: Option<u32>, view: &View<'_>) -> Option<u32> {
     let mut racks: BTreeMap<u32, usize> = BTreeMap::new();
     for storage in candidates {

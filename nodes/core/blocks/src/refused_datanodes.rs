@@ -12,8 +12,8 @@ use hadal_types::Tick;
 /// Maximum number of rejections to keep. Rejections are keyed by certificate name, so only real
 /// DataNodes can fill the table.
 const REFUSALS_MAX: usize = 4_096;
-/// How long a rejection is shown. A rejected DataNode retries about once a minute, so one that has
-/// been silent for this long is presumed gone.
+/// How long a rejection stays visible to operators. A rejected DataNode retries about once a
+/// minute, so if it has not retried for this long, it has presumably been shut down.
 const SHOWN_MS: u64 = 300_000;
 
 #[derive(Debug)]

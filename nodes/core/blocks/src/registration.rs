@@ -14,7 +14,7 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Planted, TxId};
 
 /// How long a conflicting registration attempt is remembered. A rejected DataNode retries within a
-/// minute, so after two minutes it is presumed gone.
+/// minute, so after two minutes it has presumably been shut down.
 const CHALLENGE_MS: u64 = 120_000;
 
 impl BlockManager {
@@ -262,8 +262,8 @@ impl BlockManager {
         ))
     }
 
-    /// Rejects a call whose source address differs from the one that the DataNode registered from.
-    /// The caller may be a previously accepted clone, in which case it is detected when it
+    /// Rejects a call if it does not come from the address that the DataNode registered from. The
+    /// caller may be a clone that was accepted earlier. If so, it will be detected when it
     /// re-registers.
     pub(crate) fn check_origin(&self, from: &str, origin: SocketAddr) -> Result<(), Fault> {
         let known = self.nodes.find_name(from).map(|node| self.nodes.node(node));

@@ -40,8 +40,8 @@ pub(crate) struct Datanode {
     /// Storage indices.
     pub(crate) storages: Vec<u32>,
     pub(crate) alive: bool,
-    /// Whether the block map may still list replicas on this node. Those entries remain for a while
-    /// after the node dies.
+    /// Whether the block map may still list replicas on this node. The replicas stay in the map for
+    /// a while after the node dies.
     pub(crate) has_replicas: bool,
     /// Whether the node has gone without a heartbeat for the stale interval.
     pub(crate) stale: bool,
@@ -56,16 +56,16 @@ pub(crate) struct Datanode {
     pub(crate) failed_volumes: u32,
     /// Round-trip times to other DataNodes, as (node index, microseconds) pairs.
     pub(crate) round_trips: Vec<(u32, u32)>,
-    /// The load from transfers that were assigned to this node and have not been reported as
-    /// complete, in sixteenths of a full transfer.
+    /// The load from this node's outstanding transfers, in sixteenths of a full transfer. A
+    /// transfer is outstanding until it is reported as complete.
     pub(crate) assigned: u32,
     /// Sequence number of the last incremental report applied.
     pub(crate) incremental: u64,
     pub(crate) recent_changes: RecentChanges,
     /// The last epoch that the node acknowledged.
     pub(crate) acknowledged: Epoch,
-    /// The epoch of the active NameNode that this DataNode was registered with, as last reported by
-    /// the DataNode.
+    /// The epoch of the active NameNode that accepted this DataNode's registration, as last
+    /// reported by the DataNode.
     pub(crate) served_in: Epoch,
     /// Whether ReportNow has been sent since the last registration or role change.
     pub(crate) report_requested: bool,
@@ -109,8 +109,8 @@ pub(crate) struct Storage {
     /// Whether a full report has been processed since the DataNode registered.
     pub(crate) reported: bool,
     /// Whether the DataNode may have executed deletion commands from a previous active. If so, the
-    /// replicas on this storage may no longer exist, so they cannot justify deleting other
-    /// replicas.
+    /// replicas on this storage may no longer exist and must not be relied on when deciding to
+    /// delete other replicas.
     pub(crate) content_stale: bool,
     /// Whether the storage holds replicas of unknown blocks that still need to be deleted. Deletion
     /// is deferred while the NameNode is a standby or in safe mode, or while the deletion list is
@@ -126,7 +126,7 @@ pub(crate) struct Storage {
     pub(crate) scheduled: u64,
     /// The number of blocks counted in `scheduled`.
     pub(crate) scheduled_blocks: u64,
-    /// Whether the storage was removed or has failed. No replicas are placed or tracked on such a
+    /// Whether the storage was removed or has failed. No replicas are placed or tracked on a lost
     /// storage.
     pub(crate) gone: bool,
     /// The storage's index in the loaded image's storage list. This is set only while the locations
@@ -468,8 +468,8 @@ impl Registry {
         entry.scheduled_blocks += 1;
     }
 
-    /// Releases one block's share of the reserved space when a block that was placed on this
-    /// storage arrives. Each block reserves the full block size, although most are smaller. If
+    /// Releases one block's share of the reserved space. Call this when a block that was placed on
+    /// this storage arrives. Each block reserves the full block size, although most are smaller. If
     /// reservations were held until the next heartbeat, many small files would make the storage
     /// look full.
     pub(crate) fn note_received(&mut self, storage: u32) {

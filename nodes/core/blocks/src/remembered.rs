@@ -44,11 +44,11 @@ pub(crate) struct Remembered {
     lists: Vec<Vec<u64>>,
     /// The total number of keys in all lists.
     left: usize,
-    /// For each image index, the digests of the closed blocks in its list at load time. This
-    /// becomes `None` once any block is removed from the list.
+    /// For each image index, the combined digests of the closed blocks that were in its list at
+    /// load time. An entry becomes `None` once any block is removed from the list.
     sums: Vec<Option<Box<Leaves>>>,
-    /// For each block that has changed since the image was loaded, its original version, or `None`
-    /// if the block was open at load time.
+    /// The original version of each block that has changed since the image was loaded. The value is
+    /// `None` if the block was open at load time.
     changed: BTreeMap<u64, Option<Block>>,
     /// The highest block ID in the image. Blocks with higher IDs have no remembered locations.
     newest: u64,
@@ -135,7 +135,7 @@ impl Remembered {
         }
     }
 
-    /// Returns the blocks in `list` that have changed.
+    /// Returns the changed blocks whose keys are in `list`, each with its original version.
     fn changed_in<'a>(
         &'a self,
         list: &'a [u64],
@@ -181,7 +181,7 @@ impl Remembered {
 
 impl Partition {
     /// Returns the replicas that a storage would have if its remembered locations were correct.
-    /// Skips open blocks, and blocks whose replica on that storage is already known.
+    /// Skips open blocks, and skips blocks that are already known to have a replica on the storage.
     fn recalled<'a>(
         &'a self,
         keys: &'a [u64],
@@ -308,7 +308,7 @@ impl Partition {
     }
 
     /// Drops a storage's remembered locations in a range, because the DataNode has fully reported
-    /// that range or the storage is gone.
+    /// that range or the storage was lost.
     pub(crate) fn forget_remembered(&mut self, storage: u32, keys: (u64, u64), view: &View<'_>) {
         if !self.remembered.is_empty()
             && let Some(image_index) = view.nodes.storage(storage).remembered
@@ -326,8 +326,8 @@ impl Partition {
 
 /// Saving locations to an image.
 impl BlockManager {
-    /// Returns all storages, indexed by the numbers that [`Self::each_replica`] uses. Storages that
-    /// are gone are `None`.
+    /// Returns all storages, indexed by the storage numbers that [`Self::each_replica`] yields.
+    /// Lost storages are `None`.
     #[must_use]
     pub fn storages(&self) -> Vec<Option<(DatanodeUuid, StorageUuid)>> {
         self.nodes
@@ -384,7 +384,7 @@ impl BlockManager {
     }
 
     /// Drops all of a storage's remembered locations, because its digest comparison has finished or
-    /// the storage is gone.
+    /// the storage was lost.
     pub(crate) fn end_remembering(&mut self, storage: u32) {
         if let Some(image_index) = self.nodes.forget_remembered(storage) {
             for partition in &mut self.partitions {

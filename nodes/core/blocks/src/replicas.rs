@@ -133,9 +133,9 @@ impl Partition {
         }
     }
 
-    /// Returns whether this NameNode already recorded the replica while it was active, either as
-    /// corrupt or as part of an open block. If so, the report does not need to be queued, because
-    /// [`Partition::commit`] rechecks the replica when the edit arrives.
+    /// Returns whether this NameNode already recorded the replica while it was active, either as a
+    /// corrupt replica or as a replica of an open block. If so, the report does not need to be
+    /// queued, because [`Partition::commit`] rechecks the replica when the edit arrives.
     pub(crate) fn is_noted(&self, key: u64, report: &QueuedReport) -> bool {
         let finalized = report.state == Some(ReplicaState::Finalized);
         let mut corrupt = self.corrupt.get(&key).into_iter().flatten();
@@ -234,10 +234,10 @@ impl Partition {
     /// are deleted earlier, as soon as the block has minimum replication:
     ///
     /// * Stale replicas, since a newer version exists.
-    /// * Replicas that block re-replication, since a DataNode with a corrupt replica cannot receive
-    ///   a good one. Only as many as necessary are deleted. HDFS deletes all of them at once
-    ///   (`hasMoreCorruptReplicas`), but it misses the case where the corrupt replica is on the
-    ///   only remaining target, so such a block stays one replica short forever.
+    /// * Replicas that prevent re-replication, since a DataNode with a corrupt replica cannot
+    ///   receive a good one. Only as many as necessary are deleted. HDFS deletes all of them at
+    ///   once (`hasMoreCorruptReplicas`). However, it misses the case where the only remaining
+    ///   target holds the corrupt replica, and the block then stays one replica short forever.
     ///
     /// Nothing is deleted while a good replica is on a content-stale storage, because a previous
     /// active may have told the DataNode to delete that replica.

@@ -152,8 +152,8 @@ impl BlockManager {
         Ok(response)
     }
 
-    /// Checks that a part is the next one in its report, and that the log of recent changes still
-    /// goes back to when the report was generated.
+    /// Checks that a part is the next one in its report, and that every change since the report was
+    /// generated is still in the log of recent changes.
     fn check_session(
         &self,
         node: u32,
@@ -198,8 +198,8 @@ impl BlockManager {
         }
     }
 
-    /// Starts a session for the first part of a report. This requires a free report slot, and the
-    /// log of recent changes must go back to when the report was generated.
+    /// Starts a session for the first part of a report. This requires a free report slot, and every
+    /// change since the report was generated must be in the log of recent changes.
     fn open_session(
         &mut self,
         node: u32,
@@ -282,7 +282,7 @@ impl BlockManager {
         .with_value(self.config.heartbeat_interval_ms)
     }
 
-    /// Merges every partition whose entries have now all arrived. The entries of the last,
+    /// Merges each partition for which all entries have now arrived. The entries of the last,
     /// incomplete partition are carried over to the next part.
     fn merge_part(
         &mut self,

@@ -9,8 +9,8 @@ use core::ops::Bound;
 use hadal_proto::datanode::{Action, TransferWork};
 use hadal_types::{PARTITION_COUNT, Planted, Tick};
 
-/// How many blocks a round may examine for each transfer that it may schedule. Some blocks cannot
-/// be replicated right now, and they must not hold up the others.
+/// Maximum number of blocks examined per transfer in a round's budget. Blocks that cannot be
+/// replicated right now are skipped, so that they do not hold up the others.
 const LOOKS_PER_BLOCK: usize = 8;
 /// Transfer capacity is measured in parts, and a full-size transfer uses this many. Transfers of
 /// small blocks use fewer.
@@ -31,8 +31,8 @@ pub(crate) struct CopyRound {
     copies: usize,
     /// The priority level currently being examined.
     level: usize,
-    /// The position at which the round entered this level. The round wraps around after the last
-    /// block and stops here.
+    /// The position at which the round started in this level. After the last block, the round wraps
+    /// around and continues until it reaches this position.
     first: (usize, u64),
     wrapped: bool,
 }
@@ -42,7 +42,8 @@ pub(crate) struct CopyRound {
 pub(crate) struct ReplicationCursor {
     /// The round in progress.
     pub(crate) round: Option<CopyRound>,
-    /// For each priority, the partition and key after which the next round starts.
+    /// For each priority level, the position (partition and key) of the last block examined. The
+    /// next round resumes after it.
     bookmarks: [(usize, u64); LEVELS],
 }
 
@@ -376,8 +377,9 @@ impl BlockManager {
     }
 
     /// Chooses storages for `count` new replicas of a block, given the DataNodes that already hold
-    /// it. DataNodes with any replica of the block are excluded, even if it is corrupt or about to
-    /// be deleted. Targets of previously failed transfers are chosen only as a last resort.
+    /// it. DataNodes with any replica of the block are excluded, even if the replica is corrupt or
+    /// about to be deleted. Targets of previously failed transfers are chosen only as a last
+    /// resort.
     fn copy_targets(
         &mut self,
         at: usize,

@@ -28,8 +28,8 @@ enum Phase {
     Off,
 }
 
-/// The state of safe mode. The block counts come from the partitions, so edits and reports may
-/// arrive in any order.
+/// The state of safe mode. The block counts are read from the partitions instead of being tracked
+/// here, so edits and reports may arrive in any order.
 #[derive(Debug)]
 pub(crate) struct SafeMode {
     phase: Phase,

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_types::{Epoch, Tick};
 
-/// Maximum number of incremental changes recorded while a full report may be in progress. If there
-/// are more, the report must be regenerated.
+/// Maximum number of incremental changes recorded while a full report may be in progress. If more
+/// changes arrive, the report must be regenerated.
 const RECENT_CHANGES_MAX: usize = 16_384;
 
 /// The state of a storage's full report, which arrives in parts.
@@ -16,9 +16,10 @@ pub(crate) struct ReportSession {
     pub(crate) report_id: u64,
     pub(crate) parts: u32,
     pub(crate) next_part: u32,
-    /// The sequence number of the last incremental report that this report includes.
+    /// The sequence number of the last incremental report whose changes are included in this
+    /// report.
     pub(crate) includes: u64,
-    /// Lowest epoch acknowledged by any part.
+    /// The lowest acknowledged epoch in any part of the report.
     pub(crate) acknowledged: Epoch,
     /// The first partition that has not been merged yet. `carry` holds its entries from earlier
     /// parts.
@@ -31,7 +32,7 @@ pub(crate) struct ReportSession {
 #[derive(Debug)]
 pub(crate) struct DigestSession {
     pub(crate) report_id: u64,
-    /// Lowest epoch acknowledged by any round.
+    /// The lowest acknowledged epoch in any round of the report.
     pub(crate) acknowledged: Epoch,
     /// Leaves that differ and whose replicas have not arrived yet.
     pub(crate) awaited: BTreeSet<u16>,

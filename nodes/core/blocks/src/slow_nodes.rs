@@ -21,8 +21,8 @@ const DISK_FLOOR_US: u32 = 20_000;
 /// Returns the median and the outlier threshold, or `None` if there are too few values.
 ///
 /// As in HDFS, a value is an outlier if it is more than three times the median and also more than
-/// three deviations above it. This uses the median absolute deviation because, unlike the standard
-/// deviation, it is not inflated by the outliers themselves.
+/// three deviations above the median. The deviation used is the median absolute deviation. Unlike
+/// the standard deviation, it is not inflated by the outliers themselves.
 fn median_and_threshold(mut values: Vec<u32>, least: u32) -> Option<(u32, u32)> {
     if values.len() < COMPARED_MIN {
         return None;

@@ -64,7 +64,7 @@ impl DiscardedMetadata {
 pub(crate) struct Newer {
     /// The newest values that any DataNode has reported.
     newest: Newest,
-    /// The highest block ID and generation stamp that any DataNode reported while registering a
+    /// The highest block ID and generation stamp reported in any registration that included a
     /// storage unknown to this NameNode.
     brought: Newest,
     /// The key and storage of each replica that is newer than the namespace.
@@ -194,9 +194,10 @@ impl BlockManager {
                 || self.has_newer_ids(newest))
     }
 
-    /// Returns whether a storage already held replicas newer than the namespace when it first
-    /// registered with this NameNode. This is true after a restore: the NameNode has restarted or
-    /// reloaded the namespace, so every storage is new to it.
+    /// Returns whether any storage already held replicas newer than the namespace when it first
+    /// registered with this NameNode. This detects a restore from backup. After a restore, the
+    /// NameNode has restarted or reloaded the namespace, so every storage is registering for the
+    /// first time.
     #[must_use]
     pub fn datanodes_brought_newer(&self) -> bool {
         self.has_newer_ids(&self.newer.brought)

@@ -327,10 +327,10 @@ impl BlockManager {
             .collect()
     }
 
-    /// Returns a page of up to `limit` COMPLETE blocks that have no good replica, along with the
-    /// cursor for the next page, or `None` if this is the last page. `after` is the cursor from the
-    /// previous page, or `None` for the first page. At most `looks` blocks are examined, so a page
-    /// can be short or empty even though more follow.
+    /// Returns a page of up to `limit` COMPLETE blocks that have no good replica. Also returns the
+    /// cursor for the next page, which is `None` after the last page. Pass that cursor as `after`,
+    /// or `None` for the first page. At most `looks` blocks are examined, so a page can be short or
+    /// empty even though more follow.
     #[must_use]
     pub fn missing(
         &self,

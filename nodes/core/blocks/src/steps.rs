@@ -56,8 +56,8 @@ impl BlockTable {
 
 impl Partition {
     /// Scans from key `from` and returns the keys of blocks that have a good replica on any of
-    /// `storages`. Also returns the key at which to resume, or `None` if the scan is finished. That
-    /// key may be in the next partition.
+    /// `storages`. Also returns the key at which to resume, or `None` if the scan is finished. The
+    /// resume key may be in the next partition.
     pub(crate) fn next_on(
         &self,
         storages: &[u32],
@@ -122,8 +122,8 @@ impl BlockManager {
             || self.has_backlog()
     }
 
-    /// Runs `begin`, then the first step of any work that it started. If there are few blocks, that
-    /// step finishes the work.
+    /// Runs `begin`, then runs the first step of any work that `begin` started. If there are few
+    /// blocks, this single step finishes the work.
     pub(crate) fn with_first_step<R>(&mut self, begin: impl FnOnce(&mut Self) -> R) -> R {
         let before = self.in_progress();
         let result = begin(self);

@@ -26,9 +26,9 @@ pub(crate) struct BlockTable {
     len: usize,
     /// The replicas that do not fit inline in their block's entry.
     pub(crate) spill: BTreeMap<u64, Vec<u32>>,
-    /// The number of replicas in this table, indexed by storage. If a storage's report confirms
-    /// that many replicas, none can be missing, so the table does not need to be searched for
-    /// missing ones.
+    /// The number of replicas in this table, indexed by storage. If a report lists as many known
+    /// replicas as its storage has here, no replica is missing and the table does not need to be
+    /// searched.
     pub(crate) counts: Vec<u32>,
     /// Unsorted entries loaded from an image. They are sorted when the table is first used, which
     /// is ten times faster than inserting them one by one.
@@ -57,7 +57,7 @@ impl BlockTable {
         self.staged.push(piece);
     }
 
-    /// Returns the piece that individually loaded entries are appended to.
+    /// Returns the piece that collects entries loaded one at a time.
     pub(crate) fn open_piece(&mut self) -> &mut Piece {
         if self.staged.is_empty() {
             self.staged.push(Piece::default());

@@ -34,13 +34,12 @@ pub(crate) struct Recovery {
 pub(crate) struct Open {
     pub(crate) pipeline: Pipeline,
     pub(crate) reported: SmallVec<[OpenReported; 3]>,
-    /// Replicas reported by storages that are now gone. Such a storage may still return with the
-    /// data.
+    /// Replicas reported by storages that have since been lost. A lost storage may still come back
+    /// with the data.
     pub(crate) unavailable: SmallVec<[OpenReported; 1]>,
     /// Replicas whose reported generation stamp is older than the block's. Either the DataNode
-    /// missed the stamp update, or its report of the new stamp is still in flight.
-    /// [`Partition::make_complete`] determines which, and until then these replicas are not relied
-    /// on.
+    /// missed the stamp update, or its report of the new stamp is still in flight. These replicas
+    /// are not relied on until [`Partition::make_complete`] determines which case applies.
     outdated: SmallVec<[OpenReported; 1]>,
     pub(crate) recovery: Option<Recovery>,
 }
@@ -254,8 +253,9 @@ impl Partition {
             {
                 return false;
             }
-            // A node that is still in the pipeline has the new generation stamp, and its report is
-            // in flight. A node that restarted has lost the end of the block.
+            // A node that is still in the pipeline has the new generation stamp, even though its
+            // report has not arrived, so its replica is not old. A node that restarted has lost the
+            // end of the block, so its replica is truncated.
             let is_old = replica_stamp < stamp && !in_pipeline(node);
             let is_truncated = replica_stamp == stamp && it.state == ReplicaState::Rwr;
             (is_old || is_truncated) && !has_replica(node)

@@ -7,10 +7,10 @@ use hadal_proto::datanode::{Action, Heartbeat};
 use hadal_proto::upgrade::{OpenUpgrade, RolledBack};
 use hadal_types::{Block, BlockId, FormatVersion, TxId};
 
-/// Returns the commands that delete these replicas. Replicas of blocks that existed when the
-/// upgrade began are moved to the trash instead, unless they are excess replicas (`is_spare`). HDFS
-/// moves excess replicas to the trash too, so its balancer cannot free space on a DataNode during
-/// an upgrade.
+/// Returns the commands that delete these replicas. During an upgrade, replicas of blocks that
+/// existed when it began are moved to the trash instead. Excess replicas (`is_spare`) are always
+/// deleted. HDFS moves them to the trash too, which prevents its balancer from freeing space on a
+/// DataNode during an upgrade.
 pub(crate) fn deletions(
     upgrade: Option<OpenUpgrade>,
     blocks: Vec<Block>,
@@ -82,9 +82,8 @@ impl Upgrades {
         self.ended.filter(|ended| committed < ended.end)
     }
 
-    /// Returns the upgrade that is in progress as of txid `committed`, during which deleted
-    /// replicas must be kept. An upgrade remains in progress until the edit that ends it is
-    /// committed.
+    /// Returns the upgrade that is in progress as of txid `committed`. Deleted replicas must be
+    /// kept during an upgrade, which lasts until the edit that ends it is committed.
     pub(crate) fn upgrade_at(&self, committed: TxId) -> Option<OpenUpgrade> {
         let ending = self.ending_at(committed);
         ending.map_or(self.open, |ended| Some(ended.upgrade))
@@ -103,8 +102,8 @@ impl Upgrades {
         rolled_back.any(|back| heartbeat.set_aside.contains(&back.upgrade))
     }
 
-    /// Returns a finalized upgrade whose replicas are still in a DataNode's trash. An upgrade that
-    /// this namespace does not know about yet is ignored, because it may belong to newer metadata.
+    /// Returns a finalized upgrade whose replicas are still in a DataNode's trash. Upgrades that
+    /// are not yet known to this namespace are ignored, because they may belong to newer metadata.
     pub(crate) fn finalized_upgrade(&self, heartbeat: &Heartbeat, committed: TxId) -> Option<TxId> {
         let open = self.upgrade_at(committed).map(|upgrade| upgrade.txid);
         let mut kept = heartbeat.set_aside.iter().copied();

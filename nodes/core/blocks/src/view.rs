@@ -47,8 +47,8 @@ pub(crate) enum Effect {
     /// The replica belongs to no known block. Delete it now, or have it reported again once
     /// deletion is allowed.
     Unknown { storage: u32, block: Block },
-    /// An active NameNode received a report for a replica that is newer than the namespace or that
-    /// belongs to discarded metadata.
+    /// An active NameNode received a report for a replica that is either newer than the namespace
+    /// or part of discarded metadata.
     Newer { storage: u32, block: Block },
     /// A COMMITTED block became COMPLETE.
     Completed { block: Block, inode: InodeId },

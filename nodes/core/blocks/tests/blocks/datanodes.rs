@@ -245,9 +245,8 @@ fn a_dead_datanode_comes_back_with_its_replicas() {
     }
 }
 
-/// Clients do not have to wait while a large DataNode's replicas are removed. If the DataNode
-/// returns in the meantime, it must wait for the removal to finish and then starts with no
-/// replicas.
+/// Clients are not blocked while a large DataNode's replicas are removed. If the DataNode returns
+/// in the meantime, it must wait for the removal to finish, and it then starts with no replicas.
 #[test]
 fn dead_datanode_replicas_are_removed_incrementally() {
     let mut w = World::active(config(), &[RACK, RACK]);
@@ -300,8 +299,8 @@ fn failed_volume_replicas_are_removed_incrementally() {
     assert_eq!(w.m.stats().live_datanodes, 2);
 }
 
-/// If the NameNode became active without the report, a manual failover would make blocks appear to
-/// be missing.
+/// If the NameNode became active before receiving the report, blocks would appear to be missing
+/// after a manual failover.
 #[test]
 fn a_namenode_that_lacks_a_report_is_not_ready_to_become_active() {
     let mut w = World::active(config(), &[RACK, RACK]);

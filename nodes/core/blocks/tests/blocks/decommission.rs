@@ -85,7 +85,7 @@ fn a_datanode_taken_off_the_exclude_list_is_back_in_service() {
     assert_eq!((w.state(0).as_str(), w.live(b.id)), ("live", 3));
 }
 
-/// Clients do not have to wait while a large DataNode's blocks are recounted.
+/// Clients are not blocked while a large DataNode's blocks are recounted.
 #[test]
 fn decommissioning_recounts_blocks_incrementally() {
     let mut w = World::active(config(), &[RACK; 3]);

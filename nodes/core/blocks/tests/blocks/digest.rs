@@ -172,8 +172,8 @@ pub(crate) fn map(w: &mut World, blocks: u64) -> Vec<String> {
     all
 }
 
-/// Two NameNodes that see the same history. One receives digest reports and the other receives full
-/// reports.
+/// Two NameNodes that see the same sequence of events. One receives digest reports and the other
+/// receives full reports.
 struct Twins {
     /// The first world receives digest reports, and the second receives full reports.
     worlds: [World; 2],
@@ -391,8 +391,8 @@ impl Twins {
     }
 }
 
-/// For any history, including one with lost changes, a digest report produces the same map as a
-/// full report.
+/// For any sequence of events, even if some changes are lost, a digest report produces the same map
+/// as a full report.
 #[test]
 fn digest_and_full_reports_agree_on_random_histories() {
     let (mut agreed, mut drilled) = (0, 0);
@@ -501,8 +501,8 @@ fn orphans_cause_a_mismatch_but_pending_deletions_do_not() {
     assert_eq!(w.deletions(0), [gone]);
 }
 
-/// A standby's digests include the reports that it has queued until the matching edits arrive. If
-/// they were left out, the standby's lag would look like a mismatch.
+/// A standby queues reports until the matching edits arrive, and its digests include these queued
+/// reports. If they were left out, the standby's lag would look like a mismatch.
 #[test]
 fn digests_include_reports_waiting_for_edits() {
     let mut w = World::new(config(), &[RACK]);
@@ -562,7 +562,7 @@ fn digest_report_clears_content_stale_only_in_the_new_epoch() {
     assert_eq!(w.m.stats().content_stale_storages, 1);
 }
 
-/// An in-flight change must neither look like a mismatch nor hide one. A round is therefore
+/// An in-flight change must not cause a false mismatch or hide a real one. A round is therefore
 /// compared only if the NameNode has applied exactly the changes that the round includes.
 #[test]
 fn round_with_mismatched_sequence_is_rejected() {
@@ -575,7 +575,8 @@ fn round_with_mismatched_sequence_is_rejected() {
     w.received(0, new);
     assert_eq!(class(w.call(0, early)), FaultClass::Retry);
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
-    // A leaf's replica list can be older than the latest change, in which case the change wins.
+    // A leaf's replica list can be older than the latest incremental change. In that case, the
+    // change takes precedence.
     let (lost, _) = disk.remove(&7).unwrap();
     w.dns[0].report_id += 1;
     let mut ask = None;

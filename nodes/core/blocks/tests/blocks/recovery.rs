@@ -147,8 +147,8 @@ fn dead_datanodes_are_not_asked_to_recover() {
 }
 
 /// The pipeline is unknown in this test, as it would be for a truncation after a restart. Replicas
-/// on restarted DataNodes may have lost flushed data, so recovery waits as long as a DataNode with
-/// all the data could still register.
+/// on restarted DataNodes may have lost flushed data. Recovery therefore waits while there is still
+/// a chance that a DataNode with all the data will register.
 #[test]
 fn recovery_waits_if_only_restarted_replicas_are_known() {
     let replica = |open: Block, state, length| OpenReplica {

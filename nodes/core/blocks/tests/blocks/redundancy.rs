@@ -121,8 +121,9 @@ fn blocks_with_one_replica_are_queued_first() {
     assert_eq!(w.m.stats().missing, 1);
 }
 
-/// Gives two DataNodes far more blocks to replicate than they can send at once. Asserts that both
-/// are assigned exactly `each` transfers, and the same number again after those time out.
+/// Gives two DataNodes far more blocks to replicate than they can send at once. Asserts that each
+/// node is assigned exactly `each` transfers, and that it gets the same number again after they
+/// time out.
 fn assert_transfer_limit(whole_copy_bytes: u64, blocks: usize, each: usize) {
     let mut w = World::active(
         BlockConfig {

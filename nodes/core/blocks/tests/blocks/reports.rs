@@ -292,8 +292,8 @@ fn a_report_does_not_undo_changes_that_are_newer_than_it() {
         let is_present = (at < 40 && at != 5 && at != 6) || at == 50;
         assert_eq!(w.live(b.id), u16::from(is_present), "{at}");
     }
-    // Without a report slot, the NameNode does not log incremental changes, so a report that
-    // predates one must be regenerated.
+    // The NameNode does not log incremental changes unless it has granted a report slot. Without
+    // that log, a report that is older than a change must be regenerated.
     let old = w.part(0, 0, 1, packed);
     w.received(0, blocks[51]);
     assert_eq!(class(w.call(0, old)), FaultClass::Retry);

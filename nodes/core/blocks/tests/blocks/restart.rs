@@ -309,8 +309,9 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
         let active = random.one_in(2);
         let mut worlds = [true, false].map(|remember| {
             let mut w = loaded(&old, &image, config(), remember, active);
-            // Stay in safe mode so that no replication or deletion is scheduled. Scheduling can
-            // depend on timing, but the recorded state must not.
+            // Stay in safe mode so that no replication or deletion is scheduled. Scheduling depends
+            // on timing and could differ between the two NameNodes, whereas their recorded state
+            // must be identical.
             w.m.enter_safe_mode(w.now);
             w
         });
@@ -375,7 +376,7 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
     );
 }
 
-/// A block also has no locations if it is looked up before the image's entries have been sorted.
+/// A block has no locations even if it is looked up before the image's entries have been sorted.
 #[test]
 fn blocks_have_no_locations_while_the_image_is_loading() {
     let mut m = BlockManager::new(config(), crate::world::info(), 1);

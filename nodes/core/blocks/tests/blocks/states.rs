@@ -97,8 +97,8 @@ fn block_stays_committed_until_it_has_minimum_replication() {
             inode: InodeId(7)
         })
     );
-    // When a new block is allocated, the previous one is always forced to COMPLETE. A standby does
-    // the same for any committed block.
+    // When a new block is allocated, the previous one is always forced to COMPLETE. A standby
+    // likewise forces any committed block to COMPLETE.
     let other = w.allocate(2);
     let txid = w.next_txid();
     w.m.completed(txid, other);
