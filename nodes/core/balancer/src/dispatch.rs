@@ -164,7 +164,8 @@ impl Dispatch {
         Some(next)
     }
 
-    /// Takes the source's first block that can be moved now. Drops blocks that do not fit any task.
+    /// Returns a move for the source's first candidate block that can be moved now. Discards
+    /// candidates that do not fit any task.
     fn next_move_from(&mut self, id: DatanodeUuid) -> Option<Move> {
         if let Some(source) = self.sources.get_mut(&id) {
             // Drop tasks whose source and target are already balanced.

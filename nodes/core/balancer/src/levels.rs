@@ -4,9 +4,9 @@
 use alloc::collections::BTreeMap;
 use hadal_types::DatanodeUuid;
 
-/// How far a move may overshoot and leave the target fuller than the source, as a fraction of the
-/// original gap. Larger overshoots gain almost nothing, and because reported usage is never exact,
-/// the next run could undo them.
+/// The maximum amount by which a move may leave the target fuller than the source, as a fraction of
+/// the original gap between them. A move that overshoots further gains almost nothing, and the next
+/// run could undo it because reported usage is never exact.
 const OVERSHOOT_MAX: f64 = 0.5;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -53,7 +53,7 @@ impl Levels {
     }
 
     /// Returns whether moving `bytes` from `source` to `target` improves the balance. The move must
-    /// narrow the gap between the two DataNodes and reduce the larger of their two deviations from
+    /// narrow the gap between the two DataNodes. It must also reduce their maximum deviation from
     /// the average.
     pub(crate) fn would_even_out(
         &self,

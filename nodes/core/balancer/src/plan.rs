@@ -10,10 +10,10 @@ use hadal_types::DatanodeUuid;
 /// How a DataNode's used space is measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Policy {
-    /// Everything that Hadal stores on a DataNode.
+    /// All space that Hadal uses on a DataNode.
     #[default]
     Datanode,
-    /// Only what this block pool stores on a DataNode.
+    /// Only the space that this block pool uses on a DataNode.
     Blockpool,
 }
 
@@ -296,7 +296,7 @@ mod tests {
         }
         wanted.policy = Policy::Blockpool;
         assert_eq!(plan(&nodes, &wanted).bytes_left, 0);
-        // A target that is nearly full of other data receives only as much as it has room for.
+        // If other data has nearly filled a target, the plan sends it only as much as fits.
         nodes[2].remaining = 7;
         let plan = plan(&nodes, &options());
         assert_eq!(plan.bytes_planned(), 7);

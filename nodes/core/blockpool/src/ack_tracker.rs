@@ -53,9 +53,9 @@ impl AckTracker {
         self.downstream = self.downstream.max(Some(sequence));
     }
 
-    /// Returns whether every downstream node has acknowledged all frames up to `sequence`. A
-    /// replica is finalized only after that happens, so a single finalized replica proves that
-    /// every node in the pipeline has the data.
+    /// Returns whether every downstream node has acknowledged all frames up to `sequence`. A node
+    /// waits for this before it finalizes its replica. A single finalized replica therefore proves
+    /// that every node in the pipeline has the data.
     pub(crate) fn downstream_has(&self, sequence: u64) -> bool {
         !self.has_downstream || self.downstream >= Some(sequence)
     }
@@ -96,7 +96,7 @@ impl AckTracker {
 
 /// A timeout for the next node's acknowledgments. A writer can pause indefinitely, so a lack of
 /// acknowledgments alone is not a failure. The timer runs only while a frame is unacknowledged. It
-/// starts when that frame is sent, and restarts on each acknowledgment that leaves frames
+/// starts when that frame is sent. Each acknowledgment restarts the timer if other frames are still
 /// outstanding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct AckTimer {

@@ -200,8 +200,9 @@ impl Actor {
         };
     }
 
-    /// Schedules a retry after a failed version request. Retries continue indefinitely. In HDFS, a
-    /// DataNode that missed one handshake ignored that NameNode until the DataNode was restarted.
+    /// Schedules a retry after a failed version request. Retries continue indefinitely. This avoids
+    /// a problem seen in HDFS, where one failed handshake made a DataNode ignore the NameNode until
+    /// the DataNode was restarted.
     pub fn handle_version_failed(&mut self, now: Tick) {
         // Add jitter so that the cluster's DataNodes do not all retry at the same time.
         let wait = self.config.handshake_retry_ms * 3 / 4
@@ -248,8 +249,8 @@ impl Actor {
         self.forget_report();
     }
 
-    /// Handles a heartbeat response. `slot` is the storage that the NameNode granted a report slot
-    /// for, if any.
+    /// Handles a heartbeat response. If the NameNode granted a report slot, `slot` is the storage
+    /// that may use it.
     pub fn handle_heartbeat(&mut self, slot: Option<StorageUuid>) {
         self.heartbeat_in_flight = false;
         if let Some(storage) = slot.filter(|storage| self.due_reports.contains(storage)) {
@@ -354,8 +355,8 @@ impl Actor {
         self.error_reports.push_error(message);
     }
 
-    /// Queues a report that a transfer requested by this NameNode failed. It is sent after any
-    /// corrupt replica reports.
+    /// Queues a failure report for a transfer that this NameNode requested. The report is sent
+    /// after any corrupt replica reports.
     pub fn push_failed_copy(&mut self, block: Block, target: DatanodeUuid) {
         self.error_reports.push_failed_copy(block, target);
     }

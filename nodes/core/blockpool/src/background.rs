@@ -26,8 +26,8 @@ impl WorkClass {
     const COUNT: usize = 3;
 
     /// The cost charged per nanosecond of reading. When all classes want to read, each gets disk
-    /// time in inverse proportion to its weight. Re-replication gets the most time, because an
-    /// under-replicated block could be lost in another failure.
+    /// time in inverse proportion to its weight. Re-replication gets the most time, because one
+    /// more failure could destroy an under-replicated block.
     const fn weight(self) -> u64 {
         match self {
             Self::Rereplication => 1,
@@ -61,8 +61,9 @@ pub struct DiskTime {
     /// The weighted read time of each class, in nanoseconds. The class with the lowest value reads
     /// next.
     used: [u64; WorkClass::COUNT],
-    /// The `used` value of the class that read most recently. A class that has been idle resumes
-    /// from this value, so it cannot accumulate credit.
+    /// The `used` value of the class that read most recently. When an idle class becomes busy
+    /// again, its `used` value is raised to this level. This keeps a class from accumulating credit
+    /// while it is idle.
     level: u64,
     /// The earliest time that the next background read can start.
     free_from: Tick,

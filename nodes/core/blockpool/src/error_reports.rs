@@ -9,8 +9,8 @@ use hadal_proto::FaultClass;
 use hadal_proto::client::BadReplica;
 use hadal_types::{Block, DatanodeUuid};
 
-/// Maximum number of corrupt replicas queued for one NameNode. Any more are dropped, since the next
-/// read or scan will find them again.
+/// Maximum number of corrupt replicas queued for one NameNode. Further reports are dropped, since
+/// the next read or scan will find the corruption again.
 const BAD_MAX: usize = 1_000;
 /// Maximum number of queued transfer failures. Any more are dropped, since the transfers will time
 /// out on the NameNode.

@@ -18,7 +18,7 @@ pub enum ClaimOutcome {
     /// This NameNode has become the acknowledged active, or remains active in a newer epoch. The
     /// epoch must be durable before any of its commands run; see [`OfferService::poll_persist`].
     Acknowledged {
-        /// Whether it replaced another acknowledged active.
+        /// Whether this NameNode replaced another acknowledged active.
         taken_over: bool,
     },
     /// The claim is older than one already acknowledged.
@@ -67,8 +67,8 @@ pub struct OfferService {
     durable_epoch: Epoch,
     /// The highest txid that an active NameNode has reported as committed, and the epoch of that
     /// report. Unlike `last_claim`, this does not change when a newer epoch arrives with a lower
-    /// txid. A txid goes backward only when an operator restores stale metadata, and NameNodes use
-    /// this value to detect that.
+    /// txid. NameNodes use this value to detect that an operator has restored stale metadata, which
+    /// is the only way a txid can go backward.
     committed: (TxId, Epoch),
     /// The sequence number of the last command that ran in `executed_epoch`.
     executed: u64,
@@ -191,10 +191,10 @@ impl OfferService {
                 ClaimOutcome::Unchanged
             }
             (HaState::Active, false) => {
-                // While there is no acknowledged active, the NameNode that owns the last epoch can
-                // become active again with an unchanged claim. After this DataNode restarts, any
-                // txid from that epoch is accepted, because only the epoch is stored on disk (`new`
-                // pairs it with txid 0).
+                // If there is no acknowledged active, the NameNode that owns the last epoch can
+                // become active again with an unchanged claim. After this DataNode restarts, it
+                // accepts any txid from the last epoch, because it stores only the epoch on disk
+                // (`new` pairs it with txid 0).
                 let newer = match self.last_claim {
                     None => true,
                     Some(last) if self.active.is_none() && claim.epoch == last.0 => pair >= last,

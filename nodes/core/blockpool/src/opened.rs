@@ -1,10 +1,9 @@
-//! Decides which local reads go through the page cache. Only recently opened blocks are read
-//! through it.
+//! Decides which local reads go through the page cache. Only recently opened blocks do.
 //!
 //! A scan reads each block once, so caching its data wastes time and evicts data that is still
 //! needed. The first reader of a block therefore bypasses the page cache, and the next reader uses
-//! it. The exception is when the blocks opened between the two reads exceed the size of the cache,
-//! because the block would then be evicted before its next use.
+//! it. However, if the blocks opened between the two reads would not fit in the cache, the second
+//! reader bypasses it too, because the block would be evicted before its next use.
 
 use alloc::collections::BTreeMap;
 
@@ -106,8 +105,8 @@ mod tests {
                 assert!(!opened.handle_opened(BlockId(block), 10));
             }
         }
-        // A block larger than the whole span is never remembered, and other blocks can still be
-        // remembered afterward.
+        // A block that exceeds the total capacity is never remembered, and it does not prevent
+        // later blocks from being remembered.
         assert!(!opened.handle_opened(BlockId(50), 101));
         assert!(!opened.handle_opened(BlockId(50), 101));
         assert!(!opened.handle_opened(BlockId(1), 10));

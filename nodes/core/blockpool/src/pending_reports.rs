@@ -7,8 +7,8 @@ use hadal_proto::datanode::{ChangeKind, ReplicaChange};
 use hadal_types::{BlockId, StorageUuid};
 
 /// The change queue for one NameNode. It keeps only the newest change for each block on each
-/// storage. When the queue fills up, all changes are dropped and a block report must replace them,
-/// so an unreachable NameNode cannot cause unbounded memory use.
+/// storage. When the queue fills up, all changes are dropped and a block report must be sent
+/// instead. This bounds memory use while a NameNode is unreachable.
 #[derive(Clone, Debug)]
 pub struct PendingReports {
     changes: BTreeMap<(StorageUuid, BlockId), (u64, ReplicaChange)>,

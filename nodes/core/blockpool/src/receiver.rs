@@ -9,9 +9,9 @@ use hadal_proto::frame::{Ack, AppendFrame, FLAG_HFLUSH, FLAG_HSYNC, FrameKind};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, Planted, Tick};
 
-/// A pipeline failure. `bad_node` is the position of the node at fault, if any, relative to this
-/// node, which is 0. Each node on the way back to the client adds one, so the client learns which
-/// node to replace.
+/// A pipeline failure. `bad_node` is the position of the node at fault, if any, counting from this
+/// node (0). Each node increments the position as the error travels upstream, so the client learns
+/// which node to replace.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PipelineError {
     /// The position of the node at fault, where 0 is this node.
@@ -211,7 +211,8 @@ impl BlockReceiver {
         })
     }
 
-    /// Records that this node finished the work for frame `sequence` in `took_ms` milliseconds.
+    /// Records that this node finished the work for frame `sequence`, which took `took_ms`
+    /// milliseconds.
     pub fn handle_done(&mut self, sequence: u64, took_ms: u64) {
         self.slow_here = self.slow_ms > 0 && took_ms >= self.slow_ms;
         self.acks.handle_local(sequence);
@@ -273,9 +274,9 @@ impl BlockReceiver {
 
     // ---- outputs
 
-    /// Returns the next acknowledgment to send to the writer, if any. Before sending one that has a
-    /// sequence number, the caller must make all bytes up to its offset visible to readers. Once a
-    /// flush is acknowledged, every new reader must see its data.
+    /// Returns the next acknowledgment to send to the writer, if any. If it has a sequence number,
+    /// the caller must first make all bytes up to its offset visible to readers, because every new
+    /// reader must see data whose flush has been acknowledged.
     pub fn poll_ack(&mut self) -> Option<Ack> {
         if self.set_up == SetUp::Confirmed {
             self.set_up = SetUp::Reported;
@@ -295,9 +296,9 @@ impl BlockReceiver {
         self.phase != Phase::Open
     }
 
-    /// Returns whether the replica can be finalized, which requires that all frames have arrived
-    /// and every downstream node has the data. A single finalized replica therefore proves that
-    /// every node in the pipeline has the data.
+    /// Returns whether the replica can be finalized. This requires that all frames have arrived and
+    /// every downstream node has the data. A single finalized replica therefore proves that every
+    /// node in the pipeline has the data.
     #[must_use]
     pub fn may_finalize(&self) -> bool {
         matches!(self.phase, Phase::Ending(_)) && self.acks.downstream_has_caught_up()

@@ -1,5 +1,5 @@
-//! The primary DataNode's part in block recovery: choosing which replicas participate and what the
-//! block's final length is.
+//! The primary DataNode's role in block recovery, which is to choose the participating replicas and
+//! the block's final length.
 //!
 //! The primary queries every location for its replica ([`LocationResponse`]), chooses a length
 //! ([`plan`]), updates the participants and combines the results ([`conclude`]). It then sends the
@@ -25,8 +25,8 @@ pub enum LocationResponse {
     Preempted,
     /// The location rejected the request for the given reason. It has no usable replica.
     Failed(String),
-    /// The location did not respond, or asked for a retry, for the given reason. It may have a
-    /// replica.
+    /// The location did not respond or asked for a retry, so it may have a replica. The string
+    /// gives the reason.
     Silent(String),
 }
 
@@ -80,7 +80,7 @@ pub enum RecoveryError {
         /// Why each location failed.
         reasons: String,
     },
-    /// The locations that responded have no data, but one that did not respond might.
+    /// The locations that responded have no data for the block, but an unresponsive location might.
     #[error(
         "cannot recover {block} yet: the DataNodes that responded have no data for it, and others did not respond: {reasons}"
     )]
@@ -288,12 +288,8 @@ fn participant((location, info): &(usize, &ReplicaInfo)) -> Participant {
 }
 
 /// Returns what to commit after the participants have been updated. `results` has one entry per
-/// participant, in order, with either the replica's storage or the reason the update failed.
-/// Replicas that failed keep their old generation stamp and so become stale.
-///
-/// # Errors
-/// Returns [`RecoveryError::UpdatesFailed`] if every update failed, in which case nothing can be
-/// committed.
+/// participant, in order, with either the replica's storage or the reason the update failed. A
+/// replica whose update failed keeps its old generation stamp and becomes stale.
 pub fn conclude(
     work: &RecoveryWork,
     plan: &Plan,

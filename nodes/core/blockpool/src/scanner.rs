@@ -5,7 +5,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use hadal_types::{BlockId, Planted, Tick, mix};
 
-/// Maximum number of queued suspects. Any more are checked during the regular scan.
+/// Maximum number of queued suspects. Suspects beyond this limit are left for the regular scan.
 const SUSPECTS_MAX: usize = 1024;
 
 /// Scanner settings. The defaults match HDFS.
@@ -225,8 +225,8 @@ impl BlockScanner {
         ScanStep::After(self.cursor.after)
     }
 
-    /// Records that `bytes` were read, and returns when the rate limit allows the next read.
-    /// Suspects do not wait for the limit, but their bytes count against it.
+    /// Records that `bytes` were read, and returns when the rate limit allows the next read. Reads
+    /// of suspects are never delayed, but their bytes count against the limit.
     pub fn handle_read(&mut self, now: Tick, bytes: u64) -> Tick {
         let rate = self.config.bytes_per_second;
         if rate == 0 {

@@ -83,9 +83,10 @@ impl ReportSchedule {
         self.next_heartbeat = now.after_ms(self.heartbeat_interval_ms);
     }
 
-    /// Records that every storage has been reported. The second report is scheduled at a random
-    /// time within one interval. Later reports follow at fixed intervals from that time, even if
-    /// one is late, so that DataNodes stay spread across the interval.
+    /// Records that every storage has been reported. After the first report, the second is
+    /// scheduled at a random time within one interval. Later reports follow at fixed intervals from
+    /// that time. A late report does not shift the schedule, so DataNodes stay spread across the
+    /// interval.
     pub fn handle_report_sent(&mut self, now: Tick, random: u64) {
         if self.reset_next {
             self.next_report = now.after_ms(random % self.report_interval_ms);

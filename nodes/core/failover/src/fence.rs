@@ -32,7 +32,7 @@ pub struct FailoverPlan {
     /// The NameNode to promote.
     pub to: String,
     /// Whether fencing is required, because of `fence.required` or a shared-directory journal. If
-    /// so, `to` is promoted only after `from` has confirmed that it is a standby or has been
+    /// so, `to` is promoted only after `from` has either confirmed that it is a standby or been
     /// fenced.
     pub fence_required: bool,
     /// Whether `fence.command` is set.
@@ -43,7 +43,8 @@ pub struct FailoverPlan {
     pub force_active: bool,
 }
 
-/// The next step of a failover. Each variant names the method that takes its outcome.
+/// The next step of a failover. The documentation for each variant names the method to call with
+/// the step's outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Ask `to` whether it is ready, then call [`Failover::handle_ready`].
@@ -268,8 +269,8 @@ impl Failover {
             }
             Err(reason) => {
                 self.promotion_failed = reason;
-                // With a shared directory, there is no lease. `to` could still become active late,
-                // so make sure that it has stopped before reactivating `from`.
+                // With a shared directory, there is no lease to keep `to` from becoming active
+                // later. Make sure that it has stopped before reactivating `from`.
                 if self.plan.fence_required {
                     Step::Withdraw
                 } else {

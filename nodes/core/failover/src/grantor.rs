@@ -7,8 +7,8 @@ use hadal_proto::election::{ActiveView, Call, LeaseRequest, Refusal, Request, Re
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, Planted, Principal, Role, Tick};
 
-/// Maximum number of NameNodes whose message order is tracked. Names come from certificates, so
-/// clients cannot fill the table.
+/// Maximum number of NameNodes whose message order is tracked. Entries are keyed by certificate
+/// name, so clients cannot fill the table.
 const HOLDERS_CAP: usize = 16;
 
 /// Settings for a [`Grantor`].
@@ -199,9 +199,8 @@ impl Grantor {
         Ok(())
     }
 
-    /// Returns the fault for a request that asks for a longer lease than this node grants. A
-    /// NameNode that assumed a longer lease than it was granted would keep serving after the lease
-    /// expired.
+    /// Returns the fault for a request whose lease duration is longer than this node grants. A
+    /// NameNode that overestimated its lease would keep serving after the lease expired.
     fn longer_lease(&self, requested: u32) -> Fault {
         let (name, ttl) = (&self.config.name, self.config.ttl_ms);
         Fault::new(
@@ -249,9 +248,9 @@ impl Grantor {
         if now < self.silent_until {
             return Some(Refusal::Silence);
         }
-        // A renewal with an epoch below the promised one comes from a deposed NameNode. A candidate
-        // sends epoch 0 and is not rejected here, because it learns its epoch only after acquiring
-        // the lease.
+        // A renewal with an epoch below the promised one comes from a deposed NameNode. Candidates
+        // are not rejected here. They send epoch 0, because they learn their epoch only after
+        // acquiring the lease.
         if requested.epoch > Epoch(0)
             && requested.epoch < promised
             && !Planted::AcceptOldRenewals.is_on()
@@ -266,8 +265,8 @@ impl Grantor {
                 return Some(Refusal::Reserved);
             }
         }
-        // A reservation names a specific NameNode, so it overrides the rule that the last owner
-        // goes first.
+        // A reservation names a specific NameNode, so it overrides the priority given to the last
+        // epoch's owner.
         let owner = requested.last_epoch.max(requested.epoch) >= promised;
         let reserved = self.reservation.is_some();
         if now < self.owner_until && !owner && !reserved {

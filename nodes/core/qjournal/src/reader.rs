@@ -2,14 +2,14 @@
 //!
 //! A [`Reader`] makes a single pass. It requests a manifest from every node, and then fetches
 //! successive runs of records from any node that has the next txid. Every run is verified and must
-//! continue the previous run's digest, so a node with a divergent log or corrupt records is
+//! continue the previous run's digest chain, so a node with a divergent log or corrupt records is
 //! detected and skipped. A pass ends either at the last readable edit or with an error that says
 //! what is missing. It never stops early without an error.
 //!
 //! Finding the end of the committed log requires a majority. If the caller specifies the end
 //! ([`Until::End`]), no majority is needed. In that case, the reader uses only finalized segments,
-//! whose content never changes. Recovery has already finalized everything up to that end on a
-//! majority of nodes.
+//! whose content never changes. This is sufficient because recovery has already finalized
+//! everything up to the specified end on a majority of nodes.
 
 use crate::{DigestFn, majority};
 use alloc::collections::VecDeque;
@@ -97,13 +97,13 @@ pub struct Reader {
     namespace_id: u64,
     digest: DigestFn,
     until: Until,
-    /// The position read so far.
+    /// The txid and digest of the last edit read so far.
     at: CommitMark,
     /// Whether `at.digest` is known. Initially false if the caller does not have the digest at the
     /// starting txid.
     digest_known: bool,
     nodes: Vec<NodeStatus>,
-    /// The node that the next run was requested from.
+    /// The node that is serving the read in flight, if any.
     reading: Option<usize>,
     /// For each node that failed to serve a run, the reason it is being skipped. Skipped nodes are
     /// retried only if no other node can serve the next run and the pass has made progress since
@@ -351,8 +351,8 @@ impl Reader {
         if let Until::End(end) = self.until
             && (last > end.txid || (last == end.txid && edits.digest_end != end.digest))
         {
-            // The recovered log ends exactly at `end`, so a segment that is longer or has another
-            // final digest holds different content.
+            // The recovered log ends exactly at `end`. A segment that extends past it, or that has
+            // a different digest there, belongs to a different log.
             self.skip(jn, "it holds a different log".to_string());
             return;
         }

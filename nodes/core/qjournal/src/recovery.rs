@@ -1,8 +1,8 @@
 //! Decides which content of an in-progress segment survives recovery.
 //!
-//! Responses are ranked by epoch. If the node has accepted a recovery, the epoch of that recovery
-//! is used. Otherwise, it is the epoch of the writer that started the segment. A finalized segment
-//! always wins. Failing that, the highest epoch wins, and ties go to the longest log.
+//! Each response is assigned an epoch: the epoch of the recovery that the node accepted or, if
+//! there is none, the epoch of the writer that started the segment. A finalized segment always
+//! wins. Otherwise, the highest epoch wins, and ties go to the longest log.
 //!
 //! An unreadable record may have been acknowledged. That record and all later ones are discarded
 //! only if a majority definitely does not have it, or if every node has responded and none can read
@@ -11,8 +11,8 @@
 //! # Bounding the doubt
 //!
 //! A node with a torn or corrupt record is called *doubtful*. It reports the offset at which its
-//! data ends (`doubtful_bytes`), called the *bound*. No record that was ever durable on that node
-//! starts at or after this offset. The bound matters when another node is a learner, because a
+//! data ends (`doubtful_bytes`), called the *bound*. Every record that was ever durable on that
+//! node starts before this offset. The bound matters when another node is a learner, because a
 //! learner never responds and recovery would otherwise wait forever. The rule is: **if no node is
 //! left to ask (each has responded or is a learner) and the longest log of the same epoch reaches
 //! the bound, the doubtful node is treated as having nothing beyond that log.** This is safe for
@@ -22,8 +22,8 @@
 //!    nodes received the segment from the same writer, which sends one record per txid, or both
 //!    accepted the same recovery, which chooses one version of the segment. The two cases never
 //!    occur in the same epoch, because a writer that recovers a segment writes its own edits to a
-//!    new segment. Both logs are therefore prefixes of the same log. Records are stored
-//!    contiguously, so each record starts at the same offset in both.
+//!    new segment. The two nodes therefore hold prefixes of the same log. Records are stored
+//!    contiguously, so each record starts at the same offset on both nodes.
 //! 2. *Every record that the doubtful node acknowledged starts before the bound.* A record is on
 //!    disk before its ack is sent. Its header is never all zeros, because the epoch and txid are at
 //!    least 1. The bound is past the last nonzero byte in the file, whether or not that byte is
@@ -34,16 +34,17 @@
 //!
 //! The sectors of an interrupted write may reach the disk in any order. A sector that was written
 //! raises the bound, which only makes recovery more cautious. A sector that was not written held no
-//! acknowledged data. Stale bytes in a recycled file and misdirected writes also raise the bound. A
-//! flipped bit cannot lower the bound below a record's header.
+//! acknowledged data. Misdirected writes and stale bytes in a recycled file can also only raise the
+//! bound. A flipped bit cannot lower the bound below a record's header.
 //!
 //! The bound can be too low only if a disk loses a write after syncing it, leaving zeros where
-//! acknowledged records were. For that reason, if a node that may have those records is merely
-//! unreachable, recovery waits for it instead of using the bound. If all the other nodes are
-//! learners, such a lost write exceeds the number of disk failures that the journal tolerates.
+//! acknowledged records were. To guard against this, recovery does not use the bound while a node
+//! that may have those records is merely unreachable, and waits for that node instead. If the
+//! remaining nodes are all learners, a lost write would be one more disk failure than the journal
+//! is designed to tolerate.
 //!
-//! There is no bound if the file's length is in doubt. There is also none if the segment header is
-//! lost, because the epoch is then only a guess.
+//! A node reports no bound if its file length is uncertain, or if the segment header is lost and
+//! the epoch is therefore only a guess.
 
 use crate::majority;
 use alloc::format;
@@ -177,8 +178,8 @@ fn in_progress(
     epochs.sort_unstable();
     epochs.dedup();
     // Try epochs from highest to lowest. If all records from one epoch are discarded, fall back to
-    // the next lower epoch. The lower epoch's records cannot have been committed, because the
-    // writer of the higher epoch would then have kept them. It is safe to keep them, but not
+    // the next lower epoch. The lower epoch's records cannot have been committed, or else the
+    // writer of the higher epoch would have kept them. Keeping these records is safe but not
     // required.
     for epoch in epochs.into_iter().rev() {
         let of_epoch = || {
@@ -421,7 +422,8 @@ mod tests {
 
     /// The third node is a learner and never responds. If the intact node's log is from the same
     /// epoch and reaches the end of the torn node's data, it contains everything the two nodes
-    /// could have acknowledged. If it is even one byte shorter, it may be missing a record.
+    /// could have acknowledged. If the intact log is even one byte shorter, it may be missing a
+    /// record.
     #[test]
     fn doubt_is_bounded_by_the_end_of_the_data() {
         let waits = |answers: &[Prepared]| {
@@ -458,10 +460,9 @@ mod tests {
         assert_eq!(kept, Some((None, None, vec![1])));
     }
 
-    /// Tries every combination of a log from one writer, a torn or corrupt copy of it on one node,
-    /// and an intact log on the other node. Recovery must never discard a record that was durable
-    /// on the torn node. It may wait only if the other node's log does not reach the torn node's
-    /// bound.
+    /// Enumerates all cases in which two nodes hold the same writer's log, one copy being torn or
+    /// corrupt and the other intact. Recovery must never discard a record that was durable on the
+    /// torn node. It may wait only if the intact log does not reach the torn node's bound.
     #[test]
     fn bounded_doubt_never_loses_durable_records() {
         let lengths = [40, 24, 513];

@@ -54,7 +54,7 @@ pub struct TailConfig {
     /// How long a JournalNode waits for new edits before returning an empty response. The tail then
     /// tries the next node.
     pub wait_ms: u64,
-    /// How much longer than `wait_ms` a response may take before the JournalNode is skipped.
+    /// Extra time allowed for a response, on top of `wait_ms`, before the JournalNode is skipped.
     pub grace_ms: u64,
     /// How long to wait before retrying a skipped JournalNode. As long as another node is serving,
     /// the delay doubles on each consecutive failure, up to [`RETRY_DOUBLINGS`] times.
@@ -97,9 +97,9 @@ pub enum Output {
     },
     /// The next run of verified, committed records. Each txid is delivered once, in order.
     Edits(Edits),
-    /// No JournalNode can serve `from`, and at least one responding node has a log that starts
-    /// later. Either the edits were purged, or the nodes that have them are down. This is reported
-    /// only once until the tail makes progress, but the tail keeps retrying. The driver should load
+    /// No JournalNode can serve the txid `from`, and at least one responding node's log starts
+    /// after it. Either the edits were purged, or the nodes that have them are down. The tail keeps
+    /// retrying, and does not report this again until it has made progress. The driver should load
     /// a newer image, if there is one, and create a new tail.
     Missing {
         /// The txid that the tail needs next.
@@ -252,7 +252,8 @@ impl Tail {
     /// the case once the tail has reached the end of the log on a majority of JournalNodes.
     ///
     /// JournalNodes that have just restarted do not know whether their last edits are committed. If
-    /// all of them have restarted, this usually stays false until the journal has a writer.
+    /// all the JournalNodes have restarted, this method usually returns `false` until the journal
+    /// has a writer.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         let heard = self.at_end.iter().filter(|at_end| **at_end).count();
@@ -325,7 +326,8 @@ impl Tail {
         if self.nodes.iter().any(|node| node.skip_reason.is_none()) {
             return;
         }
-        // No node is serving. Retry all of them soon, to find the first one that comes back.
+        // Every node has been skipped. Cap their backoff so that the first node to recover is found
+        // quickly.
         let soon = now.after_ms(retry_ms);
         for node in &mut self.nodes {
             node.not_before = node.not_before.map(|at| at.min(soon));

@@ -32,18 +32,20 @@ pub enum ActorOutput {
         storage: StorageUuid,
         /// Identifies this report.
         report_id: u64,
-        /// The sequence number of the last incremental report that this report includes.
+        /// The sequence number of the last incremental report whose changes are included in this
+        /// report.
         includes: u64,
     },
-    /// Send one round of a digest report for a storage. The driver must read the digests before
-    /// doing anything else. The NameNode has been sent every change up to this point, so digests
-    /// that included a later change would look like a mismatch.
+    /// Send one round of a digest report for a storage. The driver must read the digests
+    /// immediately, before any replica changes. The NameNode knows only about the changes made so
+    /// far, so it would treat a later change as a mismatch.
     SendDigest {
         /// The storage to report.
         storage: StorageUuid,
         /// Identifies this report. All rounds use the same ID.
         report_id: u64,
-        /// The sequence number of the last incremental report that this report includes.
+        /// The sequence number of the last incremental report whose changes are included in this
+        /// report.
         includes: u64,
         /// What the NameNode requested in the previous round, or `None` for the first round, which
         /// sends the root digest.
@@ -59,7 +61,7 @@ pub enum ActorOutput {
         /// A human-readable description of the error.
         message: String,
     },
-    /// Report that a transfer requested by this NameNode failed.
+    /// Report the failure of a transfer that this NameNode requested.
     SendTransferFailed {
         /// The block that was being transferred.
         block: Block,

@@ -40,8 +40,8 @@ struct Pipeline {
     frames: Vec<AppendFrame>,
     has_next: bool,
     next_is_set_up: bool,
-    /// The number of frames received. The next three fields count frames processed here,
-    /// acknowledged by the next node, and acknowledged to the writer.
+    /// The number of frames received. `done` counts the frames processed on this node, `next_acked`
+    /// those acknowledged by the next node, and `acked` those acknowledged to the writer.
     arrived: usize,
     done: usize,
     next_acked: usize,

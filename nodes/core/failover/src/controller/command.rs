@@ -1,4 +1,4 @@
-//! Handles operator commands and handovers, including handovers that no operator requested.
+//! Handles operator commands and handovers, including automatic handovers.
 
 use super::output::{CallTag, Command, CommandError, CommandId, Output, StepDownReason};
 use super::{Controller, Phase};
@@ -11,7 +11,8 @@ use hadal_types::{Epoch, HaState, Planted, Tick};
 /// The role change in progress. Only one can run at a time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Pending {
-    /// This NameNode is trying to become active. `id` is `None` if a peer handed the role over.
+    /// This NameNode is trying to become active. `id` is `None` if it is doing so because a peer
+    /// handed over the role.
     Activate {
         id: Option<CommandId>,
         since: Tick,
@@ -32,7 +33,8 @@ pub(super) enum Pending {
     Handover {
         id: Option<CommandId>,
         peer: usize,
-        /// The call that asked the peer to stand for election, once it has been sent.
+        /// The tag of the call that asks the peer to stand for election, or `None` if the call has
+        /// not been sent yet.
         stand_call: Option<CallTag>,
         /// The previous value of `Controller::manually_activated`, which is restored if the
         /// handover fails.
@@ -330,8 +332,7 @@ impl Controller {
         }
     }
 
-    /// Continues the command that is waiting for a peer's health probe, after the probe succeeds or
-    /// fails.
+    /// Handles the result of a peer's health probe by resuming the command that was waiting for it.
     pub(super) fn peer_probed(&mut self, now: Tick, probe: CallTag) {
         let Some(Pending::Check {
             id,
@@ -490,7 +491,7 @@ impl Controller {
     }
 
     /// Aborts an activation whose failure has already been reported to the operator. The operator
-    /// now assumes that this NameNode is a standby and may make the other one active.
+    /// now assumes that this NameNode is a standby and may activate another NameNode.
     fn abandon_activation(&mut self, now: Tick) {
         match self.phase {
             _ if self.config.alone => {}

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The default duration of the active lease that JournalNodes grant.
+/// The default duration of the lease on the active role, which JournalNodes grant.
 ///
 /// If the active NameNode is killed, another one takes over after about this long. A shorter lease
 /// would expire spuriously on hosts where threads sometimes wait a long time to be scheduled.
@@ -32,8 +32,8 @@ pub struct ControllerConfig {
     pub shared_directory: bool,
     /// Whether to stand for election without an operator command (`ha.automatic`).
     pub automatic: bool,
-    /// A durable count of how many times this NameNode has started. It forms the upper half of the
-    /// lease term, so that responses meant for an earlier process never match.
+    /// A durable count of how many times this NameNode has started. It forms the upper 32 bits of
+    /// the lease term, so that responses meant for an earlier process never match the current term.
     pub starts: u64,
     /// The lease duration, as measured by the JournalNodes' clocks.
     pub lease_ttl_ms: u32,

@@ -8,9 +8,10 @@ use alloc::string::ToString;
 use hadal_proto::election::{Call, LeaseRequest, Request};
 use hadal_types::{Epoch, Planted, Tick};
 
-/// The window over which lease expirations are counted, so that frequent ones can be reported. The
-/// lease is much shorter than the 10 s that HDFS waits for an unresponsive NameNode. On a
-/// CPU-starved host it expires repeatedly, and only an operator can fix that.
+/// The window over which lease expirations are counted, so that frequent expirations can be
+/// reported to the operator. The lease is much shorter than the 10 s that HDFS waits for an
+/// unresponsive NameNode. On a CPU-starved host it expires repeatedly, and only an operator can fix
+/// that.
 const LAPSES_MS: u64 = 600_000;
 
 impl Controller {
@@ -220,9 +221,9 @@ impl Controller {
         let nodes = self.lease.links.len();
         let hopeless = self.lease.refusals() > nodes - self.lease.majority();
         if hopeless && until > now && self.wants_role(now) && self.lease.came_too_early() {
-            // The JournalNodes' clocks are slightly slower than ours, so we asked before the old
-            // lease had expired there. No other candidate is competing, so a random backoff would
-            // only prolong the failover. The responses say when to retry.
+            // The JournalNodes' clocks are slightly slower than ours, so our request arrived before
+            // they considered the old lease expired. No other candidate is competing, so a random
+            // backoff would only prolong the failover. The responses say when to retry.
             self.release(now, None);
             self.phase = Phase::Follower;
         } else if hopeless || until <= now || !self.wants_role(now) {
@@ -267,9 +268,9 @@ impl Controller {
         }
     }
 
-    /// Releases all grants for this term, and reserves the lease for `to` if it is set. The message
-    /// goes to every JournalNode that was sent a lease request, because a node may have granted the
-    /// lease even though its response has not arrived.
+    /// Releases all grants for this term. If `to` is set, also reserves the lease for that
+    /// NameNode. The message goes to every JournalNode that was sent a lease request, because a
+    /// node may have granted the lease even though its response has not arrived.
     pub(super) fn release(&mut self, now: Tick, to: Option<&str>) {
         if self.config.leaseless() {
             return;

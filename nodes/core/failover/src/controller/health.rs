@@ -37,8 +37,8 @@ impl Peer {
 impl Controller {
     /// Handles the driver's report of this NameNode's health, which arrives about once a second.
     /// Failures count only while a majority of JournalNodes is reachable. Every NameNode looks
-    /// unhealthy during a JournalNode outage, and that must not affect which one is active
-    /// afterward.
+    /// unhealthy during a JournalNode outage, and the outage must not affect which NameNode is
+    /// active afterward.
     pub fn handle_health(&mut self, now: Tick, outcome: Result<(), String>) {
         self.note_lapse(now);
         self.probed_at = now;
@@ -57,9 +57,10 @@ impl Controller {
         self.advance(now);
     }
 
-    /// Sets whether the driver could start a claim immediately. The default is true. A NameNode
-    /// that is still loading the namespace is not ready, and must not take the lease while a ready
-    /// NameNode could use it. This has no effect on a NameNode that already has the active role.
+    /// Sets whether the driver is ready to claim the journal immediately. The default is true. A
+    /// NameNode that is still loading the namespace is not ready, and must not take the lease while
+    /// a ready NameNode could use it. This has no effect on a NameNode that already has the active
+    /// role.
     pub fn handle_ready(&mut self, now: Tick, ready: bool) {
         self.note_lapse(now);
         self.ready = ready;
@@ -281,8 +282,9 @@ impl Controller {
         }
     }
 
-    /// Stays out of elections for a while after stepping down as unhealthy. The delay grows each
-    /// time, so that an intermittently unhealthy NameNode does not keep taking the role back.
+    /// Stays out of elections for a while after stepping down because of poor health. The delay
+    /// grows each time, so that an intermittently unhealthy NameNode does not keep taking the role
+    /// back.
     pub(super) fn yield_for_health(&mut self, now: Tick) {
         self.yielded_on_command = false;
         let wait = self

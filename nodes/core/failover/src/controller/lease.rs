@@ -15,15 +15,15 @@ const CALLS_CAP: usize = 8;
 /// The controller's view of one JournalNode.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Link {
-    /// The send time of the most recent lease request that was granted in this term.
+    /// When the most recently granted lease request in this term was sent.
     pub(super) acked: Option<Tick>,
     /// Whether the lease was requested from this node in this term, in which case the node may hold
     /// a grant that must be released.
     pub(super) asked: bool,
     /// Whether the node has rejected a request since its last grant in this term.
     pub(super) refused: bool,
-    /// Whether the request was rejected only because it came too early: before the end of an old
-    /// lease, a reservation, or the node's startup quiet period.
+    /// Whether the request was rejected only because it came too early, while an old lease, a
+    /// reservation or the node's startup quiet period was still in effect.
     pub(super) too_early: bool,
     /// The arrival time and contents of the node's last response.
     pub(super) heard: Option<(Tick, ActiveView)>,
@@ -99,7 +99,7 @@ impl Lease {
     }
 
     /// Records a grant. The grant is timed from when the request was sent, because the JournalNode
-    /// must have granted it after that.
+    /// cannot have granted it any earlier.
     pub(super) fn granted(&mut self, jn: Jn, sent_at: Tick) {
         let link = &mut self.links[jn];
         link.acked = link.acked.max(Some(sent_at));
@@ -107,8 +107,9 @@ impl Lease {
     }
 
     /// Returns the time until which the lease can be relied on, or `None` if no majority has
-    /// granted it. This takes the most recent grants that form a majority and uses the oldest of
-    /// them. Until that grant expires, no other NameNode can get the lease from a majority.
+    /// granted it. The result is the expiration time of the oldest grant among the most recent
+    /// grants that form a majority. Until then, no other NameNode can get the lease from a
+    /// majority.
     pub(super) fn end(&self) -> Option<Tick> {
         let mut acked: Vec<Tick> = self.links.iter().filter_map(|link| link.acked).collect();
         acked.sort_unstable_by(|a, b| b.cmp(a));

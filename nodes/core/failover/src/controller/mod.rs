@@ -104,9 +104,10 @@ pub struct Controller {
     /// When this NameNode should request the lease while it is a follower, or `NEVER` if it does
     /// not want the role.
     ready_at: Tick,
-    /// The time since which a majority of JournalNodes has been continuously reachable.
+    /// When a majority of JournalNodes became reachable, or `None` if no majority is reachable now.
     reachable_since: Option<Tick>,
-    /// The time since which a majority has reported the lease as free.
+    /// When a majority started reporting the lease as free, or `None` if no majority reports it as
+    /// free now.
     vacant_since: Option<Tick>,
     /// When another NameNode last renewed its lease, according to the JournalNodes.
     other_renewed: Option<Tick>,
@@ -234,8 +235,9 @@ impl Controller {
     fn refused(&mut self, jn: Jn, is_current_request: bool, refusal: Refusal) {
         if let Refusal::Stale { term, .. } = refusal {
             if term > self.term {
-                // The durable start count was lost, so this term is lower than an earlier one. Skip
-                // past that term, or the JournalNodes would ignore this NameNode forever.
+                // The durable start count was lost, so the current term is lower than one that this
+                // NameNode used earlier. Skip past the earlier term, or the JournalNodes would
+                // ignore this NameNode forever.
                 self.lease.links[jn].refused = true;
                 if matches!(self.phase, Phase::Follower | Phase::Asking { .. }) {
                     self.next_term_above(term);
@@ -265,10 +267,10 @@ impl Controller {
         self.advance(now);
     }
 
-    /// Records that the claim is about to ask the JournalNodes to promise `epoch`. Call this before
-    /// sending the first message, because every renewal must carry the epoch from then on. Call it
-    /// again if the claim proposes a higher epoch. Repeated calls with the same epoch have no
-    /// effect.
+    /// Records that the driver is about to ask the JournalNodes to promise `epoch`. Call this
+    /// before sending the first message, because every renewal must carry the epoch from then on.
+    /// Call it again if the claim proposes a higher epoch. Repeated calls with the same epoch have
+    /// no effect.
     pub fn handle_claiming(&mut self, now: Tick, epoch: Epoch) {
         self.note_lapse(now);
         if let Phase::Claiming { epoch: ours, .. } = self.phase
@@ -572,9 +574,9 @@ impl Controller {
     }
 }
 
-/// Returns whether a request was rejected only because it came before the end of an old active's
-/// lease, a reservation, or the startup quiet period. A lease held by a NameNode that is not
-/// serving does not qualify, because it belongs to a competing candidate.
+/// Returns whether a request was rejected only because it came too early, while an old active's
+/// lease, a reservation or the startup quiet period was still in effect. A lease held by a NameNode
+/// that is not serving does not count, because it belongs to a competing candidate.
 fn is_too_early(refusal: &Refusal, view: &ActiveView) -> bool {
     let runs = match refusal {
         Refusal::Held => view.serving,

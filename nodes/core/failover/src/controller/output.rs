@@ -81,7 +81,7 @@ pub enum StepDownReason {
     /// The lease was not renewed by a majority of JournalNodes in time, so another NameNode may be
     /// active.
     LeaseLapsed {
-        /// How many times this has happened within ten minutes.
+        /// The number of lease expirations in the current ten-minute window.
         times: u32,
         /// The lease duration in milliseconds.
         ttl_ms: u32,

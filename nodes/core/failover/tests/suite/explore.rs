@@ -165,9 +165,9 @@ mod planted {
         }
     }
 
-    /// Disabling just one of these two rules causes no violation, because the other rule covers for
-    /// it. If this test fails, that is no longer true, and the two faults can be tested separately
-    /// above.
+    /// Disabling just one of these two rules causes no violation, because the other rule
+    /// compensates. If this test fails, the rules no longer overlap, and the test above can plant
+    /// the two faults separately.
     #[test]
     fn resumption_and_old_renewals_mask_each_other() {
         for fault in [Planted::ResumeAfterLapse, Planted::AcceptOldRenewals] {

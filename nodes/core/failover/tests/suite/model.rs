@@ -210,8 +210,8 @@ fn late_promises_do_not_undo_a_claim() {
     assert!(harness.nns[0].may_serve(harness.tick(), Epoch(1)));
 }
 
-/// The lease is valid for 90% of its duration. Of the requests that the three JournalNodes last
-/// granted, the second newest determines the start, which is the time it was sent.
+/// The lease is valid for 90% of its duration, measured from when a granted request was sent. With
+/// three JournalNodes, the request that counts is the second newest of their latest grants.
 #[test]
 fn lease_is_timed_from_the_oldest_grant_in_the_majority() {
     let mut harness = Harness::new();

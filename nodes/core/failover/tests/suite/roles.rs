@@ -224,9 +224,9 @@ fn only_persistent_health_failures_move_the_role() {
 }
 
 /// The more often a NameNode has been unhealthy, the longer its rejoin delay. This test kills the
-/// only peer and measures how long the takeover takes. During the rejoin delay, the NameNode takes
-/// the role only after the lease has been free for two lease durations. After the delay, it takes
-/// over immediately.
+/// only peer and measures the time until takeover. During the rejoin delay, the NameNode takes the
+/// role only after the lease has been free for two lease durations. After the delay, it takes over
+/// immediately.
 #[test]
 fn rejoin_delay_grows_for_a_repeatedly_unhealthy_namenode() {
     let mut world = world(24);
@@ -566,8 +566,8 @@ fn manual_mode_keeps_the_chosen_active() {
     assert!(world.serving().is_empty());
 }
 
-/// A standby rejects a handover request and names the active NameNode. If the target is unknown,
-/// the error names the target.
+/// A standby rejects a handover request with an error that names the active NameNode. A request
+/// with an unknown target fails with an error that names the target.
 #[test]
 fn only_the_active_hands_over() {
     let mut world = world(16);
@@ -590,8 +590,8 @@ fn only_the_active_hands_over() {
     );
 }
 
-/// A NameNode that has lost its start count raises its term above the one that the JournalNodes
-/// remember, so they accept its requests again.
+/// A NameNode that has lost its start count skips past the term that the JournalNodes remember for
+/// it, so that they accept its requests again.
 #[test]
 fn namenode_recovers_from_a_lost_start_count() {
     let mut world = world(17);

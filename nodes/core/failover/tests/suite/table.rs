@@ -124,8 +124,8 @@ fn a_restarted_journalnode_grants_nothing_at_first() {
     assert_eq!(table.lease_of(1, 1, 0, 3), Err(Refusal::OwnerFirst));
     table.now += 1;
     assert_eq!(table.lease_of(1, 1, 0, 3), Ok(()));
-    // A renewal in the promised epoch also identifies the last owner. If no epoch was promised, any
-    // NameNode qualifies.
+    // A renewal in the promised epoch also identifies its sender as the last epoch's owner. If no
+    // epoch was promised, any NameNode qualifies.
     let mut table = Table::started();
     table.promised = 4;
     table.now = u64::from(TTL);

@@ -47,9 +47,9 @@ impl Acceptor {
             // NewEpoch compares the full identity itself and reports every mismatch.
             Call::NewEpoch { .. } => {}
             _ if from.role == Role::Journalnode => self.check_history(namespace_id)?,
-            // NameNodes pass the history ID when they read. Txids alone cannot identify the edits,
-            // because edits discarded by a rollback have txids that continue the earlier log
-            // without a gap.
+            // NameNodes identify the journal by its history ID when they read. The history ID
+            // changes on a rollback. Txids alone would not be enough, because the edits that a
+            // rollback discarded also continue the earlier log without a gap.
             Call::GetManifest { .. }
             | Call::ReadEdits { .. }
             | Call::ReadSegment { .. }
@@ -96,7 +96,8 @@ impl Acceptor {
         }
     }
 
-    /// Checks that the caller's journal history matches this node's.
+    /// Checks that the caller's history ID matches this node's, meaning that both have the same
+    /// namespace and have seen the same rollbacks.
     fn check_history(&self, history: u64) -> Result<(), Fault> {
         match &self.record.info {
             Some(info) if info.history() != history => Err(Fault::new(

@@ -35,8 +35,9 @@ impl Acceptor {
     /// At startup, asks the peers to confirm this node's count. Does nothing if this node is
     /// unformatted.
     ///
-    /// The count is sent exactly as stored on disk. If it were incremented first, a peer could not
-    /// distinguish this incarnation from a later one that is missing from the disk.
+    /// The count is sent exactly as stored on disk. If it were incremented first, a node restored
+    /// from an old disk image could send the same count as the later incarnation that it has
+    /// forgotten, and peers could not tell the two apart.
     pub(super) fn start_confirming(&mut self, now: Tick) {
         if self.record.info.is_none() {
             return;
@@ -50,8 +51,8 @@ impl Acceptor {
     }
 
     /// Marks a freshly formatted node as confirmed. A cluster's initial format needs no
-    /// confirmation, because there are no promises to forget. A learner announces its new
-    /// incarnation to its peers.
+    /// confirmation, because there are no promises to forget. If the node was formatted as a
+    /// learner, it also announces its new incarnation to its peers.
     pub(super) fn confirm_fresh(&mut self, now: Tick) {
         self.confirmation = Confirmation {
             confirmed: true,
@@ -63,7 +64,7 @@ impl Acceptor {
         }
     }
 
-    /// Starts a new incarnation now that the disk is known to be current. The new count becomes
+    /// Starts a new incarnation now that the disk is known to be up to date. The new count becomes
     /// durable before any further reply is sent.
     fn confirm(&mut self) {
         self.confirmation.confirmed = true;
@@ -123,11 +124,12 @@ impl Acceptor {
         };
         self.note_counts(peer, counts.incarnation, &counts.known);
         match counts.known_of_you {
-            // The learner's count jumps past the one the peer knows. Counts never decrease, even
-            // across wipes, so peers can tell the new incarnation from the forgotten one.
+            // Become a learner, with a count higher than the one the peer knows. Counts never
+            // decrease, even if the disk is wiped, so peers can distinguish the new incarnation
+            // from the forgotten one.
             Some(known) if self.is_older_than(known) => self.become_learner(known),
-            // A peer that has never heard of this node also counts as a confirmation. Otherwise, a
-            // new cluster could not start, and neither could a cluster with a wiped peer.
+            // This includes a peer that has never heard of this node. If such a peer did not count
+            // as a confirmation, neither a new cluster nor a cluster with a wiped peer could start.
             _ => {
                 self.confirmation.answers.insert(peer.to_string(), true);
                 self.check_confirmation();

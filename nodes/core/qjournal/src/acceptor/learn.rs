@@ -5,12 +5,13 @@
 //!    their promised epochs. The learner waits for reports from enough voters to form a majority of
 //!    all nodes. It then durably promises the highest reported epoch, and raises that promise
 //!    whenever a peer reports a higher one. From then on, it accepts the append stream only from
-//!    the writer of that exact epoch. The writer must first send an `EndLearning`, which shows that
-//!    it is not counting the learner's acks.
+//!    the writer of that exact epoch. The writer must first send an `EndLearning`, which proves
+//!    that it knows the node is a learner and is not counting its acks as votes.
 //! 3. The learner copies the finalized segments from those voters ([`super::sync`]).
-//! 4. The writer ends the learning phase once the learner has acked every edit that was sent while
-//!    the writer still considered it a voter. The learner's log must form a single chain from its
-//!    oldest segment to that point. The node starts voting as soon as this change is durable.
+//! 4. The writer ends the learning phase once the learner has acked every edit that the writer sent
+//!    before it found out that the node was a learner. The learner's log must be an unbroken chain
+//!    from its oldest segment through those edits. The node starts voting as soon as its new status
+//!    is durable.
 
 use super::{Acceptor, Ticket, fenced};
 use crate::majority;
@@ -31,8 +32,8 @@ const COUNT_GAP: u64 = 1 << 20;
 pub(super) struct Learning {
     /// The first count that belongs to the new incarnation.
     since: u64,
-    /// The epoch of the writer that has shown it knows this node is a learner and is not counting
-    /// its acks.
+    /// The epoch of the writer that has acknowledged this node as a learner. That writer does not
+    /// count this node's acks as votes.
     writer: Option<Epoch>,
     /// The epoch promised by each voting peer. Includes only peers that know the new incarnation.
     promises: BTreeMap<String, Epoch>,
@@ -41,8 +42,8 @@ pub(super) struct Learning {
 }
 
 impl Acceptor {
-    /// Becomes a learner because a peer knows a newer incarnation of this node than its disk does.
-    /// The disk must be an old copy, so promises may be missing.
+    /// Becomes a learner because a peer has seen a newer incarnation of this node than the one
+    /// recorded on disk. The disk must be an old copy, so promises may be missing.
     pub(super) fn become_learner(&mut self, known: Incarnation) {
         if self.record.info.is_none() {
             return;
@@ -63,8 +64,9 @@ impl Acceptor {
         self.sync.complete.clear();
     }
 
-    /// Records a peer's promised epoch. The promise counts only if the peer is a voter and has
-    /// durably stored this node's new incarnation, as shown by `knows_me_as`.
+    /// Records a peer's promised epoch. The report is ignored unless the peer is a voter and has
+    /// durably stored this node's new incarnation. `knows_me_as` is the incarnation that the peer
+    /// has stored.
     pub(super) fn note_peer_promise(
         &mut self,
         peer: &str,

@@ -92,8 +92,8 @@ pub struct Loaded {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum HeldBack {
     Output(Output),
-    /// A reply to the writer for this epoch. It is replaced with a rejection if a higher epoch is
-    /// promised before it is sent.
+    /// A reply to the writer of the given epoch. If the node promises a higher epoch before the
+    /// reply is sent, the reply is replaced with a rejection.
     OfEpoch(Epoch, Output),
 }
 
@@ -127,8 +127,8 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Creates an acceptor from the state on disk. It may produce outputs immediately, to ask its
-    /// peers to confirm its count.
+    /// Creates an acceptor from the state on disk. Outputs may be available immediately, because
+    /// the acceptor starts by asking its peers to confirm its incarnation count.
     #[must_use]
     pub fn new(config: AcceptorConfig, loaded: Loaded, now: Tick) -> Self {
         let record = loaded.record.unwrap_or_default();
@@ -136,7 +136,8 @@ impl Acceptor {
         for loaded in loaded.segments {
             let mut state = loaded.state;
             if !loaded.header_readable {
-                // The segment's epoch is unreadable, but it cannot be newer than the last writer's.
+                // The segment's epoch is unreadable. Assume the last writer's epoch, which is an
+                // upper bound.
                 state.epoch = record.writer;
             }
             segments.put(Segment::new(state, loaded.damaged));
@@ -367,7 +368,7 @@ impl Acceptor {
         }
     }
 
-    /// Returns whether this node votes and, if not, why not.
+    /// Returns this node's standing: voter, learner, unconfirmed or unformatted.
     #[must_use]
     pub fn standing(&self) -> Standing {
         if self.record.info.is_none() {
@@ -462,8 +463,9 @@ impl Acceptor {
         let namespace_id = info.namespace_id;
         let count = self.record.count + 1;
         let known = core::mem::take(&mut self.record.known);
-        // Mark the record as unformatted until the old segments are gone. A crash in between then
-        // leaves an unformatted node, rather than old segments without their promises.
+        // Mark the record as unformatted until the old segments are gone. That way, a crash during
+        // the format leaves an unformatted node, rather than a formatted node that has old segments
+        // but no promises.
         self.record = AcceptorRecord {
             count,
             known,
@@ -531,9 +533,9 @@ impl Acceptor {
         }
     }
 
-    /// Turns a reply to a deposed writer into a rejection, even if the edits it acknowledges became
-    /// durable. The newer writer has already been told what this node holds, and may have decided
-    /// the outcome of recovery without those edits.
+    /// Turns a reply to a deposed writer into a rejection, even if the edits being acknowledged are
+    /// now durable. This node has already reported its log to the newer writer, which may have
+    /// completed recovery without those edits.
     fn reject_deposed(&self, epoch: Epoch, output: Output) -> Output {
         let fault = fenced(epoch, self.record.promised);
         match output {

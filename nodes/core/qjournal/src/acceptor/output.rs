@@ -69,20 +69,20 @@ pub enum StoreOp {
         /// The segment's last txid.
         last: TxId,
     },
-    /// Atomically replace a segment with the fetched copy. A finalized copy may replace an
-    /// in-progress segment, or a corrupt finalized segment with the same last txid. An in-progress
-    /// copy may only replace an in-progress segment.
+    /// Atomically replace a segment with the fetched copy. A finalized copy may replace either an
+    /// in-progress segment or a corrupt finalized segment that has the same last txid. An
+    /// in-progress copy may only replace an in-progress segment.
     Install {
         /// The fetch that produced the copy.
         fetch: FetchId,
         /// A description of the copy's contents.
         segment: SegmentState,
     },
-    /// Remove segments that lie entirely below a limit, oldest first, stopping at the first one
-    /// that must be kept. A finalized segment can be removed if it ends below the limit. An
-    /// in-progress segment can be removed if the next segment starts at or below the limit. The
-    /// removal does not have to be durable, because a segment that reappears after a crash is
-    /// purged again.
+    /// Remove segments that lie entirely below a txid limit. Start with the oldest, and stop at the
+    /// first segment that must be kept. A finalized segment can be removed if it ends below the
+    /// limit. An in-progress segment can be removed if the next segment starts at or below the
+    /// limit. The removal does not have to be durable, because a segment that reappears after a
+    /// crash is purged again.
     Purge {
         /// The lowest txid that must be kept.
         below: TxId,

@@ -16,10 +16,10 @@ wire_struct! {
     /// All durable JournalNode state other than the segments. It is stored as a single atomic
     /// record, encoded with `hadal_proto::codec` (fields in order, little-endian).
     ///
-    /// Using a single record ensures that a crash cannot leave a new promise alongside an old
-    /// acceptance. The record is written before any reply that depends on it is sent. An acceptance
-    /// must never refer to content that is not on disk, so the record is written *before* a segment
-    /// is restarted and *after* a recovered segment is installed.
+    /// Using a single record ensures that a crash cannot persist a new promise while keeping an
+    /// outdated accepted recovery. The record is written before any reply that depends on it is
+    /// sent. An accepted recovery must never refer to content that is not on disk, so the record is
+    /// written *before* a segment is restarted and *after* a recovered segment is installed.
     #[derive(Default, Hash)]
     pub struct AcceptorRecord {
         /// The journal's namespace, or `None` if the node is unformatted or a format is in
@@ -34,7 +34,7 @@ wire_struct! {
         pub learner: bool,
         /// The highest epoch promised.
         pub promised: Epoch,
-        /// The ID of the writer's claim to which the `promised` epoch was granted.
+        /// The ID of the claim that received the promise for the `promised` epoch.
         pub promised_to: u64,
         /// The epoch of the most recently started segment.
         pub writer: Epoch,
@@ -44,8 +44,8 @@ wire_struct! {
         pub accepted: Vec<Accepted>,
         /// The newest known incarnation of each peer, sorted by name.
         pub known: Vec<PeerCount>,
-        /// Segments entirely below this txid have been purged, and are not copied back from a peer
-        /// that missed the purge.
+        /// Segments entirely below this txid have been purged. They are not copied back, even if a
+        /// peer missed the purge and still has them.
         pub purged_below: TxId,
     }
 }

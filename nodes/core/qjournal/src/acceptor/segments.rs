@@ -4,8 +4,8 @@ use alloc::collections::{BTreeMap, VecDeque};
 use hadal_proto::qjournal::{CommitMark, LogDigest, SegmentState};
 use hadal_types::{Planted, TxId};
 
-/// Maximum number of batch boundaries, with their digests, to remember after the last verified
-/// mark.
+/// Maximum number of batch boundaries to remember after the last verified commit mark. Each
+/// boundary stores the digest needed to verify a later mark.
 const ENDS_CAP: usize = 1024;
 /// Maximum number of pending commit marks to keep. A mark is pending if it is ahead of this node's
 /// log or cannot be verified yet.
@@ -31,8 +31,8 @@ pub struct LoadedSegment {
 pub(super) struct Segment {
     pub(super) state: SegmentState,
     pub(super) damaged: bool,
-    /// The highest commit mark in this segment whose digest matches, or a mark at `first - 1` if
-    /// there is none.
+    /// The highest commit mark in this segment that has been verified against the local digest, or
+    /// a mark at `first - 1` if there is none.
     pub(super) committed: CommitMark,
     /// The end of each batch after `committed`.
     ends: VecDeque<CommitMark>,
@@ -138,8 +138,8 @@ impl Segments {
     }
 
     /// Returns the last txid in the newest segment, including an unreadable record. Older segments
-    /// may contain higher txids, but those records were abandoned and are not part of the current
-    /// log.
+    /// may contain higher txids, but their records at those txids were abandoned and are not part
+    /// of the current log.
     pub(super) fn end(&self) -> TxId {
         self.newest().map_or(TxId(0), |segment| {
             let state = &segment.state;
@@ -241,16 +241,17 @@ impl Segments {
                 return mark.txid > segment.state.last;
             }
             match segment.digest_at(mark.txid) {
-                // This node holds a different record at that txid, left over from a deposed writer.
-                // That record is never served. Keep the mark, because the segment may later be
-                // replaced with the correct one.
+                // This node holds a different record at the mark's txid, left over from a deposed
+                // writer. That record is never served. Keep the mark, because the segment may later
+                // be replaced with the correct one.
                 Some(digest) if digest != mark.digest => true,
                 Some(_) => {
                     segment.commit(*mark);
                     false
                 }
-                // The mark is either ahead of this node or in the middle of a batch. In the latter
-                // case, drop it, since the next mark will match.
+                // The mark is either past the end of the local log or in the middle of a batch.
+                // Keep it in the first case. Drop it in the second, since a later mark will fall on
+                // a batch boundary.
                 None => mark.txid > segment.state.last,
             }
         });

@@ -22,7 +22,8 @@ pub(super) struct SegmentSync {
     pub(super) at: Option<Tick>,
     pending_request: Option<(AskId, usize)>,
     turn: usize,
-    /// The peers that had no finalized segments missing from this node when they were last queried.
+    /// The peers that this node is in sync with. When each was last queried, this node already had
+    /// all of its finalized segments.
     pub(super) complete: BTreeSet<String>,
     /// Number of segments copied since startup.
     pub(super) copied: u64,
@@ -181,7 +182,8 @@ impl Acceptor {
         self.copy_if_chained(target)
     }
 
-    /// Allows a copy only if the segment's digests chain with the adjacent finalized segments.
+    /// Returns [`Need::Copy`] only if the segment fits into the digest chain, meaning that its
+    /// start and end digests match the adjacent segments.
     fn copy_if_chained(&self, target: &SegmentState) -> Need {
         if self.segments.overlaps_finalized(target) {
             return Need::Nothing;

@@ -34,8 +34,8 @@ pub(super) enum Servable {
         /// Whether a commit mark shows that another node has more edits.
         behind: bool,
     },
-    /// Waiting will not help, because this node is missing the edits and its log continues past
-    /// them.
+    /// Waiting will not help. The edits are in a gap in this node's log, so they must be read from
+    /// another node.
     Elsewhere,
 }
 

@@ -50,9 +50,10 @@ impl Acceptor {
         self.schedule_raise(now);
     }
 
-    /// Resets this node if the claiming NameNode has a later history of the namespace. That happens
-    /// when this node was down while a rolling upgrade was rolled back. The rollback invalidated
-    /// the edits stored here, so the node starts over as if it had lost its disk.
+    /// Resets this node if the claiming NameNode's namespace has been rolled back more recently
+    /// than this node's. That happens if this node was down during the rollback of a rolling
+    /// upgrade. The rollback invalidated the edits stored here, so the node starts over as if it
+    /// had lost its disk.
     pub(super) fn follow_history(&mut self, now: Tick, info: &NamespaceInfo) {
         let own = self.record.info.as_ref();
         if !self.stopped && own.is_some_and(|own| info.replaces(own)) {
@@ -106,9 +107,9 @@ impl Acceptor {
                 "a segment cannot start at txid 0",
             ));
         }
-        // A segment may start below a commit mark, because a node that joins late may already have
-        // heard that the writer's edits are committed. However, committed edits stored on this node
-        // must not be overwritten.
+        // A segment may start below the commit mark, because a node that joins late may already
+        // have heard that the writer's edits are committed. Reject the start only if it would
+        // overwrite committed edits that are stored on this node.
         let holds = self.segments.holding(first).is_some_and(|(held, _)| {
             let decided = held.state.finalized && held.state.last >= first;
             decided || (held.state.first == first && !held.is_empty())
@@ -157,8 +158,8 @@ impl Acceptor {
         digest_before: LogDigest,
     ) -> Result<(), Fault> {
         let restart = self.check_start(epoch, first)?;
-        // Write the record before the segment, so that a crash in between cannot leave an old
-        // acceptance that appears to cover the new content.
+        // Persist the record before creating the segment. Otherwise, a crash in between could leave
+        // an old accepted recovery that appears to apply to the new segment.
         self.record.writer = epoch;
         self.record.forget_accepted(first);
         self.raise_count();
@@ -231,8 +232,9 @@ impl Acceptor {
             && segment.state.doubtful_from.is_none()
             && head.last() <= segment.state.last
         {
-            // The segment has been copied from a peer since this batch was sent. Each txid has
-            // exactly one record within an epoch, so these edits are already present.
+            // This batch was delayed, and the finalized segment has since been copied from a peer.
+            // Each txid has exactly one record within an epoch, so the batch's edits are already
+            // present.
             self.note_mark(head.committed);
             return Ok(Some(head.last()));
         }
@@ -249,7 +251,8 @@ impl Acceptor {
         }
         let last = head.last();
         if last < expected {
-            // This is a retransmission, because the connection broke before the ack arrived.
+            // The batch is already stored. The writer resent it because the connection broke before
+            // the ack arrived.
             self.note_mark(head.committed);
             return Ok(Some(last));
         }
@@ -416,8 +419,8 @@ impl Acceptor {
     }
 }
 
-/// Drops the first `skip` records of a batch. When a batch that was partially written before a
-/// crash is resent, its first records are already stored.
+/// Drops the first `skip` records of a batch. This is needed when a batch is resent after a crash
+/// left only its first records on disk.
 fn skip_records(records: Bytes, first: TxId, skip: u64) -> Result<Bytes, Fault> {
     let total = records.len();
     let mut walk = Records::new(records.clone());

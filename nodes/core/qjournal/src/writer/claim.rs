@@ -73,9 +73,9 @@ impl Claim {
         }
     }
 
-    /// Returns whether a response is still valid. It is not valid if another response mentions a
-    /// newer incarnation of its sender. The sender may have been wiped in the meantime, and its new
-    /// incarnation may have promised a different epoch.
+    /// Returns whether a response is still valid. A response is invalid if some other response
+    /// mentions a newer incarnation of the node that sent it. That node may have been wiped in the
+    /// meantime, and its new incarnation may have promised a different epoch.
     fn is_current(&self, name: &str, incarnation: Incarnation) -> bool {
         self.newest
             .get(name)
@@ -86,8 +86,8 @@ impl Claim {
     ///
     /// A higher count does not prove that the node was wiped, because the count also increases on
     /// every promise and once per second while the node acknowledges batches. Only the node itself
-    /// can tell the difference. If it remembers its promise, it responds again. If it was wiped, it
-    /// rejects the request because it is now a learner.
+    /// knows, so the request is repeated. A node that remembers its promise responds again. A wiped
+    /// node rejects the request, because it is now a learner.
     fn drop_outdated(&mut self, names: &[String]) {
         for (jn, name) in names.iter().enumerate() {
             if let Some(promise) = &self.promises[jn]
@@ -384,8 +384,8 @@ impl Writer {
             }
             (CallKind::Prepare, Response::Prepared { prepared }) => {
                 claim.note_incarnations(name, prepared.incarnation, &prepared.known);
-                // Ignore a response about an older segment. It was requested before a late promise
-                // revealed a newer one.
+                // Ignore a response about an older segment. The request was sent before a late
+                // promise revealed a newer segment.
                 if prepared.first == claim.first {
                     claim.prepared[jn] = Some(prepared);
                 }

@@ -19,14 +19,15 @@ pub struct WriterConfig {
     /// Maximum number of unacknowledged batches per JournalNode.
     pub max_in_flight: usize,
     /// The total size of the batches kept in memory for lagging JournalNodes, in bytes. Uncommitted
-    /// batches may use at most half of this window. If they could fill it, the first commit after a
-    /// stall would immediately evict batches that a lagging node still needs.
+    /// batches may use at most half of this window. If they could fill the whole window, the first
+    /// commit after a stall would immediately evict batches that a lagging node still needs.
     pub window_bytes: usize,
     /// Whether to resend missed batches to a JournalNode from memory. If disabled, the node is left
     /// out until the next segment, as in HDFS.
     pub catch_up: bool,
-    /// How long an idle writer waits before sending its commit mark, so that standbys see the last
-    /// edit without waiting for another one.
+    /// How long an idle writer waits before sending its commit mark on its own. The mark normally
+    /// travels with the next batch, so without this, standbys would not see the last edit until
+    /// another edit is written.
     pub mark_idle_ms: u64,
 }
 

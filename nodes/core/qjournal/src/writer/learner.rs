@@ -2,8 +2,8 @@
 //! learner's side.
 //!
 //! A learner receives the newest segment like any other node, but its acks are not counted. The
-//! writer sends an `EndLearning` before any edits, because a learner only accepts a stream from a
-//! writer that knows it is a learner.
+//! writer sends an `EndLearning` before any edits, because a learner accepts a stream only after
+//! the writer has acknowledged that the node is a learner.
 //!
 //! At that point, the writer also notes the last txid it has sent to any node. Once the learner has
 //! acked that txid, the writer sends `EndLearning` again. It repeats the call every half second
@@ -63,8 +63,9 @@ impl Writer {
         }
     }
 
-    /// Sends `EndLearning` to a learner, either because the learner has caught up or to announce
-    /// that this writer knows it is a learner. Returns `false` if there is nothing to send.
+    /// Sends `EndLearning` to a learner. The first call announces that this writer knows the node
+    /// is a learner. Later calls, sent once the node has caught up, ask it to start voting. Returns
+    /// `false` if there is nothing to send.
     pub(super) fn ask_to_vote(&mut self, jn: Jn) -> bool {
         let Phase::Writing(log) = &self.phase else {
             return false;
@@ -94,9 +95,9 @@ impl Writer {
         true
     }
 
-    /// Rolls the log for a learner. The start of the current segment is no longer in memory, so the
-    /// learner can only join at the next segment. Returns `false` if the node is not a learner or a
-    /// roll would not help.
+    /// Rolls the log so that a learner can join at the next segment. This is needed when the start
+    /// of the current segment is no longer in memory. Returns `false` if the node is not a learner
+    /// or a roll would not help.
     pub(super) fn roll_for_learner(&mut self, now: Tick, jn: Jn) -> bool {
         let Phase::Writing(log) = &mut self.phase else {
             return false;

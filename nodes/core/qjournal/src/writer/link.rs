@@ -101,16 +101,17 @@ pub(super) struct Link {
     pub(super) acked: TxId,
     /// The last commit mark sent.
     pub(super) marked: TxId,
-    /// One more than the sequence number of the last segment that the node finalized.
+    /// The number of the segment after the last one that the node finalized, or 0 if it has
+    /// finalized none.
     pub(super) finalized: u64,
     /// Whether the node missed part of the current segment while catch-up is disabled.
     pub(super) out_of_sync: bool,
     /// Whether the node is a learner, which receives all batches but whose acks are not counted.
     pub(super) learner: bool,
-    /// The txid that a learner must have before it may vote again. This is the last txid submitted
-    /// when the writer first found out that the node was a learner. The last *committed* txid would
-    /// be too low, because a batch can reach a majority and be acknowledged to the client before
-    /// any JournalNode knows that it is committed.
+    /// The txid that a learner must have before it may vote again. This is the last txid that had
+    /// been submitted when the writer found out that the node was a learner. The last *committed*
+    /// txid would be too low, because a batch can reach a majority and be acknowledged to the
+    /// client before any JournalNode knows that it is committed.
     pub(super) goal: Option<TxId>,
     /// Whether the node was sent an `EndLearning`, which tells it that this writer is not counting
     /// its acks.
@@ -131,8 +132,8 @@ impl Link {
     pub(super) fn close_stream(&mut self) -> Option<StreamId> {
         self.in_flight.clear();
         self.sent = self.acked;
-        // Send the mark again. It may not have arrived, and a node that has restarted has not
-        // verified it against its log.
+        // Force the commit mark to be resent. It may not have arrived, and a node that has
+        // restarted needs it again in order to verify it against the local log.
         self.marked = TxId(0);
         self.stream.take()
     }

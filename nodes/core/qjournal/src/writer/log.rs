@@ -38,7 +38,7 @@ pub(super) struct Log {
     oldest: u64,
     pub(super) appended: CommitMark,
     pub(super) committed: CommitMark,
-    /// One more than the sequence number of the last segment reported as started.
+    /// The sequence number of the next segment for which to emit `SegmentStarted`.
     reported: u64,
     /// The number of segments that are finalized on a majority. This is also the sequence number of
     /// the newest segment that may start.
@@ -149,8 +149,8 @@ impl Log {
         Ok(())
     }
 
-    /// Ends the current segment. An empty segment is not ended, and its `SegmentStarted` event is
-    /// returned again instead.
+    /// Ends the current segment and starts a new one. If the current segment is empty, keeps it and
+    /// returns its `SegmentStarted` event again.
     pub(super) fn roll(&mut self, now: Tick) -> Option<Event> {
         let newest = self.newest();
         let waiting = self.is_waiting();
@@ -160,7 +160,8 @@ impl Log {
             .expect("the log has at least one segment");
         let first = current.first();
         if self.appended.txid < first {
-            // If the start has not been reported yet, it will be reported later anyway.
+            // If `SegmentStarted` has not been emitted for this segment yet, return nothing,
+            // because the event will be emitted once the segment starts.
             return (self.reported > newest).then_some(Event::SegmentStarted { first });
         }
         current.end = Some(self.appended);
@@ -293,8 +294,8 @@ impl Writer {
             for (jn, link) in self.links.iter_mut().enumerate() {
                 link.trouble = None;
                 if core::mem::take(&mut link.out_of_sync) {
-                    // Without catch-up, the node will never get the edits it missed, so skip it
-                    // ahead to this segment.
+                    // Without catch-up, the node will never get the edits it missed, so move it
+                    // straight to the new segment.
                     if let Some(stream) = link.close_stream() {
                         self.outputs.push_back(Output::CloseStream { jn, stream });
                     }

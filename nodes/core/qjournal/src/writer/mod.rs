@@ -73,11 +73,11 @@ pub struct Writer {
     /// The highest epoch seen so far. The next claim uses a higher one.
     highest: Epoch,
     random: Random,
-    /// Distinguishes this claim from other claims for the same epoch. A JournalNode repeats a
-    /// promise only to the claim that originally received it.
+    /// Distinguishes this claim from other claims for the same epoch. When a request for an already
+    /// promised epoch is retried, a JournalNode grants it again only if the claim ID matches.
     claim_id: u64,
-    /// Purge calls in flight. Their outcome is ignored, because a segment that survives is purged
-    /// the next time.
+    /// Purge calls in flight. Their outcome is ignored, because the next purge removes any segments
+    /// that a failed call leaves behind.
     purges: BTreeMap<RequestId, Jn>,
     outputs: VecDeque<Output>,
 }
@@ -118,8 +118,8 @@ impl Writer {
     }
 
     /// Makes the next claim use an epoch higher than `epoch`, regardless of what the JournalNodes
-    /// have promised. This is needed when the journal was restored or reformatted, so that
-    /// DataNodes have seen a higher epoch than the JournalNodes.
+    /// have promised. This is needed after the journal is restored or reformatted, because
+    /// DataNodes may then have seen a higher epoch than the JournalNodes have.
     pub fn claim_above(&mut self, epoch: Epoch) {
         self.highest = self.highest.max(epoch);
     }
@@ -140,7 +140,7 @@ impl Writer {
         self.change_phase(Phase::Idle);
     }
 
-    /// Starts the first segment, directly after the recovered end. Edits may be appended
+    /// Starts the first segment at the txid that follows the recovered log. Edits may be appended
     /// immediately.
     ///
     /// # Errors
@@ -198,8 +198,8 @@ impl Writer {
     }
 
     /// Ends the segment after the last submitted edit and starts a new one.
-    /// [`Event::SegmentStarted`] signals completion, and edits may be appended in the meantime. An
-    /// empty segment is not rolled, but its start is reported again.
+    /// [`Event::SegmentStarted`] signals completion, and edits may be appended in the meantime. If
+    /// the current segment is empty, it stays open and the event is emitted for it again.
     ///
     /// # Errors
     /// Returns [`AppendError::NotWriting`] if the writer is not accepting edits.
@@ -238,10 +238,10 @@ impl Writer {
         }
     }
 
-    /// Tells every connected JournalNode to remove the segments that lie entirely below `below`.
-    /// The caller must ensure that an image at or above that txid is safely stored, or edits will
-    /// be missing at the next startup. A JournalNode that is down removes the segments during the
-    /// next purge.
+    /// Tells every connected JournalNode to remove the segments whose txids are all less than
+    /// `below`. The caller must ensure that an image with a txid of at least `below` is safely
+    /// stored, or edits will be missing at the next startup. A JournalNode that is down removes the
+    /// segments during the next purge.
     ///
     /// # Errors
     /// Returns [`AppendError::NotWriting`] if the writer is not in the writing phase.
@@ -286,8 +286,8 @@ impl Writer {
         self.drive(now);
     }
 
-    /// Handles the outcome of a call. If the call failed but the connection is still up, report a
-    /// `Retry` fault. In that case, the call may or may not have been executed.
+    /// Handles the outcome of a call. If the call failed but the connection is still up, the driver
+    /// should pass a `Retry` fault, which means that the call may or may not have been executed.
     pub fn handle_reply(
         &mut self,
         now: Tick,
@@ -525,8 +525,8 @@ impl Writer {
         self.links[jn].trouble = Some(Trouble::from_fault(fault));
     }
 
-    /// Lists each JournalNode with its problem, for error messages. `silent` is the text for nodes
-    /// that simply have not responded.
+    /// Lists each JournalNode with its problem, for error messages. Nodes with no known problem are
+    /// described with the text in `silent`.
     fn reasons(&self, silent: &str) -> Vec<(String, String)> {
         let names = self.config.journalnodes.iter();
         names

@@ -14,8 +14,8 @@ pub type Jn = usize;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
-/// Identifies an append stream. A writer never reuses an ID, and ignores input for any stream other
-/// than a JournalNode's current one.
+/// Identifies an append stream. A writer never reuses an ID, and ignores input from a stream that
+/// has been closed or replaced.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
 

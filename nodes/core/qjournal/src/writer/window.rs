@@ -58,8 +58,8 @@ impl Window {
     }
 
     /// Removes batches that every node has acknowledged. While more than `cap` bytes remain, also
-    /// removes committed batches, oldest first. Uncommitted batches are always kept, because
-    /// committing needs their digests.
+    /// removes committed batches, oldest first. Uncommitted batches are always kept, because the
+    /// writer needs their digests to advance the commit mark.
     pub(super) fn trim(&mut self, acked_by_all: TxId, committed: TxId, cap: usize) {
         while let Some(oldest) = self.batches.front() {
             let last = last_of(&oldest.batch);

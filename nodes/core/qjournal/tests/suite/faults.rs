@@ -29,7 +29,8 @@ fn assert_recoverable(world: &mut World) {
     world.catch_up = true;
     world.run(|world| world.nodes.iter().all(|node| node.acceptor.is_some()));
     let w = world.writer();
-    // A node may have promised a higher epoch to a claim that died, so retry with a higher one.
+    // A node may have promised a higher epoch to a writer that has since died. Each retry claims a
+    // higher epoch.
     let recovered = (0..3).any(|_| world.recover(w).is_ok());
     assert!(
         recovered,
@@ -132,8 +133,8 @@ fn nothing_is_lost_with_a_power_cut_at_any_disk_operation() {
     );
 }
 
-/// Kills the writer after any number of messages and a JournalNode at any disk operation. Also
-/// kills two JournalNodes at any pair of operations.
+/// Combines a writer crash after any number of messages with a JournalNode crash at any disk
+/// operation. Also crashes two JournalNodes at any pair of disk operations.
 #[test]
 fn nothing_is_lost_with_any_pair_of_crashes() {
     let (first, end) = operations();

@@ -305,7 +305,7 @@ fn only_a_newer_epoch_restarts_a_segment_with_edits() {
     start(&mut world, 3, 1).unwrap_err();
 }
 
-/// Recovery starts from the newest segment, so it is kept no matter what the writer requests.
+/// The newest segment is kept no matter what the writer requests, because recovery starts from it.
 #[test]
 fn the_newest_segment_is_never_purged() {
     let mut world = World::new(1);

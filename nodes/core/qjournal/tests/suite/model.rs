@@ -1,5 +1,5 @@
-//! Counterexamples: each history breaks the journal if one of the protocol's rules is removed, as
-//! [`planted`] demonstrates.
+//! Counterexamples that justify the protocol's rules. Each test is a sequence of events that breaks
+//! the journal if one rule is disabled, as [`planted`] demonstrates.
 
 use crate::world::disk::DiskSegment;
 use crate::world::{Delivery, Message, Wire, World, info};
@@ -88,7 +88,8 @@ fn a_restarted_node_votes_with_one_peer_missing() {
     join_as_learner(&mut world, 0);
     world.restart(1);
     assert_eq!(world.acceptor(1).standing(), Standing::Voter);
-    // With no peer available to confirm it, the node cannot vote yet.
+    // A restarted node cannot vote until a peer is available to confirm that its disk is up to
+    // date.
     let mut world = World::with(3, true);
     world.crash(1);
     world.crash(2);
@@ -144,7 +145,7 @@ fn torn_tails_do_not_block_recovery() {
     );
 }
 
-/// Doubt about edit 1 extends to edit 2.
+/// If a node cannot read edit 1, recovery must assume that the node may also have acknowledged edit 2.
 #[test]
 fn edits_after_an_unreadable_edit_are_also_doubtful() {
     // JN0 and JN1 acked edits 1 and 2, and JN2 has only edit 1. Edit 1 is corrupt on JN1.
@@ -207,7 +208,8 @@ fn doubt_bound_allows_recovery_with_a_torn_node_and_a_learner() {
 
 /// JN1 and JN2 acknowledged edit 3, but JN0 does not have it. JN2 cannot read edit 2, but its file
 /// still contains data from edit 3. Recovery must therefore never discard edit 3, whether JN1 is a
-/// learner or merely down. If JN2's bound were one edit too low, edit 3 would be lost.
+/// learner or merely down. JN2 reports an upper bound on how far its log may extend. If that bound
+/// were one edit too low, edit 3 would be lost.
 #[test]
 fn doubt_bound_never_drops_an_acknowledged_edit() {
     let mut world = torn([2, 3, 3], 2);
@@ -264,8 +266,9 @@ fn edit_stays_doubtful_after_an_interrupted_repair() {
     assert_eq!(doubtful(&world), None);
 }
 
-/// Of four writers, two wrote different versions of edit 1. If recovery compared lengths instead of
-/// digests, a node would mistake its own edit for the chosen one.
+/// Four writers run in turn, and the first two write different versions of edit 1. If recovery
+/// compared lengths instead of digests, a node would mistake its own version for the one that
+/// recovery chose.
 #[test]
 fn recovery_compares_content_and_not_length() {
     let mut world = World::with(3, false);
@@ -327,8 +330,8 @@ fn recovery_compares_content_and_not_length() {
     assert_eq!(log, decided, "a decision was undone");
 }
 
-/// A node that missed a recovery may hold a different edit at some txid. When it hears that this
-/// txid is committed, it must not serve its own version.
+/// A node that missed a recovery may hold an edit that was later replaced. When the node learns
+/// that the edit's txid is committed, it must not serve its outdated version.
 #[test]
 fn marks_are_compared_before_edits_are_served() {
     let mut world = World::with(3, false);
@@ -387,8 +390,8 @@ fn longest_log_of_an_older_epoch_loses() {
     world.recover(w).expect("recovery should succeed");
 }
 
-/// A learner responds but never votes. If it voted, a committed edit could be lost because of the
-/// promise it forgot.
+/// A learner responds but never votes. It has forgotten its earlier promises, so counting its vote
+/// could lose a committed edit.
 #[test]
 fn learners_do_not_vote() {
     let mut world = World::with(3, true);
@@ -461,9 +464,9 @@ fn rot_is_reported_and_another_node_serves() {
 }
 
 /// Dropping responses from older incarnations must not block a claim. In this test, JN0 increments
-/// its count after responding. JN1 responds later and mentions the new count, which makes JN0's
-/// response outdated. The writer queries JN0 again, and the claim succeeds on the first attempt
-/// with two of three nodes.
+/// its incarnation count after responding. JN1 responds later and reports JN0's new count, which
+/// makes JN0's response outdated. The writer queries JN0 again, and the claim succeeds on the first
+/// attempt with two of three nodes.
 #[test]
 fn node_whose_count_increases_during_a_claim_is_queried_again() {
     for stage in ["NewEpoch", "PrepareRecovery"] {
@@ -510,7 +513,7 @@ fn node_whose_count_increases_during_a_claim_is_queried_again() {
     }
 }
 
-/// Each of these histories violates an invariant when its rule is disabled.
+/// Checks that each scenario violates an invariant when the rule it covers is disabled.
 #[cfg(planted_faults)]
 mod planted {
     use hadal_types::{Planted, plant};

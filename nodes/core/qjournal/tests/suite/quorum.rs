@@ -227,8 +227,8 @@ fn an_accepted_recovery_wins_over_a_longer_log() {
     assert_eq!(recover_with(&mut world, &[1, 2]), 4);
 }
 
-/// Builds a world in which segment 101 has a single edit, and only JN0 holds that edit and has
-/// accepted a recovery of the segment.
+/// Builds a world in which segment 101 has a single edit. JN0 is the only node that has the edit,
+/// and the only node that has accepted a recovery of the segment.
 fn accepted_on_one() -> World {
     let mut world = World::new(3);
     let w = world.active();
@@ -506,7 +506,7 @@ fn a_batch_is_sent_once_to_each_node() {
     assert_eq!(world.ends(), [12, 12, 12]);
 }
 
-/// Each claim uses the highest epoch seen by a majority, plus one.
+/// Each claim queries a majority of nodes and uses the highest epoch they report, plus one.
 #[test]
 fn each_claim_gets_a_higher_epoch() {
     let mut world = World::new(3);
@@ -642,8 +642,8 @@ fn window_is_bounded() {
     world.only(&[0, 1, 2]);
     world.run(|world| world.writers[w].committed().unwrap().txid == TxId(taken));
     assert!(world.writers[w].can_append());
-    // A node that needs batches that have already left the window waits for the next segment and
-    // rejoins there.
+    // If a node needs batches that were already evicted from the window, it rejoins at the next
+    // segment.
     world.set_up(0, false);
     for _ in 0..100 {
         assert!(world.write(w, 1));
@@ -720,7 +720,7 @@ fn a_writer_that_finishes_leaves_nothing_to_recover() {
     }
 }
 
-/// Finishing completes immediately if no edits have been written since the start or since the last
+/// `finish` completes immediately if no edits have been written since the start or since the last
 /// roll. If edits are pending, it does not complete until a majority is available.
 #[test]
 fn finish_waits_for_a_majority_only_if_edits_are_pending() {

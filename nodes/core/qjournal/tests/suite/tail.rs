@@ -29,8 +29,8 @@ fn the_last_edit_of_an_idle_writer_is_seen_within_5_ms() {
     assert_eq!(world.standby.as_ref().unwrap().read, log);
 }
 
-/// A standby never receives an edit before it is known to be committed, whether one node holds it
-/// or two.
+/// A standby never receives an edit before the edit is known to be committed, regardless of whether
+/// one or two nodes have stored it.
 #[test]
 fn a_standby_never_sees_uncommitted_edits() {
     let mut world = World::new(3);
@@ -149,8 +149,8 @@ fn a_standby_is_told_that_edits_were_purged() {
     assert_eq!((standby.missing, standby.read.len()), (1, 0));
 }
 
-/// A node with a different log, or with records that fail verification, is skipped regardless of
-/// what it claims.
+/// The standby skips a node that serves a different log or records that fail verification,
+/// regardless of what the node claims.
 #[test]
 fn divergent_logs_and_corrupt_responses_are_skipped() {
     let mut world = World::new(3);

@@ -98,8 +98,8 @@ pub(super) enum Event {
 }
 
 impl Event {
-    /// Returns the NameNode that handles this event. If a process number is also returned, the
-    /// event is dropped once that process has exited.
+    /// Returns the NameNode that handles this event, along with a process number if the event is
+    /// tied to one process. Events for a process that has exited are dropped.
     pub(super) fn owner(&self) -> Option<(usize, Option<u64>)> {
         match self {
             Self::Timer { nn } | Self::Probe { nn } => Some((*nn, None)),

@@ -1,11 +1,11 @@
 //! State space exploration with nodes that lose their state. A node's disk is lost or restored from
 //! an old image, and the node comes back as a learner.
 //!
-//! JournalNodes that can reach each other exchange counts and promises instantly, but a partition
-//! may temporarily separate two of them. All interaction between a learner and its peers is a
-//! single step ([`Action::RunTimers`]), which a power failure may interrupt at any point. Each
-//! exploration starts from a state prepared by a scripted run of the real code, so that rare states
-//! are only a few steps away.
+//! JournalNodes that can reach each other exchange incarnation counts and promised epochs
+//! instantly, but a partition may temporarily separate two of them. All interaction between a
+//! learner and its peers is a single step ([`Action::RunTimers`]), which a power failure may
+//! interrupt at any point. Each exploration starts from a state prepared by a scripted run of the
+//! real code, so that rare states are only a few steps away.
 
 use super::{Budget, Explorer, Fuse, NOW, State};
 use crate::world::disk::Disk;
@@ -265,8 +265,8 @@ impl Explorer {
     }
 
     /// Builds a state in which a writer left three edits on the first node and one on the second.
-    /// The next writer has promises from the second and third nodes, and is about to make them
-    /// accept the single edit.
+    /// The next writer has promises from the second and third nodes, and is about to ask them to
+    /// accept a recovery that keeps only the first edit.
     fn accepting(&self) -> State {
         let mut state = self.writing(0);
         state.budget = Budget {
@@ -295,8 +295,9 @@ fn pause() -> Tick {
     NOW.after_ms(WRITER_PAUSE_MS)
 }
 
-/// Returns whether the image's count is lower than the one that the peers have recorded for this
-/// node. The protocol does not guarantee that it detects the restore of a more recent image.
+/// Returns whether the incarnation count in the disk image is lower than the count that the peers
+/// have recorded for this node. If it is not, the protocol may not detect that the image was
+/// restored.
 fn is_older_than_known(state: &State, jn: u8, image: &Disk) -> bool {
     let count = |disk: &Disk| disk.record.as_ref().map_or(0, |record| record.count);
     let name = super::name(usize::from(jn));

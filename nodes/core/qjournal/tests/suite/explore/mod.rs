@@ -1,6 +1,6 @@
 //! Bounded, breadth-first state space exploration of the real code. It covers all delivery orders,
-//! writers that claim while others are still writing, lost connections, and power failures between
-//! any two of the disk operations that a message triggers.
+//! competing writers, and lost connections. It also covers power failures between any two disk
+//! operations while a node handles a message.
 //!
 //! Requests on a connection arrive in order or not at all, because a broken connection loses
 //! everything in flight. Requests from a deposed writer may arrive at any later time. Responses
@@ -80,7 +80,8 @@ struct State {
     writers: Vec<Rc<Writer>>,
     /// Messages in flight, in order, keyed by (writer, node, is_request).
     wires: BTreeMap<(u8, u8, bool), VecDeque<Wire>>,
-    /// Committed or recovered log ends, each with the epoch in which it was first decided.
+    /// Every log end that has been committed or recovered, with its digest and the epoch in which
+    /// that first happened.
     decided_ends: BTreeMap<TxId, (LogDigest, Epoch)>,
     /// The end of the log according to each epoch's recovery.
     recoveries: BTreeMap<Epoch, CommitMark>,

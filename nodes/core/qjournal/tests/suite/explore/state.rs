@@ -1,5 +1,4 @@
-//! Steps that nodes and writers take within a state, and the invariants that must hold in every
-//! state.
+//! State transitions for nodes and writers, and the invariants that must hold in every state.
 
 use super::fingerprint::{Wide, hash_wire};
 use super::{Caller, Fuse, NOW, State};
@@ -281,9 +280,9 @@ impl State {
     }
 
     /// Checks that the recovered log contains everything committed in lower epochs. Edits from
-    /// higher epochs are exempt, because an older claim can still succeed if its last promise comes
-    /// from a node that no newer claim has reached. That claim's recovery is outdated, but its
-    /// writer cannot start a segment.
+    /// higher epochs are exempt, because an older claim can finish late by getting its last promise
+    /// from a node that has not seen the newer claim. The older writer then recovers an outdated
+    /// log, which is harmless because it cannot start a segment.
     fn recovered(&mut self, end: CommitMark, by: Epoch) -> Result<(), String> {
         for (txid, (digest, epoch)) in &self.decided_ends {
             if *epoch >= by {

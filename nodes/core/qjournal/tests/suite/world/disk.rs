@@ -45,8 +45,8 @@ impl DiskSegment {
         self.records[..records].iter().map(|r| r.len() as u64).sum()
     }
 
-    /// Returns the segment's state. If the segment has an unreadable record, the bound
-    /// (`doubtful_bytes`) is as low as possible, which is one byte into the last record.
+    /// Returns the segment's state. If the segment has an unreadable record, `doubtful_bytes` gets
+    /// its lowest valid value, which points one byte into the last record.
     pub fn state(&self) -> SegmentState {
         let last = self.readable_last();
         let readable = (last.0 + 1 - self.first.0) as usize;

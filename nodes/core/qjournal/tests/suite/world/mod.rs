@@ -132,7 +132,7 @@ pub struct World {
     pub auto_restart: bool,
     /// Records that at least one writer saw committed.
     pub acked: BTreeMap<TxId, Bytes>,
-    /// The longest log that any recovery has decided on.
+    /// The longest log produced by any recovery so far.
     pub decided: Vec<Bytes>,
     pub sent: Vec<BTreeMap<TxId, Bytes>>,
     pub log: Vec<String>,
@@ -143,7 +143,7 @@ pub struct World {
 }
 
 impl World {
-    /// Creates `n` formatted JournalNodes that do not exchange counts with their peers.
+    /// Creates `n` formatted JournalNodes that do not exchange incarnation counts with their peers.
     pub fn new(n: usize) -> Self {
         Self::with(n, false)
     }

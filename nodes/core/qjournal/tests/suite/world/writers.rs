@@ -115,8 +115,8 @@ impl World {
         Ok(end)
     }
 
-    /// Asserts that the recovered log contains every acknowledged edit and everything an earlier
-    /// recovery decided on.
+    /// Asserts that the recovered log contains every acknowledged edit and every edit kept by an
+    /// earlier recovery.
     pub fn check_recovered(&mut self, end: CommitMark) {
         let log = match self.read(TxId(0), Until::End(end)) {
             Ok((log, _)) => log,
