@@ -49,8 +49,9 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
         }
         let accepted = empty.iter().map(|dir| hadal_datanode::accept_volume(dir));
         let (accepted, refused): (Vec<_>, Vec<_>) = accepted.partition(Result::is_ok);
-        // With several nameservices, some may still have a volume in this directory, which cannot
-        // be accepted as new. Fail only if no volume was accepted at all.
+        // With several nameservices, the directory may still contain volumes for some of them, and
+        // those volumes are rejected because they are not new. Fail only if every volume was
+        // rejected.
         if let Some(Err(reason)) = refused.into_iter().next().filter(|_| accepted.is_empty()) {
             return Err(anyhow::Error::msg(reason));
         }
@@ -66,7 +67,8 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
 /// host.
 const DEFAULT_SHARDS_MAX: usize = 16;
 
-/// Minimum size of a shard's buffer pool in bytes, provided that the total pool is large enough.
+/// Minimum size of a shard's buffer pool, in bytes. If the total pool is smaller than this, each
+/// shard gets the total size instead.
 const BUFFER_POOL_MIN: usize = 16 << 20;
 
 /// Returns the number of shards for a DataNode with this configuration. Shard k listens on the port
@@ -153,8 +155,8 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
     Rc::new(move |nameservice: &str| {
         let config = load(&args).map_err(|error| format!("{error:#}"))?;
         let all = config.of_each_nameservice();
-        // If there is only one nameservice, it may have been given a name since startup, so do not
-        // compare names.
+        // With a single nameservice, skip the name comparison, because the nameservice may have
+        // been given a name since startup.
         if let ([only], [_]) = (&all[..], &served[..]) {
             return Ok(peers(only));
         }
@@ -183,7 +185,8 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
     let place = |dir: &PathBuf| config.cluster.dir_of(nameservice, dir);
     let state_dir = Some(&section.state_dir).filter(|dir| !dir.as_os_str().is_empty());
     let scanner = scanner_config(section);
-    // The configured rate applies to the disk, which all nameservices share.
+    // The configured scan rate is per disk, so divide it among the nameservices that share the
+    // disk.
     let nameservices = 1 + config.cluster.nameservices.len() as u64;
     Ok(DatanodeConfig {
         name: id.to_owned(),
@@ -303,8 +306,8 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
 mod tests {
     use super::*;
 
-    /// Simulated clusters use each crate's defaults while real clusters use the configuration's, so
-    /// the two must match.
+    /// Simulated clusters use each crate's defaults, while real clusters use the configuration
+    /// defaults. The two sets must match.
     #[test]
     fn config_defaults_match_crate_defaults() {
         let section = Datanode::default();

@@ -1,5 +1,5 @@
-//! Sets up the front ends for Hadoop clients. They run on a node's shards and listen on TCP, using
-//! the same port number as the node's UDP port.
+//! Sets up the front ends for Hadoop clients. They run on a node's shards and listen on the TCP
+//! port with the same number as the node's UDP port.
 
 use crate::{groups, host_names};
 use anyhow::{Context, Result};

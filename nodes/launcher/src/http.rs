@@ -1,5 +1,6 @@
-//! The thread that serves a node's HTTP endpoints: WebHDFS, the web UI and metrics. It talks to its
-//! own node in process ([`Identity::in_process`]) and to other nodes like any other client.
+//! The thread that serves a node's HTTP endpoints: WebHDFS, the web UI and metrics. It uses an
+//! in-process connection to its own node ([`Identity::in_process`]) and ordinary client connections
+//! to other nodes.
 
 use crate::hadoop::{access, cannot_listen};
 use crate::{client_options, host_names};
@@ -149,8 +150,8 @@ fn console_options(
 
 fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_webhdfs::Options> {
     let cluster = &config.cluster;
-    // Without a nameservice, URIs use the NameNode's address, because Hadoop clients reject an
-    // empty authority.
+    // If no nameservice is configured, use the NameNode's address as the URI authority, because
+    // Hadoop clients reject an empty one.
     let authority = match cluster.namenodes.first() {
         Some(namenode) if cluster.nameservice.is_empty() => namenode.address.to_string(),
         _ => cluster.nameservice.clone(),

@@ -71,8 +71,8 @@ impl Journal {
     }
 }
 
-/// Runs `hadal journalnode`. The process serves a journal for every nameservice that lists it, each
-/// on its own port and thread.
+/// Runs `hadal journalnode`. The process serves one journal for each nameservice that lists this
+/// JournalNode. Each journal has its own port and thread.
 pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
     let all = config.of_each_nameservice();

@@ -268,7 +268,8 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let mut settings = namenode_config(&config, &member.id)?;
     let identity = identity(&config, Role::Namenode, &member.id)?;
     let groups = Arc::clone(&settings.groups);
-    // The audit writer outlives the NameNode, so it can write the final lines.
+    // The audit writer is created first so that it outlives the NameNode and can write the final
+    // lines.
     let audit = audit::start(&config.audit, &member.id)?;
     settings.audit = audit.as_ref().map(|writer| writer.log.clone());
     let endpoints = Endpoints {
@@ -334,8 +335,8 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
 mod tests {
     use super::*;
 
-    /// Simulated clusters use each crate's defaults while real clusters use the configuration's, so
-    /// the two must match.
+    /// Simulated clusters use each crate's defaults, while real clusters use the configuration
+    /// defaults. The two sets must match.
     #[test]
     fn config_defaults_match_crate_defaults() {
         let config = Config::default();

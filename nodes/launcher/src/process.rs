@@ -27,8 +27,8 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     Ok(hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)?.config)
 }
 
-/// Like [`load`], but returns the view of this NameNode's nameservice. Only NameNodes are searched
-/// for the ID, because a node with another role may have the same one.
+/// Like [`load`], but returns the configuration for this NameNode's nameservice. The ID is looked
+/// up among NameNodes only, because a node with another role may use the same ID.
 pub(crate) fn load_for_namenode(args: &NodeArgs) -> Result<Config> {
     let config = load(args)?;
     Ok(match &args.id {
@@ -68,8 +68,9 @@ pub(crate) fn identity(config: &Config, role: Role, id: &str) -> Result<Identity
             dir.display()
         );
     }
-    // Start the thread that watches the certificate files now, before a shard pins the current
-    // thread to a CPU. The watcher also warns right away if the certificate is about to expire.
+    // Start the certificate watcher thread now. If it started after a shard had pinned the current
+    // thread to a CPU, it would inherit the pinning. The watcher also warns right away if the
+    // certificate is about to expire.
     identity.refresh_soon();
     Ok(identity)
 }
@@ -283,8 +284,8 @@ pub(crate) fn is_stopping() -> bool {
 async fn close_connections(net: &QuicNet) {
     IS_STOPPING.store(true, Ordering::Relaxed);
     net.close(0, "stopping");
-    // Each connection's task sends its final datagram the next time it is polled. That is all that
-    // matters here, so wait only briefly. The endpoint would take much longer to become idle.
+    // Each connection's task sends its final datagram the next time it is polled, so a brief wait
+    // is enough. Waiting for the endpoint to become fully idle would take much longer.
     drop(tokio::time::timeout(CLOSE_WAIT, net.wait_idle()).await);
 }
 

@@ -28,7 +28,7 @@ pub struct DatanodeConfig {
     /// The data directories, each of which holds one storage.
     pub dirs: Vec<PathBuf>,
     /// A directory on a separate disk that holds an extra copy of the volume list. This lets the
-    /// DataNode detect that all of its disks are missing.
+    /// DataNode detect missing volumes even if all of its data disks are missing.
     pub state_dir: Option<PathBuf>,
     /// The advertised address of the first shard. Shard k listens on this port plus k.
     pub address: SocketAddr,
@@ -64,8 +64,8 @@ pub struct DatanodeConfig {
     /// The balancer bandwidth in bytes per second, until a NameNode sets a different limit. At
     /// least 1.
     pub balance_bytes_per_s: u64,
-    /// The percentage of each volume's time available to re-replication, balancer moves, and scans
-    /// while clients are using this DataNode. 100 means no limit.
+    /// The percentage of each volume's I/O time that re-replication, balancer moves, and scans may
+    /// use while clients are using this DataNode. 100 means no limit.
     pub background_percent: u8,
     /// The maximum number of concurrent balancer moves, as either source or target. Additional
     /// moves are rejected.

@@ -76,7 +76,7 @@ pub const EXIT_EPOCH_RECORD: i32 = 74;
 /// Exit code when more volumes failed than `datanode.failed_volumes_tolerated` allows.
 pub const EXIT_VOLUMES_FAILED: i32 = 75;
 
-/// Exit code when the data directories cannot be used as configured. Either one directory belongs
-/// to a different DataNode or cluster than the others, or it was written by a newer version. A
-/// DataNode that is rejected by the NameNodes keeps retrying instead of exiting.
+/// Exit code when the data directories cannot be used as configured: they do not all belong to the
+/// same DataNode and cluster, or one of them was written by a newer version. Being rejected by the
+/// NameNodes does not cause an exit. The DataNode keeps retrying in that case.
 pub const EXIT_REFUSED: i32 = 76;

@@ -127,8 +127,8 @@ fn check(config: &DatanodeConfig) -> Result<(), RunError> {
 
 impl<E: Env> FirstShard<E> {
     /// Returns a function that reports whether `dfsadmin -shutdownDatanode` is in progress. If it
-    /// is, the DataNode exits on its own within seconds. It should not be stopped sooner, because
-    /// its writers depend on the shutdown running to completion.
+    /// is, the DataNode exits on its own within seconds. The caller should not stop the process
+    /// sooner, because clients that are writing to it depend on the shutdown running to completion.
     pub fn is_shutting_down(&self) -> impl Fn() -> bool + use<E> {
         let shutdown = self
             .parts

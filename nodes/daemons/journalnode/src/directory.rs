@@ -1,6 +1,6 @@
-//! An open data directory, which performs the acceptor's promise and segment writes and serves
-//! segment reads. A JournalNode uses this for its own directory, and a NameNode uses it for a
-//! directory shared between NameNodes.
+//! An open data directory. It writes promises and segments for the acceptor, and serves segment
+//! reads. A JournalNode uses this for its own directory, and a NameNode uses it for a directory
+//! shared between NameNodes.
 
 use crate::load::{edits_dir, options};
 use crate::records::edits;
@@ -36,7 +36,7 @@ impl Version {
         }
     }
 
-    /// Raises the version to that of the first record in `records`, if that is newer.
+    /// Returns the newer of this version and the version of the first record in `records`.
     fn follow(self, records: &Bytes) -> Self {
         let first = Records::new(records.clone()).next().and_then(Result::ok);
         let found = first.and_then(|record| peek_version(&record.op).ok());
@@ -128,10 +128,10 @@ impl<D: Disk> Directory<D> {
         self.journal().ok_or_else(|| "no journal is open".into())
     }
 
-    /// Performs one write for the acceptor. The write is durable when this returns. A purge is the
-    /// exception, because its files may remain until the next [`Directory::sweep`] finishes.
-    /// Appends to the open segment may run concurrently, in which case they share a sync. Every
-    /// other operation must run exclusively.
+    /// Performs one write for the acceptor. The write is durable when this returns, except that
+    /// purged files may remain until the next [`Directory::sweep`] finishes. Appends to the open
+    /// segment may run concurrently, in which case they share a sync. Every other operation must
+    /// run exclusively.
     ///
     /// # Errors
     /// Returns a description of the failure. The durable state is then unknown, so the caller must

@@ -9,8 +9,9 @@ use hadal_proto::qjournal::Standing;
 use hadal_types::Principal;
 use std::rc::Rc;
 
-/// Handles an election request. The response is immediate, because leases are not persisted. To
-/// make up for that, a restarted node grants no leases until any old ones have expired.
+/// Handles an election request. The response is immediate, because leases are not persisted.
+/// Instead, a restarted node grants no leases until any that it granted before the restart have
+/// expired.
 ///
 /// The request is checked against the promised epoch even if that promise is not durable yet. This
 /// is safe, because it can only cause a request to be rejected sooner.

@@ -24,9 +24,9 @@ use std::rc::Rc;
 
 pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
 
-/// The maximum number of queued writes. It allows for in-flight frames from the current writer and
-/// from one deposed writer that has not noticed yet, plus calls and reports from peers. The
-/// simulator checks this bound.
+/// The maximum number of queued writes. This leaves room for in-flight frames from two writers (the
+/// current one, and one that does not yet know it was deposed), plus calls and reports from peers.
+/// The simulator checks this bound.
 const WRITES_MAX: usize = 64;
 /// The maximum number of queued acks per append stream: the newest ack and a rejection.
 const ACKS_MAX: usize = 2;
@@ -37,7 +37,8 @@ const ACKS_MAX: usize = 2;
 pub(crate) struct AckQueue {
     pub(crate) acks: RefCell<VecDeque<Ack>>,
     pub(crate) wake: Notify,
-    /// The spans of traced batches, by frame. Each span ends when its frame is acknowledged.
+    /// The tracing spans of batches, each with its frame's sequence number. A span ends when its
+    /// frame is acknowledged.
     pub(crate) spans: RefCell<VecDeque<(u64, tracing::Span)>>,
 }
 

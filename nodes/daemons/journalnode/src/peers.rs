@@ -20,7 +20,8 @@ pub(crate) struct Peer {
     pub(crate) name: String,
     address: SocketAddr,
     client: RefCell<Option<CallClient<QjournalProtocol>>>,
-    /// The next count exchange to send. A newer request replaces one that has not been sent yet.
+    /// The next request for exchanging incarnation counts. A newer request replaces one that has
+    /// not been sent yet.
     pending: RefCell<Option<Request>>,
     wake: Notify,
     /// Whether this node has already logged that the peer belongs to another namespace.
@@ -66,7 +67,7 @@ pub(crate) async fn client<E: Env>(
     Ok(client)
 }
 
-/// Exchanges counts with a peer whenever there is an update to send.
+/// Exchanges incarnation counts with a peer whenever there is an update to send.
 pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, index: usize) {
     loop {
         let peer = &node.peers[index];

@@ -58,8 +58,9 @@ fn admit_appends<E: Env>(node: &Rc<Node<E>>, appends: &mut Appends) {
         if !matches!(writes.front(), Some((_, StoreOp::Append { .. }))) {
             return;
         }
-        // After a restart, the segment first has to be reopened for appending. That must run
-        // exclusively, so the append takes the regular path.
+        // After a restart, the segment must be reopened before the first append. Reopening cannot
+        // run concurrently with other operations, so leave this append for `run` to execute on its
+        // own.
         let open = node.directory.journal().and_then(|journal| journal.tail());
         let Some((_, StoreOp::Append { segment, .. })) = writes.front() else {
             return;

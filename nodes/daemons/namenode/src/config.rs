@@ -81,7 +81,7 @@ pub struct NamenodeConfig {
     /// (`cluster.shared_edits_dir`). If set, failover is manual only.
     pub shared_edits_dir: Option<PathBuf>,
     /// An ID that identifies this host until it reboots. It is needed because a lock in the shared
-    /// directory only excludes NameNodes on the same host.
+    /// directory only keeps out other NameNodes on the same host.
     pub boot_id: String,
     /// The other NameNodes. Empty for a standalone NameNode.
     pub peers: Vec<NamenodePeer>,
@@ -93,8 +93,8 @@ pub struct NamenodeConfig {
     pub blocks: BlockConfig,
     /// The minimum lifetime of a block token in milliseconds, or `None` if block tokens are
     /// disabled (`cluster.block_tokens`). A DataNode that has not sent a heartbeat for this long
-    /// must be considered dead. If it were not, clients would be sent to it with tokens signed with
-    /// keys that it has never received.
+    /// must be considered dead. Otherwise, clients could be sent to a DataNode that has never
+    /// received the key that signed their tokens.
     pub token_life_ms: Option<u64>,
     /// Looks up a user's groups.
     pub groups: GroupLookup,

@@ -146,7 +146,7 @@ pub enum FormatError {
         /// The reason formatting failed.
         reason: String,
     },
-    /// Too few JournalNodes could be formatted to start a new namespace history.
+    /// Too few JournalNodes could be formatted to start a new journal.
     #[error("a majority of the JournalNodes must be up: {reasons}")]
     NoMajority {
         /// Each JournalNode that was not formatted, with the reason.

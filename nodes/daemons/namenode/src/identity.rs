@@ -87,7 +87,8 @@ pub(crate) async fn read<D: Disk>(
     }
 }
 
-/// Returns whether the directory holds no namespace. An unreadable identity counts as a namespace.
+/// Returns `true` if the directory holds no namespace. Returns `false` if it has an identity file,
+/// even an unreadable one.
 pub(crate) async fn is_absent<D: Disk>(disk: &D, dir: &Path) -> bool {
     matches!(read(disk, dir, FormatRange::KNOWN).await, Ok(None))
 }
@@ -127,8 +128,8 @@ pub(crate) async fn replace<D: Disk>(
 }
 
 /// Durably increments the startup counter and returns the new value. The counter is part of the
-/// lease term, so that a response to a request from before a restart never matches a request made
-/// after it. A corrupt counter is replaced with a value derived from the clock, which is far above
+/// lease term, which keeps a late response from before a restart from being matched to a new
+/// request. A corrupt counter is replaced with a value derived from the clock, which is far above
 /// any real count.
 pub(crate) async fn count_start<D: Disk>(
     disk: &D,

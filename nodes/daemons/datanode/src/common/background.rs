@@ -13,8 +13,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// How long a client is considered active after it last transferred data.
 const CLIENT_ACTIVE_MS: u64 = 1_000;
-/// The minimum interval between updates to the client activity timestamp. Every shard reads it, so
-/// writes are expensive.
+/// The minimum interval between updates to the client activity timestamp. Updates are expensive
+/// because every shard reads the timestamp.
 const UPDATE_INTERVAL_MS: u64 = 100;
 
 /// Tracks the disk time available for background reads.
@@ -29,7 +29,7 @@ pub(crate) struct Background {
 
 struct Disk {
     time: DiskTime,
-    /// One notifier per task, signaled when the task may be next to read.
+    /// One notifier per task, signaled when it may be that task's turn to read.
     wake: BTreeMap<TaskId, Notify>,
 }
 

@@ -18,8 +18,8 @@ use tokens::Keys;
 pub(crate) struct Common {
     /// Open block streams.
     pub(crate) streams: Counter,
-    /// Writers that may still be waiting for a response, for example to learn why this node closed
-    /// their stream.
+    /// Writers that may still be waiting for a response from this node, such as the error that
+    /// explains why their stream was closed.
     pub(crate) writers: Counter,
     /// Transfers requested by a NameNode.
     pub(crate) copies: Counter,

@@ -3,7 +3,8 @@
 //!
 //! Every client request needs a token, even when a node makes it on a user's behalf. Operations
 //! reserved for DataNodes, such as transfers and block recovery, are authorized by the role in the
-//! certificate instead, because DataNodes hold the keys and could sign any token.
+//! certificate instead. Tokens would add no protection there, because DataNodes hold the keys and
+//! could sign any token.
 
 use hadal_env::Clock;
 use hadal_proto::client::BlockToken;

@@ -23,8 +23,9 @@ const START_POLL_MS: u64 = 20;
 
 /// Serves requests for one shard's blocks directly, without a network connection.
 ///
-/// A front end cannot authenticate its clients, so a valid block token is sufficient. Methods that
-/// take a block fail with `WrongShard` unless this shard owns it (see [`Self::owner_of`]).
+/// A front end cannot authenticate its clients, so any client with a valid block token is given
+/// access. Methods that take a block fail with `WrongShard` unless this shard owns the block (see
+/// [`Self::owner_of`]).
 pub struct LocalShard<E: Env> {
     pools: Pools<E>,
     /// The principal used for all requests. This is the DataNode itself, which may present any
@@ -55,7 +56,7 @@ impl<E: Env> LocalShard<E> {
         Some(shard_of(block, shard.config.shards)).filter(|owner| *owner != shard.index)
     }
 
-    /// Waits for the DataNode to finish starting up if it might serve this pool. HDFS also waits,
+    /// Waits until a shard that might serve this pool has finished starting up. HDFS also waits,
     /// because Hadoop clients would otherwise give up on a node that has just restarted.
     pub async fn await_pool(&self, pool: &BlockPoolId) {
         for _ in 0..START_TIMEOUT_MS / START_POLL_MS {
@@ -175,9 +176,9 @@ impl<E: Env> LocalShard<E> {
         .await
     }
 
-    /// Returns the name in the certificate of the DataNode at `address`. The connection is shared
-    /// with this pool's pipelines. The caller must apply a timeout, because a paused node is
-    /// redialed until it responds.
+    /// Connects to the DataNode at `address` and returns the name in its certificate. The
+    /// connection is shared with this pool's pipelines. The caller must apply a timeout, because
+    /// this method keeps redialing a paused node until it responds.
     pub async fn peer_name(
         &self,
         pool: &BlockPoolId,

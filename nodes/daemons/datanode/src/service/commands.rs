@@ -109,8 +109,9 @@ fn delete<E: Env>(service: &Rc<BlockPoolService<E>>, blocks: Vec<Block>, upgrade
     }
 }
 
-/// Deletes replicas concurrently, so that the deletions share device flushes. The files are removed
-/// one at a time, because removal can keep the device busy for a long time.
+/// Deletes replicas concurrently, so that the deletions share device flushes. The underlying files
+/// are then removed one at a time, because removing a file can keep the device busy for a long
+/// time.
 async fn invalidate<E: Env>(shard: Rc<Shard<E>>, blocks: Vec<Block>, upgrade: Option<TxId>) {
     let Ok(store) = shard.store() else { return };
     let (began, count) = (shard.env.now(), blocks.len());
@@ -156,8 +157,8 @@ async fn invalidate_one<E: Env>(
                 tracing::warn!("cannot free the space used by {block}: {error}");
             }
         }
-        // The replica is already gone, or it has a newer generation stamp. A newer replica is kept,
-        // and has already been reported.
+        // The replica is already gone, or it has a newer generation stamp. In the latter case it
+        // must be kept, and the NameNode has already been told about it.
         Err(StoreError::NotFound { .. } | StoreError::StaleStamp { .. }) => {}
         Err(error) => {
             tracing::warn!("cannot delete {block}: {error}");

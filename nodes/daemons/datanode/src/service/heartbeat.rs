@@ -46,7 +46,8 @@ fn storages<E: Env>(service: &BlockPoolService<E>) -> Vec<StorageReport> {
         .collect()
 }
 
-/// Builds the next heartbeat, which requests a report slot for the given storages.
+/// Builds the next heartbeat. `wants_report` lists the storages for which to request a block report
+/// slot.
 pub(crate) async fn heartbeat<E: Env>(
     service: &BlockPoolService<E>,
     wants_report: Vec<StorageUuid>,

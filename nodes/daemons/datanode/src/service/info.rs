@@ -33,7 +33,8 @@ pub(crate) fn datanode_info<E: Env>(
         pools.extend(pool(service, &mut volumes));
         namenodes.extend(served(service));
     }
-    // A disk that failed for one nameservice may not have failed for the others yet.
+    // Omit disks that have failed for any nameservice, because the other nameservices may not have
+    // noticed the failure yet.
     volumes.retain(|disk, _| !failed.contains_key(disk));
     Ok(DatanodeInfo {
         uuid: service.uuid,

@@ -53,7 +53,8 @@ pub(crate) struct ActorSlot {
     pub(crate) client: RefCell<Option<CallClient<DatanodeProtocol>>>,
     /// Whether the NameNode has been removed from the configuration.
     pub(crate) removed: Cell<bool>,
-    /// An error message, set if the NameNode and this DataNode's data belong to different clusters.
+    /// Describes the mismatch if the NameNode and this DataNode's data belong to different
+    /// clusters.
     pub(crate) foreign: RefCell<Option<String>>,
 }
 
@@ -70,8 +71,8 @@ pub(crate) struct BlockPoolService<E: Env> {
     others: Vec<JobSender<Shard<E>>>,
     /// Notices from the shards.
     pub(crate) notices: NoticeReceiver,
-    /// Admin requests that arrived as notices. The front end waits for each response, so its limit
-    /// on concurrent calls bounds this queue.
+    /// Admin requests that arrived as notices. The queue is bounded by the front end's limit on
+    /// concurrent calls, because each call waits for its response.
     pub(crate) forwarded_admin: (Sender<AdminCall>, Receiver<AdminCall>),
     /// Decides which NameNode to accept commands from.
     pub(crate) offer_service: RefCell<OfferService>,

@@ -2,10 +2,10 @@
 //! it owns on a storage. Blocks are sorted by the same key that assigns them to shards, so the
 //! shards' parts can simply be concatenated.
 //!
-//! A replica is omitted as soon as its deletion is accepted, even though it still exists. A newly
-//! active NameNode deletes excess replicas only after every DataNode has reported to it. If a
-//! report listed a replica that the old active had already scheduled for deletion, the new active
-//! could rely on that replica and delete the others.
+//! A replica is omitted as soon as its deletion is accepted, even though it still exists. This
+//! matters after a failover, because a newly active NameNode starts deleting excess replicas once
+//! every DataNode has reported to it. If a report listed a replica that the old active had already
+//! scheduled for deletion, the new active could rely on that replica and delete the others.
 
 use super::BlockPoolService;
 use crate::shard::Shard;
@@ -141,12 +141,12 @@ fn digest<E: Env>(
     Ok((tree, open))
 }
 
-/// A storage's leaves, each with its FINALIZED replicas as packed entries, followed by all open
-/// replicas.
+/// A list of digest leaves, each with its FINALIZED replicas as packed entries, paired with a list
+/// of the storage's open replicas.
 type LeafLists = (Vec<(u16, Vec<u8>)>, Vec<OpenReplica>);
 
-/// Lists the replicas in the requested leaves that this shard owns. Stops when the next leaf would
-/// not fit in one call.
+/// Lists the replicas in each requested leaf, skipping leaves that belong to other shards. Stops
+/// when the next leaf would not fit in one call.
 fn list_leaves<E: Env>(
     shard: &Rc<Shard<E>>,
     storage: StorageUuid,
@@ -247,9 +247,9 @@ pub(crate) async fn full<E: Env>(
     includes: u64,
 ) -> Result<(), CallError> {
     let begun = service.env.now();
-    // Read the epoch before querying the shards. The report asserts that it reflects all commands
-    // up to this epoch, which would not hold for an epoch acknowledged while the shards were
-    // responding.
+    // Read the epoch before querying the shards, because the report claims to reflect all commands
+    // up to this epoch. If the epoch were read afterward, it could be newer than the data that the
+    // shards returned.
     let acknowledged = service.offer_service.borrow().acknowledged();
     let (mut finalized, mut open) = (Vec::new(), Vec::new());
     let parts = service.query_each_shard(move |shard| all_replicas(shard, storage));

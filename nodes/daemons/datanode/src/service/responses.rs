@@ -50,10 +50,10 @@ pub(crate) async fn handle_outcome<E: Env>(
     }
     let served_in = service.served_in();
     if service.last_served_in.replace(served_in) != served_in && served_in > Epoch(0) {
-        // The active NameNode has registered this DataNode. Another NameNode may have rejected it
-        // earlier because a clone of this DataNode was using the same UUID. The active's
-        // registration settles which of the two is the real one, so retry the rejected
-        // registrations now.
+        // The active NameNode has accepted this DataNode's registration. Another NameNode may have
+        // rejected this DataNode earlier because a clone was using the same UUID. The active
+        // NameNode decides which of the two is the real one, so retry the rejected registrations
+        // now.
         let now = service.env.now();
         let slots = service.slots();
         for slot in slots.iter().filter(|slot| slot.foreign.borrow().is_none()) {
@@ -90,8 +90,8 @@ async fn handle_response<E: Env>(
     if matches!(outcome, Outcome::Registered(_))
         && let Some(reason) = slot.foreign.borrow().as_deref()
     {
-        // This NameNode belongs to a different cluster. Treat the registration as rejected whatever
-        // it responded, because the volumes may not be open.
+        // This NameNode belongs to a different cluster. Treat the registration as rejected
+        // regardless of the response, because the volumes may not be open.
         return slot.actor.borrow_mut().handle_refused(now, reason);
     }
     match outcome {
@@ -220,8 +220,8 @@ async fn handle_version<E: Env>(
         return;
     }
     slot.foreign.replace(None);
-    // No replica can be created before the volumes are open, so tokens signed from now on are known
-    // to be unused.
+    // Start tracking token use before the volumes are opened. No replica can be created until then,
+    // so a token signed from now on cannot have been used without this DataNode knowing.
     service.common.keys.learn(service.env.now(), &[]);
     match service.open_store(info).await {
         Ok(()) if service.first.is_open() => {
@@ -368,9 +368,9 @@ async fn apply_claim<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot
     let Some(epoch) = service.offer_service.borrow().poll_persist() else {
         return;
     };
-    // If the record is taken, another actor is writing it. The epoch is not durable yet, so
-    // commands are rejected for now. The next heartbeat retries, and the NameNode resends its
-    // commands.
+    // If the record is missing, another actor is writing it. The epoch is not durable yet, so
+    // commands are rejected for now. The next heartbeat retries the write, and the NameNode resends
+    // its commands.
     let Some(mut record) = service.epoch_record.borrow_mut().take() else {
         return;
     };

@@ -52,8 +52,8 @@ impl<E: Env> BlockPoolService<E> {
     }
 }
 
-/// Returns a shard's open replicas, grouped by data directory. Each length is the acknowledged
-/// length.
+/// Returns a shard's open replicas, grouped by data directory. Each block's length is the number of
+/// bytes acknowledged so far.
 fn open_writes<E: Env>(shard: &Rc<Shard<E>>) -> Vec<(PathBuf, Vec<Block>)> {
     let Ok(store) = shard.store() else {
         return Vec::new();

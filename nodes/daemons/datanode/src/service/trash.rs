@@ -35,9 +35,9 @@ pub(crate) async fn restore_from_trash<E: Env>(
     let Ok(store) = service.store() else {
         return;
     };
-    // Take the lock so that the other actors also wait for the restore before they report. Once all
-    // DataNodes have reported, a NameNode abandons the last block of an open file if none of them
-    // has it.
+    // Take the lock so that the other actors also wait for the restore before they report.
+    // Reporting too early could lose data: once all DataNodes have reported, a NameNode abandons
+    // the last block of an open file if no DataNode has a replica.
     let _turn = service.restore_lock.lock().await;
     let mut is_changed = false;
     for back in rolled_back {

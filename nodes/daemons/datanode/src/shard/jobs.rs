@@ -1,5 +1,6 @@
 //! Gives the first thread access to the state of the other shards. State never leaves its thread.
-//! Instead, a closure is sent to the thread that owns it. Shards respond with a `notice`.
+//! Instead, a closure is sent to the thread that owns the state. Messages in the other direction go
+//! through the `notice` module.
 
 use async_channel::{Receiver, Sender};
 use std::future::Future;

@@ -37,8 +37,8 @@ use store_replica::{ReplicaStore, VerifyOutcome, VolumeStatus};
 
 pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
 
-/// The maximum number of connections that a shard keeps to other DataNodes. Clients supply the
-/// addresses, so the number would otherwise be unbounded.
+/// The maximum number of connections that a shard keeps to other DataNodes. A limit is needed
+/// because clients choose the addresses to connect to.
 const PEERS_MAX: usize = 1024;
 
 /// The identity of the data that a DataNode serves, which is known once a NameNode has responded.
@@ -113,7 +113,8 @@ impl<E: Env> Shard<E> {
     }
 
     /// Rate-limits log messages that clients can trigger repeatedly. Returns `None` if the message
-    /// must be suppressed, and otherwise a suffix to append to it.
+    /// must be suppressed. Otherwise, returns a suffix for the message that says how many were
+    /// suppressed.
     pub(crate) fn may_log(&self) -> Option<LeftOut> {
         self.log_limit.admit(self.env.now())
     }

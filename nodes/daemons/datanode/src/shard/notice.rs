@@ -25,8 +25,8 @@ pub(crate) enum Notice {
     },
     /// A replica is corrupt.
     Corrupt { storage: StorageUuid, block: Block },
-    /// A transfer requested by a NameNode failed. `target` is the DataNode at fault, or zero if
-    /// there is none.
+    /// A transfer requested by a NameNode failed. `target` is the DataNode that caused the failure,
+    /// or zero if no target was at fault.
     CopyFailed { block: Block, target: DatanodeUuid },
     /// An operation failed in a way that suggests a volume failure.
     VolumesSuspected,

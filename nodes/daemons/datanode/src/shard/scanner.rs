@@ -18,8 +18,8 @@ use std::rc::Rc;
 use store_record::{Contents, Record, RecordError};
 use store_replica::{StoreError, VerifyOutcome};
 
-/// The minimum number of bytes that each replica counts toward the scan rate limit. This accounts
-/// for reading its headers.
+/// The minimum number of bytes charged against the scan rate limit for each replica. This accounts
+/// for reading the replica's headers.
 const MIN_BYTES: u64 = 4096;
 /// How long the directory scanner pauses between batches of file names.
 const NAMES_PAUSE_MS: u64 = 1;
@@ -92,8 +92,9 @@ async fn open_cursor<D: Disk>(
     }
 }
 
-/// Returns the name of this shard's cursor file. Each shard scans its own replicas. Changing the
-/// shard count changes which replicas a shard owns, so the name changes too and a new pass starts.
+/// Returns the name of this shard's cursor file. Each shard scans its own replicas. The name
+/// includes the shard count, because changing the count reassigns replicas and must start a new
+/// pass.
 fn cursor_name<E: Env>(shard: &Shard<E>) -> String {
     match shard.config.shards {
         1 => "scanner_cursor".into(),
@@ -169,8 +170,8 @@ async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir: Pat
     shard.scanners.borrow_mut().remove(&storage);
 }
 
-/// Verifies a replica's checksums and reports the replica if it fails twice. If `paced` is set, the
-/// scanner's rate limit applies.
+/// Verifies a replica's checksums and reports the replica as corrupt if verification fails twice.
+/// If `paced` is set, the scanner's rate limit applies.
 async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, paced: bool) {
     let Ok(store) = shard.store() else { return };
     let reads = shard.begin_background(WorkClass::Scan, storage);

@@ -45,7 +45,8 @@ struct Issued {
 impl LocalReads {
     /// Creates an empty set of tickets. `socket` is a name in Linux's abstract namespace.
     /// `cache_bytes` is the approximate size of the page cache. A replica is read through the page
-    /// cache if it is reopened before that many bytes of other replicas have been opened.
+    /// cache if less than `cache_bytes` of other replica data has been opened since its previous
+    /// open.
     #[must_use]
     pub fn new(socket: &str, cache_bytes: u64) -> Self {
         Self {

@@ -11,8 +11,8 @@ use std::future::Future;
 /// frame acquires new ones.
 pub(crate) const IDLE_MS: u64 = 1_000;
 
-/// How long to wait for an error from a node that has stopped accepting frames. If the node sent
-/// one, it is already in flight.
+/// How long to wait for an error ack from a node that has stopped accepting frames. A short wait is
+/// enough, because any error ack would already be in flight.
 pub(crate) const ERROR_ACK_WAIT_MS: u64 = 500;
 
 impl<E: Env> Shard<E> {

@@ -43,8 +43,8 @@ pub(crate) async fn block_checksum<E: Env>(
         return Err(Fault::new(FaultClass::InvalidArgument, message));
     }
     let mut digest = BlockDigest::new(kind, crc_type, bytes_per_crc);
-    // Fail here if the replica is too short. Otherwise, its checksum would be mistaken for that of
-    // the whole block.
+    // Request the full length, so that a replica that is too short causes an error. Otherwise, the
+    // checksum of a partial replica would be mistaken for the checksum of the whole block.
     let mut left = block.length;
     let mut reader = store
         .open_reader(block.id, block.generation_stamp, 0, left)

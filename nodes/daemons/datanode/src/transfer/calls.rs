@@ -59,7 +59,7 @@ pub(crate) fn visible_length<E: Env>(shard: &Shard<E>, block: Block) -> Result<u
         let has_failed_volume = || store.volumes().iter().any(|volume| volume.failed.is_some());
         if fault.class == FaultClass::NotFound && has_failed_volume() {
             // Do not return `NotFound`: if no node in the pipeline has the block, the reader
-            // assumes it is empty.
+            // assumes that the block is empty.
             let message = format!("{}: it may have been on a failed volume", fault.message);
             return Fault::new(FaultClass::DiskFailed, message);
         }

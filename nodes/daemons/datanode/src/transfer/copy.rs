@@ -151,10 +151,10 @@ pub(crate) async fn copy_block<E: Env>(
             let target = Some(0);
             Err(CopyError { fault, target })
         }
-        // The target has already finalized this block. The NameNode offered it to the client
-        // anyway, because the target's report had not arrived yet. The target can join the pipeline
-        // with its existing replica, since pipeline setup rejects any replica that is missing
-        // bytes.
+        // The target has already finalized this block. The NameNode offered this target to the
+        // client anyway, because the target's report had not arrived yet. The target can safely
+        // join the pipeline with its existing replica, since pipeline setup rejects any replica
+        // that is missing bytes.
         Err(CopyFailure::Target(Some(0), fault))
             if stage == WriteStage::TransferRbw
                 && targets.len() == 1

@@ -65,8 +65,8 @@ pub(crate) async fn open_downstream<E: Env>(
     }))
 }
 
-/// Retries `dial` as long as a peer that may be paused is unreachable. The caller must apply a
-/// timeout.
+/// Calls `dial`. If the peer is unreachable and `expect.may_pause` is set, retries indefinitely, so
+/// the caller must apply a timeout.
 pub(crate) async fn redial<T, F: Future<Output = Result<T, NetError>>>(
     clock: &impl Clock,
     expect: &Expect,
@@ -83,9 +83,9 @@ pub(crate) async fn redial<T, F: Future<Output = Result<T, NetError>>>(
     }
 }
 
-/// Drops the connection to the next node after a pipeline failure. A pause-tolerant connection has
-/// a long idle timeout. If it were kept after the next node was killed, it would go on probing the
-/// restarted process at ever longer intervals.
+/// Drops the connection to the next node after a pause-tolerant pipeline fails. These connections
+/// have a long idle timeout. If the next node was killed, the old connection would otherwise keep
+/// probing the restarted process at increasing intervals instead of being replaced.
 pub(crate) fn forget_downstream<E: Env>(shard: &Shard<E>, header: &WriteBlock) {
     let next = header.targets.first().filter(|_| header.tolerates_pauses);
     if let Some(address) = next.and_then(|next| next.address_for(header.block.id)) {

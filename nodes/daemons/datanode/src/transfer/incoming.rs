@@ -30,7 +30,8 @@ pub(crate) fn earlier_attempt<E: Env>(shard: &Shard<E>, block: Block) -> Option<
     (is_empty && stamp < block.generation_stamp).then_some(stamp)
 }
 
-/// Opens the replica, giving up before peers would time out waiting for a response.
+/// Opens the replica. Fails with a timeout early enough that peers receive the error before their
+/// own timeouts expire.
 pub(crate) async fn open_in_time<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
@@ -109,8 +110,8 @@ async fn open_writer<E: Env>(
                 .filter(|block| (*old..stamp).contains(&block.generation_stamp));
             let from = here.map_or(*old, |block| block.generation_stamp);
             match store.recover_rbw(id, from, stamp, *acked, u64::MAX).await {
-                // This node finalized the replica before another node failed. It has all the bytes,
-                // so reopen it.
+                // This node finalized the replica before another node failed. The replica has all
+                // the bytes, so reopen it.
                 Err(StoreError::NotRbw {
                     state: ReplicaState::Finalized,
                     ..
@@ -186,8 +187,8 @@ pub(crate) async fn keep_for_recovery<E: Env>(
     }
 }
 
-/// Removes an outdated replica so that this node can rejoin the pipeline it left when it crashed.
-/// Only a pipeline transfer may replace a replica, because it carries every acknowledged byte.
+/// Removes an outdated replica so that this node can rejoin a pipeline that it dropped out of after
+/// a crash. This is only safe for a pipeline transfer, which resends every acknowledged byte.
 async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: GenerationStamp) {
     let Ok(store) = shard.store() else { return };
     let outdated = store.get(id).filter(|info| {

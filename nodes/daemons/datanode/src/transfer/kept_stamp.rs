@@ -1,7 +1,7 @@
 //! Obtains a new generation stamp for writers that append without one, such as the Go client and
-//! hdfs-native. The first node in the pipeline does what Hadoop's Java client would do itself. As a
-//! result, the other nodes see an ordinary append, and a replica that misses the append is left
-//! with a stale stamp.
+//! hdfs-native. The first node in the pipeline requests the new stamp from the NameNode, a step
+//! that Hadoop's Java client performs itself. As a result, the other nodes see an ordinary append,
+//! and a replica that misses the append is left with a stale stamp.
 
 use super::downstream::NextNode;
 use crate::shard::Shard;
@@ -53,10 +53,10 @@ pub(crate) async fn begin<E: Env>(
     }
 }
 
-/// Waits until the whole pipeline has the generation stamp in `header`, then has the NameNode
-/// record it in place of the stamp in `kept`. No bytes may be acknowledged before this completes.
-/// Until the NameNode has the new stamp, readers and block recovery could still get the old length
-/// from a replica that missed the append.
+/// Waits until the whole pipeline has the new generation stamp in `header`, then asks the NameNode
+/// to record it. `kept` is the block with its old stamp. No bytes may be acknowledged before this
+/// completes. Until the NameNode has the new stamp, readers and block recovery could still get the
+/// old length from a replica that missed the append.
 pub(crate) async fn confirm<E: Env>(
     shard: &Shard<E>,
     kept: Block,

@@ -128,7 +128,8 @@ impl<E: Env> BlockRead<E> {
     }
 }
 
-/// Runs a store read with a timeout. If the read fails, has the scanner check the replica.
+/// Runs a read on the replica store with a timeout. If the read fails, asks the scanner to check
+/// the replica.
 pub(crate) async fn step<E: Env, T>(
     shard: &Rc<Shard<E>>,
     block: Block,

@@ -208,8 +208,9 @@ async fn admit<E: Env>(
     Ok((stream, copy))
 }
 
-/// Opens the replica and the stream to the next node, if there is one. If this node obtained the
-/// generation stamp in `header` on the writer's behalf, `kept` is the block as the writer knows it.
+/// Opens the replica and the stream to the next node, if there is one. If this node obtained a new
+/// generation stamp on the writer's behalf, `header` has the new stamp and `kept` is the block with
+/// the old one.
 async fn set_up<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
@@ -377,9 +378,9 @@ async fn frame_loop<E: Env>(
                 &mut pieces,
             );
             if let Err(error) = sending.await {
-                // A node that stops accepting frames sends an error ack with the reason and the
-                // node at fault. Give `ack_loop` time to read that ack. If it does, this loop is
-                // canceled.
+                // When a node stops accepting frames, it sends an error ack that gives the reason
+                // and identifies the failed node. Give `ack_loop` time to read that ack, which
+                // cancels this loop.
                 let error_ack_deadline = shard.env.now().after_ms(ERROR_ACK_WAIT_MS);
                 shard.env.sleep_until(error_ack_deadline).await;
                 return Err(PipelineError::next(error.to_string()));
@@ -482,8 +483,8 @@ async fn ack_loop<E: Env>(
         let give_up = deadline(shard.env.now());
         let Some(ack) = until(&shard.env, give_up, acks.next()).await else {
             let now = shard.env.now();
-            // No ack was outstanding when this wait began. If a frame has been sent since, its
-            // deadline is later, so keep waiting.
+            // The deadline may have moved. If no ack was outstanding when this wait began, a frame
+            // sent since then has a later deadline, so keep waiting.
             if deadline(now) > now {
                 continue;
             }

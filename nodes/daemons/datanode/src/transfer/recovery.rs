@@ -1,4 +1,4 @@
-//! Block recovery, covering both the primary DataNode and the other replica locations.
+//! Block recovery, both as the primary DataNode that coordinates it and as a participant.
 //! `hadal_blockpool::recovery` decides which replicas participate and what the block's final length
 //! is.
 

@@ -30,8 +30,8 @@ pub(crate) struct Missing {
 }
 
 impl KnownVolumes {
-    /// Encodes one `storage directory` line per volume, followed by a line with the CRC32C of the
-    /// preceding lines.
+    /// Encodes one `<storage ID> <directory>` line per volume, followed by a line with the CRC32C
+    /// of the preceding lines.
     fn encode(&self) -> String {
         let lines = self.0.iter();
         let mut text: String = lines
@@ -194,8 +194,9 @@ fn state_file(config: &DatanodeConfig) -> Option<PathBuf> {
     Some(dir.join(format!("{}.volumes", config.name)))
 }
 
-/// Marks an empty data directory so that the DataNode accepts it as a new volume, even though it
-/// used to hold another one. The DataNode creates the volume the next time it starts.
+/// Marks an empty data directory so that the DataNode accepts it as a new volume, even though the
+/// directory used to hold a different volume. The DataNode creates the new volume the next time it
+/// starts.
 ///
 /// # Errors
 /// Returns a message if the directory holds a volume or is not writable.

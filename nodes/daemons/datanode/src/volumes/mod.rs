@@ -133,7 +133,8 @@ pub(crate) async fn find<D: Disk>(
 }
 
 /// If a disk is missing for one nameservice, marks it as missing for every nameservice that has no
-/// volume there. Otherwise, a new nameservice would create its volume in the empty mount point.
+/// volume on that disk. Otherwise, a new nameservice would create its volume in the empty mount
+/// point.
 async fn share_missing<D: Disk>(
     disk: &D,
     configs: &[&DatanodeConfig],

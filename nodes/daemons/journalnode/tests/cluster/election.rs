@@ -144,15 +144,15 @@ fn leases_are_exclusive_and_respect_promised_epochs() {
 }
 
 /// A restarted JournalNode grants no leases for one lease period. After that, it initially grants a
-/// lease only to the owner of the last epoch, and later to any NameNode.
+/// lease only to the NameNode that holds the last promised epoch, and later to any NameNode.
 #[test]
 fn restarted_journalnode_waits_then_prefers_the_last_owner() {
     let cluster = Cluster::formatted(43);
     let nn2 = cluster.member("nn2", Role::Namenode);
     cluster.run(43, workload);
     cluster.restart(0, Crash::Power);
-    // This is long enough for the peers to confirm the node's count, but shorter than the period in
-    // which the node grants no leases.
+    // This is long enough for the peers to confirm the node's incarnation count, but shorter than
+    // the period in which the node grants no leases.
     cluster.world.run_for(Duration::from_millis(300));
     cluster.with_client(nn2, |mut nn2| async move {
         assert_eq!(nn2.lease(0, 0, 0).await, Err(Refusal::Silence));

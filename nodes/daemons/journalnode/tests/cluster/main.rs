@@ -100,8 +100,8 @@ impl Cluster {
 
 async fn claimed(nn: &mut Namenode) -> u64 {
     // Retry, because the first claim can fail. A node that has just started must hear from its
-    // peers before it votes, and a node that promised an epoch to a dead writer requires a higher
-    // one.
+    // peers before it votes. Also, a node that promised an epoch to a dead writer only accepts a
+    // higher epoch.
     for _ in 0..3 {
         if let Ok(end) = nn.claim().await {
             let (ops, _) = nn
@@ -305,7 +305,7 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
             let disk = cluster.world.disk_of(jn1);
             disk.forget_planned();
             cluster.world.restart(jn1);
-            // Crash another node, so that the quorum has to include the one that failed.
+            // Crash another node, so that the quorum has to include the node whose disk failed.
             cluster.world.crash(cluster.journalnodes[2], Crash::Power);
             cluster.run(12, |mut nn| async move {
                 assert_eq!(claimed(&mut nn).await, 6);

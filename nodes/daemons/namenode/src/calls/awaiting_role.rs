@@ -1,6 +1,6 @@
 //! Holds client calls that arrive while this NameNode is taking over or handing over the active
-//! role, until the transition is resolved. Rejecting the calls would delay clients more, because
-//! they back off before retrying.
+//! role, until the transition is resolved. Holding the calls is faster than rejecting them, because
+//! a rejected client backs off before retrying.
 
 use super::open_call::OpenCall;
 use hadal_proto::client::ClientCall;

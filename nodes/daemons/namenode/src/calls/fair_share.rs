@@ -14,15 +14,15 @@ use std::time::Duration;
 /// rate.
 const UNCONTENDED_LIMIT: Duration = Duration::from_millis(5);
 /// How long one user's calls may run without yielding while other users are active. This is shorter
-/// than [`UNCONTENDED_LIMIT`] because another user's call passes through several tasks and may be delayed by
-/// this long at each one.
+/// than [`UNCONTENDED_LIMIT`] because the delay adds up: another user's call passes through several
+/// tasks, and may have to wait this long before each of them runs.
 const CONTENDED_LIMIT: Duration = Duration::from_micros(100);
 /// Once the only active user has run for this long, the next round starts early (see
-/// [`FairShare::begin_rounds`]). Each round polls the network, so a few short calls should not
-/// trigger one.
+/// [`FairShare::begin_rounds`]). The threshold exists because each round polls the network, which
+/// is not worth doing after just a few short calls.
 const EARLY_ROUND_AFTER: Duration = Duration::from_millis(1);
 /// How long other users count as active after their last call. This is kept short so that the web
-/// UI, which makes one call per second, does not slow anyone down.
+/// UI's one call per second does not keep other users under the stricter limit.
 const OTHERS_MS: u64 = 100;
 /// The total time that all users' calls may take in one round when several users are active.
 const ROUND_LIMIT: Duration = Duration::from_millis(1);
@@ -42,9 +42,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(10);
 const PAUSES_MAX: Duration = Duration::from_millis(100);
 /// How often to check whether the machine is CPU-bound.
 const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// How long the machine is considered CPU-bound after a check finds that it is. The pauses
-/// themselves reduce the load, so if each check stood alone, the next one would let a burst of
-/// listings through.
+/// How long the machine is considered CPU-bound after a check detects contention. Pausing listings
+/// reduces the load, so without this hold time the next check would find no contention and let a
+/// burst of listings through.
 const CPU_BOUND_HOLD: Duration = Duration::from_millis(500);
 
 /// Divides the shard's time among users. In each round, every task on the shard runs once.
@@ -103,9 +103,10 @@ impl FairShare {
             && users.get(user).is_none_or(|it| !it.throttled && !it.pauses)
     }
 
-    /// Runs forever, starting a new round before the only active user exhausts their share. That
-    /// user therefore has to wait only if their calls keep other tasks from running. Avoiding waits
-    /// matters because each one splits a batch of edits in two.
+    /// Runs forever, starting new rounds in the background while only one user is active. Each
+    /// round replenishes that user's share, so the user is throttled only if their calls keep this
+    /// task from running. Avoiding throttling matters because each wait splits a batch of edits in
+    /// two.
     pub(crate) async fn begin_rounds<E: Env>(&self, env: &E) {
         loop {
             let mark = self.early.mark();
@@ -157,8 +158,8 @@ impl FairShare {
         now < cpu_pressure.cpu_bound_until
     }
 
-    /// Takes the user's pending pause. Only one call serves the pause for the preceding listings,
-    /// while the user's other calls continue.
+    /// Takes the user's pending pause. Only one call waits out the pause for the preceding
+    /// listings. The user's other calls continue.
     fn take_pause(&self, user: &str) -> Option<Tick> {
         let mut users = self.users.borrow_mut();
         let usage = users.get_mut(user).filter(|usage| usage.pauses)?;

@@ -21,8 +21,8 @@ const REFRESH_TIMEOUT_MS: u64 = 1_000;
 /// The age in milliseconds at which cached groups expire, no matter how slow the directory service
 /// is. HDFS caches groups for the same time (`hadoop.security.groups.cache.secs`).
 const OVERDUE_MS: u64 = 300_000;
-/// The maximum number of cached users. Hadoop clients can make up user names, so new names must not
-/// evict recently active users.
+/// The maximum number of cached users. Hadoop clients can make up any number of user names, so the
+/// cache is bounded, and eviction spares recently active users.
 const USERS_MAX: usize = 10_000;
 /// The maximum number of concurrent lookups. Each one occupies a thread until it completes.
 const LOOKUPS_MAX: usize = 16;
@@ -313,7 +313,7 @@ mod tests {
         assert!(!groups.caller("ann").unwrap().superuser);
     }
 
-    /// An active user never waits, whether their own lookup is slow or other users' lookups occupy
+    /// An active user never waits, even if their own lookup is slow or other users' lookups occupy
     /// all the threads.
     #[test]
     fn active_user_does_not_wait_for_a_slow_directory_service() {

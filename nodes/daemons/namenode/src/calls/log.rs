@@ -113,10 +113,10 @@ impl CallNotes {
         self.event.user()
     }
 
-    /// Records when the namespace evaluated the call. `audited`, if set, holds the namespace and
-    /// the ID of the newest inode before the call, and is used to record the file's resulting
-    /// ownership. This must be called immediately after the call, before another one can change the
-    /// file.
+    /// Records when the namespace evaluated the call. If the call is audited, `audited` holds the
+    /// namespace and the ID of its newest inode before the call, which are used to look up the
+    /// file's resulting ownership. Call this immediately after evaluation, before another call can
+    /// change the file.
     pub fn note_evaluated(
         &mut self,
         began: Tick,
@@ -135,7 +135,8 @@ impl CallNotes {
         };
         let newest = namesystem.newest_inode();
         let ownership = if newest > newest_before {
-            // The last inode that a call creates is the one for its path, so no lookup is needed.
+            // If a call creates inodes, the newest one is the call's target, so no path lookup is
+            // needed.
             namesystem.ownership_of(newest)
         } else {
             namesystem.ownership(file)

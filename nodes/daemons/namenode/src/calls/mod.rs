@@ -47,8 +47,8 @@ struct Destination {
 
 /// The outstanding calls and the destinations of their responses.
 pub(crate) struct Calls {
-    /// The outstanding calls in ticket order, each with its ticket and the number of the shard that
-    /// sends its response.
+    /// The outstanding calls in ticket order. Each entry holds the ticket, the number of the shard
+    /// that will send the response, and the responder.
     waiting: RefCell<VecDeque<(u64, u16, Waiting)>>,
     next_ticket: Cell<u64>,
     sender: Arc<AnswerSender>,

@@ -7,7 +7,7 @@ use hadal_proto::client::{ClientCall, ClientProtocol, Reply, Request};
 use hadal_quic::Responder;
 use hadal_types::BlockId;
 
-/// A client call that has not been answered yet. It is moved often, so it is always boxed.
+/// A client call that has not been answered yet. It is always boxed, because it is moved often.
 pub(crate) struct OpenCall {
     pub(crate) responder: Responder<ClientProtocol>,
     pub(crate) notes: CallNotes,

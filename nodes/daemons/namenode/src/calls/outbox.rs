@@ -198,8 +198,7 @@ mod tests {
         assert_eq!(taken(&outbox), ["d", "e"]);
     }
 
-    /// A thread that gets its first client late does not wait for a commit that was already
-    /// announced.
+    /// An outbox that is added after a commit was announced does not wait for that commit.
     #[test]
     fn new_outbox_sees_earlier_commits() {
         let (outboxes, outbox) = (Outboxes::default(), Arc::new(Outbox::default()));

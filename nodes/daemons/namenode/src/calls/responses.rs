@@ -50,8 +50,8 @@ impl AnswerSender {
         }
     }
 
-    /// Sends a response. The stream may not be woken to write it until the returned value is
-    /// dropped.
+    /// Sends a response. Waking the stream's writer task may be deferred until the returned value
+    /// is dropped.
     pub(crate) fn send<E: Clock + Random>(&self, env: &E, answered: Answered) -> PendingWake {
         match answered {
             Answered::Client(mut open, mut outcome) => {

@@ -101,9 +101,9 @@ impl Tokens {
                         ..
                     }),
             } if locations.is_readable => locations.all_mut().map(to_read).collect(),
-            // This is a response to `GetAdditionalDatanode`, so the token must not allow creating
-            // replicas. The caller chose most of these DataNodes, and the new one gets its replica
-            // from one of the others.
+            // This is a response to `GetAdditionalDatanode`, in which the caller chose most of the
+            // DataNodes, so the token must not allow creating replicas. The new DataNode does not
+            // need that right, because one of the others transfers the replica to it.
             Response::LocatedBlock { block } if requested_block != BlockId::default() => {
                 block.iter_mut().map(to_append).collect()
             }

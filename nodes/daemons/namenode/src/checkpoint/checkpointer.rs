@@ -11,7 +11,8 @@ use hadal_types::{HaState, TxId};
 use std::pin::pin;
 use std::rc::Rc;
 
-/// How often to check for a role change when the task is not woken, in milliseconds.
+/// The polling interval for role changes, in milliseconds. The task also checks whenever it is
+/// woken.
 const ROLE_CHECK_MS: u64 = 1_000;
 
 /// Runs forever, but only does work while this NameNode is a standby. On promotion, any save or

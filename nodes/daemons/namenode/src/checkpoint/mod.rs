@@ -1,9 +1,9 @@
 //! Loads the newest image at startup, and saves checkpoints and the rollback image.
 //!
-//! Each section of the container holds namesystem chunks. The container does not preserve chunk
+//! Each section of the image file holds namesystem chunks. The file format does not preserve chunk
 //! boundaries, so each chunk is prefixed with its length (`u32`, little-endian). Section 0 holds
-//! the journal's running digest at the image's txid, which proves that the edits read next continue
-//! the log that the image was built from.
+//! the journal's running digest at the image's txid. That digest is used to verify that later edits
+//! belong to the same log as the image.
 
 pub(crate) mod checkpointer;
 pub(crate) mod upgrade;
@@ -242,9 +242,9 @@ pub(crate) async fn until_committed<E: Env>(
     losses: u64,
 ) -> Result<(), Fault> {
     let _watch = node.watch_commits();
-    // An image may only contain committed edits. If the in-memory namespace was discarded in the
-    // meantime, the committed txid says nothing about this view. The view's edits may have been
-    // lost and their txids reused.
+    // An image may only contain committed edits. If the in-memory namespace was discarded while
+    // waiting, the edits up to `txid` may have been lost and their txids reused. Reaching `txid`
+    // would then no longer prove that those edits are committed.
     loop {
         let mark = node.edit_log.committed.mark();
         if node.edit_log.losses() != losses {

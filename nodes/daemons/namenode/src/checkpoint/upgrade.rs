@@ -100,8 +100,9 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
     }
 }
 
-/// Returns whether the upgrade that started at `txid` has ended. An operator may end an upgrade
-/// whose image does not fit on the disk.
+/// Returns whether the upgrade that started at `txid` has ended. This can happen before its
+/// rollback image is written, for example if an operator ends the upgrade because the image does
+/// not fit on the disk.
 fn has_ended<E: Env>(node: &Rc<Node<E>>, txid: TxId) -> bool {
     let slot = node.namesystem.borrow();
     let settled = slot.as_ref().and_then(Namesystem::settled_format);

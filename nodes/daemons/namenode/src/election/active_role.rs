@@ -97,9 +97,9 @@ impl ActiveRole {
         *self.successor.borrow_mut() = Some((name.to_owned(), until));
     }
 
-    /// Returns the name of the NameNode that clients should try instead of this one (`own`). This
-    /// is the active NameNode last reported by the JournalNodes or, failing that, the successor
-    /// from a recent handover. Returns an empty string if there is neither.
+    /// Returns the name of the NameNode that clients should try instead of this one, whose name is
+    /// `own`. Prefers the active NameNode last reported by the JournalNodes, and falls back to the
+    /// successor from a recent handover. Returns an empty string if there is neither.
     pub(crate) fn active_hint(&self, now: Tick, own: &str) -> String {
         let hint = self.controller.read().active_hint(now);
         if let Some(other) = hint.filter(|hint| hint.name != own) {

@@ -16,8 +16,8 @@ use std::rc::Rc;
 
 /// The number of consecutive reads from one stream to evaluate before yielding to the tasks that
 /// send responses. A client that pipelines many reads thus gets the first responses while the rest
-/// are being evaluated. Mutations have no such limit. Each journal batch costs a write on every
-/// JournalNode, so the more mutations share a batch, the better.
+/// are being evaluated. Mutations have no such limit, because they benefit from large batches: each
+/// journal batch costs a write on every JournalNode.
 const READS_IN_A_ROW: usize = 16;
 /// The number of calls that a network shard posts from one stream before yielding to its other
 /// streams.
@@ -126,8 +126,8 @@ type Backlogs = Rc<RefCell<BTreeMap<StreamNumber, VecDeque<Posted<Opened>>>>>;
 /// Serves the calls posted by the given network shard.
 ///
 /// This drains the mailbox without yielding, and hands any call that has to wait to another task.
-/// As a result, one user's calls can delay other callers only by that user's fair share, no matter
-/// how many of them are in the mailbox.
+/// As a result, no matter how many calls one user has in the mailbox, other callers wait no longer
+/// than that user's fair share of time.
 pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches: Batches<Opened>) {
     let (count, backlogs) = (node.calls.requests_of(shard), Backlogs::default());
     while let Ok(first) = batches.recv().await {

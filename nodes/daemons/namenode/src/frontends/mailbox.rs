@@ -16,9 +16,9 @@ use std::rc::Rc;
 const BATCH: usize = 128;
 /// The maximum number of batches queued for the other thread.
 const BATCHES_MAX: usize = 16;
-/// The number of request bytes after which a stream attaches a receipt to a call. The stream stops
-/// reading while two receipts are outstanding. This bounds the memory used by the stream's calls,
-/// wherever they are queued.
+/// A stream attaches a receipt to one call for every `RECEIPT_BYTES` bytes of requests. The receipt
+/// is dropped once that call is no longer queued, and the stream stops reading while two receipts
+/// are outstanding. This bounds the memory used by the stream's queued calls.
 const RECEIPT_BYTES: usize = 256 << 10;
 
 /// Identifies a stream within its network shard.
@@ -29,8 +29,8 @@ pub(crate) struct StreamNumber(u64);
 pub(crate) struct Posted<T> {
     pub(crate) stream: StreamNumber,
     pub(crate) call: T,
-    /// The call's receipt, if its stream requested one. Dropping it tells the stream that the call
-    /// is no longer queued, so it must be dropped at that point.
+    /// The call's receipt, if its stream attached one. Drop it when the call is no longer queued,
+    /// which lets the stream continue reading.
     pub(crate) receipt: Option<Sender<Infallible>>,
 }
 
@@ -73,8 +73,8 @@ impl<T> BatchBuilder<T> {
         loop {
             let mark = self.begun.mark();
             if self.calls.borrow().is_empty() {
-                // When the first call wakes this task, it is scheduled after all the other streams
-                // that are already ready, so their calls join the same batch.
+                // The first call wakes this task, but the task runs only after all the streams that
+                // are already ready. Their calls therefore join the same batch.
                 self.begun.changed(mark).await;
             }
             let length = self.calls.borrow().len();

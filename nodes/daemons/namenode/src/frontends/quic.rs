@@ -128,7 +128,7 @@ pub(crate) async fn take_arrivals<E: Env>(
             } => {
                 node.calls.add_shard(&by, &node.edit_log.writer.outboxes);
                 serve_mailbox(node, by.number, batches, admin_calls);
-                // A shard without a front end has dropped the receiver.
+                // Ignore send errors, because a shard that has no front end drops the receiver.
                 let _ = taken.try_send(());
             }
             Arrived::Stream(stream) => serve(node, by.number, *stream),
@@ -176,9 +176,10 @@ pub async fn receive<E: Env>(
         let (arrivals, by) = (arrivals.clone(), Arc::clone(&by));
         env.spawn("namenode connection", async move {
             let relaying = pin!(relay_streams(&on, &conn, &mailbox, &by, &arrivals));
-            // Close the connection if the `arrivals` channel closes. If the namespace stops before
-            // it has received the mailbox, the mailbox is still held in that channel and stays
-            // open. Calls posted to it would never be answered.
+            // Close the connection if the `arrivals` channel closes, which means that the namespace
+            // has stopped. Waiting for the mailbox to close is not enough. If the namespace never
+            // received the mailbox, it stays open inside the channel, and calls posted to it would
+            // never be answered.
             select(relaying, pin!(arrivals.closed())).await;
             if arrivals.is_closed() {
                 conn.close(code::CLOSED, "the NameNode has stopped");

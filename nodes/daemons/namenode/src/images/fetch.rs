@@ -147,7 +147,7 @@ pub struct Description {
     pub committed: TxId,
     /// The format version of the NameNode's namespace.
     pub format: FormatVersion,
-    /// The upgrade for which the NameNode has a rollback image, if any.
+    /// The starting txid of the upgrade for which the NameNode has a rollback image, if any.
     pub rollback_image: Option<TxId>,
     /// The newest format version that both the caller and the NameNode support.
     pub speaks: FormatVersion,

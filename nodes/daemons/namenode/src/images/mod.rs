@@ -67,7 +67,7 @@ pub(crate) struct Images<E: Env> {
     pub(crate) serving: Cell<usize>,
     /// Wakes the checkpointer when an image is published or the role changes.
     pub(crate) wake: Notify,
-    /// The txid of the oldest retained image. It is set whenever the set of images changes. The
+    /// The txid of the oldest retained image. It is set whenever an image is added or removed. The
     /// active NameNode takes the value and purges older edits.
     pub(crate) oldest_kept: Cell<Option<TxId>>,
 }

@@ -17,13 +17,13 @@ pub(crate) struct Upgrade {
     pub(crate) snapshot: RefCell<Option<Snapshot>>,
     /// The starting txid of the upgrade that has a rollback image, if any.
     pub(crate) image: Cell<Option<TxId>>,
-    /// The format version and open upgrade that the files on disk were last updated to match.
-    /// `None` forces a recheck.
+    /// The format version and in-progress upgrade as of the last time the files on disk were
+    /// reconciled with the namespace. `None` forces a recheck.
     pub(crate) known: Cell<Option<(FormatVersion, Option<OpenUpgrade>)>>,
     /// The version in the directory's identity, if it has changed since startup.
     pub(crate) stored: Cell<Option<FormatVersion>>,
-    /// Identifies a snapshot that is known to be committed, by its txid and [`Snapshot::losses`].
-    /// It stays committed regardless of what happens to the tree later.
+    /// The txid and [`Snapshot::losses`] of a snapshot whose edits are known to be committed. They
+    /// stay committed even if the in-memory namespace is later discarded.
     pub(crate) committed: Cell<Option<(TxId, u64)>>,
     pub(crate) wake: Notify,
 }
@@ -61,7 +61,7 @@ impl Upgrade {
 
 /// Returns the path of the marker file for a rollback in progress. The file is created before the
 /// old journal is removed, and deleted once the new journal has started. It lives in the image
-/// directory, because anything that replaces the images also ends the rollback.
+/// directory, so that replacing the images also clears the marker.
 pub(crate) fn unfinished(dir: &Path) -> PathBuf {
     images_dir(dir).join("rollback_unfinished")
 }

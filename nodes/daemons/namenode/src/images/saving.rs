@@ -10,7 +10,7 @@ use hadal_namesystem::{ImagePiece, ImageSource, Section};
 /// The number of pieces in flight per core: one running and one queued.
 const IN_FLIGHT_PER_CORE: usize = 2;
 /// The maximum number of chunks to encode from one piece before waiting for them to be consumed.
-/// This bounds memory use, since a single directory can be larger than all the others.
+/// This bounds memory use, since a piece that contains a huge directory can be arbitrarily large.
 const CHUNKS_PER_STEP: usize = 8;
 
 /// The next chunks from a piece, and the remainder of the piece, if any.

@@ -505,8 +505,8 @@ fn stalled_fetches_do_not_block_others() {
 }
 
 /// Bootstrapping copies the identity and image to a new NameNode, and only overwrites an existing
-/// namespace when forced. A missing peer and missing edits each produce a distinct error, and leave
-/// the directory either unchanged or without a namespace.
+/// namespace when forced. An unreachable peer and missing edits produce distinct errors. In both
+/// cases, the directory is left either unchanged or without a namespace.
 #[test]
 fn bootstrap_copies_identity_and_image_or_changes_nothing() {
     let pair = Pair::new(7, 0);
@@ -620,8 +620,8 @@ fn corruption_in_any_section_is_reported() {
     assert_eq!(ids, [0, 1, 2, 3, 4, 7]);
     for at in 0..sections.len() {
         let id = sections[at].0;
-        // First truncate only the section. Then also adjust the chunk's length, so that the chunk
-        // itself is truncated.
+        // Test two cases: truncate only the section, or also shorten the length prefix so that the
+        // framing is valid but the chunk is truncated.
         for reframed in [false, true] {
             let mut cut = sections.clone();
             let content = &mut cut[at].1;

@@ -98,8 +98,9 @@ impl Pace {
         }
     }
 
-    /// Returns the pace for reading back an image that is transferred at `bytes_per_second`. The
-    /// rate has a lower bound, because the other side only waits a limited time for the result.
+    /// Returns a rate limiter for the read that verifies an image, given the image's transfer rate.
+    /// The read rate has a lower bound, because the other side only waits a limited time for the
+    /// result.
     pub(crate) fn reading_back(start: Tick, bytes_per_second: u64) -> Self {
         let rate = match bytes_per_second {
             0 => 0,

@@ -25,20 +25,21 @@ pub(crate) struct EditLog<E: Env> {
     /// For each member that holds a different namespace than this NameNode, a description of the
     /// mismatch.
     foreign: RefCell<BTreeMap<Jn, String>>,
-    /// The unresponsive JournalNodes. Set only while the remaining ones cannot form a majority.
+    /// The unresponsive JournalNodes, or `None` if a majority is responding.
     silent: RefCell<Option<Vec<String>>>,
     /// The number of committed edits that this standby knows about but has not applied, and the
     /// time it started lagging.
     behind: Cell<(u64, Option<Tick>)>,
     /// The first txid of the current segment, while this NameNode is active.
     pub(crate) segment: Cell<TxId>,
-    /// Wakes tasks that are waiting for edits to commit. Also notified when the tree containing
-    /// those edits is dropped.
+    /// Wakes tasks that are waiting for edits to commit. Also notified when the in-memory namespace
+    /// is discarded.
     pub(crate) committed: Notify,
     /// The number of tasks waiting on `committed`.
     watchers: Cell<usize>,
-    /// The number of times the tree has been dropped. Each drop loses the uncommitted edits and
-    /// their txids are reused, so a txid is only meaningful together with this count.
+    /// The number of times the in-memory namespace has been discarded. Each time, the uncommitted
+    /// edits are lost and their txids are reused, so a txid is only meaningful together with this
+    /// count.
     losses: Cell<u64>,
 }
 
@@ -73,8 +74,8 @@ impl<E: Env> EditLog<E> {
         self.members[jn].call(request).await
     }
 
-    /// Records whether a member holds a different namespace, and which one. If a majority of the
-    /// members hold a different namespace, returns their descriptions.
+    /// Records a description of a member's namespace mismatch, or clears it if `what` is `None`. If
+    /// a majority of the members hold a different namespace, returns their descriptions.
     pub(crate) fn note_foreign(&self, jn: Jn, what: Option<String>) -> Option<String> {
         let mut foreign = self.foreign.borrow_mut();
         match what {
@@ -104,9 +105,9 @@ impl<E: Env> EditLog<E> {
         Some(no_majority(&silent.join(", ")))
     }
 
-    /// Returns the fault for mutations while no majority of JournalNodes is connected. Mutations
-    /// must be rejected before they are applied. A read that sees an uncommitted edit waits for
-    /// that edit to commit, which cannot happen without a majority.
+    /// Returns a fault if no majority of JournalNodes is connected. Mutations must then be rejected
+    /// before they are applied. Otherwise, they would block reads too, because a read that sees an
+    /// uncommitted edit waits for that edit to commit.
     pub(crate) fn majority_lost(&self) -> Option<Fault> {
         let disconnected = || {
             let members = self.names.iter().zip(&self.members);
@@ -155,7 +156,8 @@ impl<E: Env> EditLog<E> {
         self.losses.get()
     }
 
-    /// Records that the tree was dropped along with edits that may not have been committed.
+    /// Records that the in-memory namespace was discarded, along with edits that may not have been
+    /// committed.
     pub(crate) fn note_loss(&self) {
         self.losses.set(self.losses.get() + 1);
         self.committed.notify();

@@ -20,8 +20,8 @@ use store_journal::{BATCH_BYTES_MAX, Batch, RECORD_HEAD_LEN};
 /// few, and all of them are consumed or dropped before the next claim.
 pub(crate) const EVENTS_MAX: usize = 64;
 
-/// The number of traced edits to remember until their batches are sent to the JournalNodes. If an
-/// edit is evicted first, its batch is sent without the trace.
+/// The maximum number of traced edits to remember while their batches wait to be sent to the
+/// JournalNodes. If an edit is evicted first, its batch is sent without the trace.
 const TRACES_MAX: usize = 256;
 
 struct WriterState {
@@ -45,7 +45,8 @@ struct Front {
     /// Submitted groups of encoded edits, each with its first txid.
     edits: Mutex<Vec<(TxId, Vec<Bytes>)>>,
     inbox: Mutex<Inbox>,
-    /// The last edit of each recent traced call, in order.
+    /// The trace context of each recent traced call, with the txid of the call's last edit, in txid
+    /// order.
     traces: Mutex<VecDeque<(TxId, TraceContext)>>,
 }
 
@@ -142,7 +143,8 @@ impl SharedWriter {
         });
     }
 
-    /// Stops writing. Commits that the namespace has not consumed yet are treated as uncommitted.
+    /// Stops writing. Commit notifications that the namespace has not consumed yet are dropped, so
+    /// it treats those edits as uncommitted.
     pub(crate) fn resign(&self) {
         self.change(|state| {
             state.writer.resign();
@@ -172,8 +174,8 @@ impl SharedWriter {
         self.keeper.notify();
     }
 
-    /// Attaches the JournalNodes' work on this edit to a trace. Must be called before the edit is
-    /// submitted.
+    /// Associates an edit with a trace, so that the JournalNodes' spans for the edit appear in that
+    /// trace. Must be called before the edit is submitted.
     pub(crate) fn trace(&self, txid: TxId, trace: TraceContext) {
         let mut traces = lock(&self.front.traces);
         if traces.len() == TRACES_MAX {
@@ -294,8 +296,8 @@ impl WriterState {
         );
         match appended {
             Ok(()) => self.in_flight.push_back(batch.last()),
-            // The role was lost. An event notifies the role loop, which drops the tree containing
-            // these edits.
+            // The active role was lost. An event notifies the role loop, which discards the
+            // in-memory namespace that contains these edits.
             Err(AppendError::NotWriting) => return false,
             Err(error) => unreachable!("`can_append` was checked above: {error}"),
         }

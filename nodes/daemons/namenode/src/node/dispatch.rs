@@ -219,8 +219,8 @@ impl<E: Env> Node<E> {
     }
 
     /// If a majority of JournalNodes is unreachable and this NameNode has peers, returns a fault
-    /// that lists the missing JournalNodes. No NameNode can be active in that case. A NameNode
-    /// without peers keeps serving reads.
+    /// that lists the missing JournalNodes. No NameNode can be active in that case. Returns `None`
+    /// for a NameNode without peers, so that it keeps serving reads.
     fn majority_lost_with_peers(&self) -> Option<Fault> {
         if self.config.peers.is_empty() {
             return None;
@@ -288,8 +288,8 @@ impl<E: Env> Node<E> {
     }
 
     /// Writes an operator's request to the audit log. Requests that a node makes on behalf of a
-    /// user are not logged here, because the node first checks that user's permission with the
-    /// namespace.
+    /// user are not logged here. The node first asks the namespace to check that user's permission,
+    /// and that call is audited instead.
     pub(crate) fn log_operator(&self, peer: &Principal, address: IpAddr, request: &admin::Request) {
         if let Some(audit) = &self.config.audit
             && peer.role == Role::Admin

@@ -26,8 +26,8 @@ impl<E: Env> Node<E> {
                 ..Health::default()
             };
         };
-        // A stuck shard does not stop lease renewal, but it keeps clients from connecting or edits
-        // from being sent.
+        // Report a stuck shard as unhealthy. Lease renewal would continue, but clients could not
+        // connect or edits could not be sent.
         let stuck = self.env.stuck_shard();
         let stuck = stuck.map(|shard| format!("its shard {shard} is stuck"));
         let cut_off = self.edit_log.majority_lost().filter(|_| !is_reachable);

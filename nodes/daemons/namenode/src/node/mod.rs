@@ -88,9 +88,8 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns whether the namesystem may do anything that could produce edits or DataNode
-    /// commands. Returns `false` on an active NameNode that lacks the lease, or that is in a
-    /// handover and must not add more edits. Returns `true` on a standby, which never produces
-    /// edits or commands.
+    /// commands. Returns `false` on an active NameNode that lacks the lease or is in a handover.
+    /// Always returns `true` on a standby, where the same operations produce no edits or commands.
     pub(crate) fn may_edit(&self, namesystem: &Namesystem) -> bool {
         namesystem.state() != HaState::Active || self.may_serve(namesystem)
     }
@@ -147,7 +146,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Processes the commits since the last call, and returns `true` if there were any. Commits
-    /// only wake this thread if something on it is waiting for them.
+    /// wake this thread only while a call or task on it is waiting for one.
     pub(crate) fn note_commits(&self) -> bool {
         let slot = self.namesystem.borrow();
         let waits = slot.as_ref().is_some_and(Namesystem::waits_for_commits);

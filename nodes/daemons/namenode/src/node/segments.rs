@@ -10,8 +10,8 @@ const ROLL_CHECKPOINTS: u64 = 2;
 
 impl<E: Env> Node<E> {
     /// Rolls the segment if an image was published or the segment is too long. Also purges the
-    /// edits covered by the oldest retained image, but keeps the most recent of them, since a
-    /// NameNode that was down may still need those.
+    /// edits covered by the oldest retained image, except for the last `extra_edits_retained`,
+    /// which a NameNode that was down may still need.
     pub(crate) fn roll_and_purge_segments(&self) {
         let mut slot = self.namesystem.borrow_mut();
         let Some(namesystem) = slot.as_mut() else {

@@ -1,5 +1,5 @@
-//! One turn of the NameNode: carries out everything that the namesystem, the failover controller
-//! and the journal writer have decided.
+//! One turn of the NameNode's event loop, which executes all pending outputs of the namesystem, the
+//! failover controller, and the journal writer.
 
 use super::{Node, dispatch, election};
 use hadal_blocks::BlockEvent;
@@ -133,7 +133,7 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
                     format!(" and its last block {id} (recovery ID {recovery})")
                 });
                 tracing::info!(
-                    "recovering the lease of client {holder} on inode {inode}{block}{left_out}"
+                    "recovering the lease of {holder} on inode {inode}{block}{left_out}"
                 );
             }
         }

@@ -53,10 +53,10 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, jn: Jn) {
 }
 
 /// Stops the process if a majority of JournalNodes hold a different namespace than this NameNode's
-/// directory, or a later history of the same namespace. That happens if the directory belongs to
-/// another cluster, if either side was reformatted, or if this NameNode was down when a rolling
-/// upgrade was rolled back. A mismatch on a minority is only logged, since the journal works
-/// without those nodes.
+/// directory, or hold the same namespace after a rollback that this NameNode missed. That happens
+/// if the directory belongs to another cluster, if either side was reformatted, or if this NameNode
+/// was down when a rolling upgrade was rolled back. A mismatch on a minority is only logged, since
+/// the journal works without those nodes.
 async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     let own = &node.config.namesystem.info;
     let request = Request {

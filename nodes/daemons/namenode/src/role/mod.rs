@@ -59,9 +59,9 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunErr
     namesystem.begin(now);
     if node.config.ha.not_become_active_in_safe_mode {
         // Safe mode normally starts counting blocks once the standby has caught up with the
-        // journal. If all NameNodes restart, none of them knows the commit point until one becomes
-        // active. But with this setting, none can become active while in safe mode. To avoid that
-        // deadlock, count the image's blocks right away.
+        // journal. If all NameNodes restart, none of them can catch up until one becomes active and
+        // establishes the commit point. But with this setting, none can become active while in safe
+        // mode. To avoid that deadlock, count the image's blocks right away.
         namesystem.count_blocks(now);
     }
     if node.calls.are_relayed.get() {
@@ -96,8 +96,8 @@ async fn follow_then_serve<E: Env>(
         let ordered = pin!(stop_order(node));
         match drive(node, select(catching_up, ordered)).await {
             Either::Left((Ok(()), _)) => None,
-            // Stay a standby, since another NameNode may have what the journal is missing. If there
-            // is no other NameNode, the process exits with the error.
+            // Stay a standby, since another NameNode may have the edits that the journal is
+            // missing. If there is no other NameNode, the process exits with the error.
             Either::Left((
                 Err(mismatch @ (RunError::Gap { .. } | RunError::JournalBehind { .. })),
                 _,

@@ -15,8 +15,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 /// How long a caught-up standby lets new edits accumulate before requesting them. There may be a
-/// commit every millisecond, and the fixed cost of a response exceeds the cost of its edits, on
-/// both the JournalNode and this NameNode.
+/// commit every millisecond, and fetching each one separately would cost the JournalNode and this
+/// NameNode more in per-response overhead than the edits themselves do.
 const GATHER_MS: u64 = 10;
 
 /// Applies committed edits forever. `digest` is the journal's running digest at the last applied

@@ -1,6 +1,7 @@
-//! Starts a new history of the namespace ([`NamespaceInfo`]) for a rollback. This only requires a
-//! majority of the JournalNodes. A JournalNode that is down resets its journal later, when a
-//! NameNode from the new history contacts it.
+//! Starts a new history of the namespace for a rollback. A history is identified by the creation
+//! time in [`NamespaceInfo`], which distinguishes edits written after the rollback from the ones it
+//! discarded. Only a majority of the JournalNodes needs to be up. A JournalNode that is down resets
+//! its journal later, when a NameNode from the new history contacts it.
 
 use super::format::{JOURNALNODE_WAIT_MS, ask, format_journalnode, format_shared};
 use crate::config::NamenodeConfig;
@@ -15,10 +16,10 @@ use hadal_types::{NamespaceInfo, TxId};
 /// How long to wait for the remaining JournalNodes once a majority has been formatted.
 const STRAGGLER_WAIT_MS: u64 = 2_000;
 
-/// Returns the identity for a new namespace history that is later than any the journal knows about.
-/// The local clock is not enough for this, because another NameNode with a different clock may also
-/// have started a rollback. Fails if that NameNode completed its rollback, since clients may have
-/// created files that must not be discarded.
+/// Returns the identity for a new namespace history, with a creation time later than any recorded
+/// in the journal. The local clock alone cannot guarantee this, because another NameNode with a
+/// different clock may also have started a rollback. Fails if that NameNode completed its rollback,
+/// because clients may have created files that must not be discarded.
 pub(crate) async fn next<E: Env>(
     env: &E,
     config: &NamenodeConfig,

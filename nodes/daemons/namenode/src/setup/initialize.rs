@@ -17,9 +17,9 @@ use hadal_types::{Epoch, NamespaceInfo, TxId};
 /// The timeout for writing the first segment.
 const BEGIN_MS: u64 = 60_000;
 
-/// How far above the image's epoch to claim the new journal. DataNodes ignore epochs below the
-/// highest they have seen, and the old journal may have been claimed up to this many times since
-/// the image was saved.
+/// The amount added to the image's epoch when claiming the new journal. DataNodes ignore epochs
+/// below the highest they have seen, so this must exceed the number of times the old journal was
+/// claimed after the image was saved.
 const CLAIMS_SINCE: u64 = 1 << 20;
 
 /// The result of initializing the journal.

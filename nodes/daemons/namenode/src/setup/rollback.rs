@@ -23,17 +23,18 @@ use store_fsimage::{ImageError, image_name, list, list_rollback, rollback_image_
 /// The timeout for responses from the other NameNodes.
 const RESPONSE_TIMEOUT_MS: u64 = 2_000;
 
-/// How far above the image's epoch to claim the new journal. An operator may have started new
-/// journals since the image was saved, and each new journal raises the epoch by a large step.
+/// The amount added to the image's epoch when claiming the new journal. It is large because an
+/// operator may have started several new journals since the image was saved, each of which raised
+/// the epoch by a large step.
 const CLAIMS_SINCE: u64 = 1 << 32;
 
 /// Restores the namespace from the rollback image, discarding all later edits and all newer local
 /// images. All NameNodes must be stopped, and a majority of the JournalNodes must be up. If the
 /// rollback fails or is interrupted, it can be run again.
 ///
-/// The rollback starts a new history of the namespace ([`NamespaceInfo`]), which is how nodes that
-/// were down find out about it. JournalNodes start over automatically, and other NameNodes do not
-/// serve until they have run `-bootstrapStandby -force`.
+/// The rollback gives the namespace a new creation time ([`NamespaceInfo`]), which lets nodes that
+/// were down detect the rollback. JournalNodes then reset themselves automatically, and other
+/// NameNodes do not serve until they have run `-bootstrapStandby -force`.
 ///
 /// # Errors
 /// Returns a [`RollbackError`] if any step fails.
@@ -80,8 +81,8 @@ pub async fn roll_back<E: Env>(
     Ok(Initialized { info, behind })
 }
 
-/// Fails if another NameNode is running. That NameNode would lose its journal, and would later send
-/// this one images of the discarded state.
+/// Fails if another NameNode is running. A running peer would lose its journal, and would later
+/// upload images of the discarded state to this NameNode.
 async fn require_others_stopped<E: Env>(
     env: &E,
     config: &NamenodeConfig,
@@ -113,9 +114,9 @@ async fn find<E: Env>(
     let newest = list(disk, images).await.map_err(RunError::from)?;
     let name = match (rollback.iter().max(), newest.first()) {
         (Some(txid), _) => rollback_image_name(*txid),
-        // The earlier attempt already renamed the image, so use the newest one. This is only safe
-        // on a retry. After a completed rollback, the newest image may be this same one, but it is
-        // followed by edits that must not be lost.
+        // The earlier attempt already renamed the rollback image, so use the newest image. This is
+        // only safe on a retry. After a completed rollback, the newest image may still be the
+        // former rollback image, but the journal then has newer edits that must not be lost.
         (None, Some(image)) if is_retry => image_name(image.txid),
         (None, _) => return Err(no_image(images)),
     };
@@ -137,8 +138,8 @@ fn no_image(images: &Path) -> RollbackError {
     }
 }
 
-/// Removes all newer images, then gives this image a regular name. In the opposite order, a crash
-/// in between could leave a newer image in place with no image marked for rollback.
+/// Removes all newer images, then renames the rollback image to a regular image name. If the rename
+/// came first, a crash could leave a newer image in place with no image marked for rollback.
 async fn make_newest<D: Disk>(
     disk: &D,
     images: &Path,

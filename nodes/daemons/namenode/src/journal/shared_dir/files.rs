@@ -39,7 +39,8 @@ pub(super) async fn mark<D: Disk>(disk: &D, dir: &Path) -> Result<CommitMark, Fa
             decode_versioned(bytes::Bytes::from(payload), FormatRange::KNOWN)
                 .map_err(|error| Fault::new(FaultClass::Corrupt, error.to_string()))?
         }
-        // A mark that is too low only delays readers.
+        // Fall back to an empty mark. This is safe, because a mark that is too low only delays
+        // readers.
         Contents::Empty | Contents::Unreadable => CommitMark::default(),
     })
 }

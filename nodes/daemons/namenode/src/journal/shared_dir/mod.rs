@@ -5,11 +5,11 @@
 //! A deposed writer is kept out by the fencing method that `haadmin -failover` runs before a
 //! promotion. Two additional checks help, but are not sufficient on their own. First, the writer
 //! compares the directory's epoch with its own before every batch, and steps down if another
-//! NameNode has claimed it. Second, a lock excludes other NameNodes on the same host.
+//! NameNode has claimed the journal. Second, a lock keeps out other NameNodes on the same host.
 //!
 //! | Name | Contents |
 //! |---|---|
-//! | `in_use.BOOT.lock` | one per boot of each host whose NameNode has written here; locked while that NameNode is the writer |
+//! | `in_use.BOOT.lock` | a host's lock file, named after its boot ID; locked while a NameNode on that host is the writer |
 //! | `promises` | a [`store_record::Record`] containing the [`hadal_qjournal::acceptor::AcceptorRecord`] (identity and epoch) |
 //! | `committed` | a [`store_record::Record`] containing the encoded [`CommitMark`] up to which others may read |
 //! | `edits/` | the segments (see [`store_journal`]) |

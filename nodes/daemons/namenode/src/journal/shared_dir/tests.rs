@@ -208,9 +208,9 @@ fn standby_reads_committed_edits_from_in_progress_segment() {
     });
 }
 
-/// A NameNode takes over even though a NameNode on another host still holds its lock, as happens on
-/// a file server when a host dies. If the old writer was only paused, it commits nothing further
-/// and learns that it was fenced.
+/// A NameNode takes over even though another host still holds its lock, which happens when a file
+/// server keeps the locks of a dead host. If the old writer was only paused, it commits nothing
+/// further and learns that it was fenced.
 #[test]
 fn deposed_shared_directory_writer_commits_nothing() {
     Fixture::new().run(|env| async move {

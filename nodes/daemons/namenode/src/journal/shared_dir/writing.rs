@@ -35,7 +35,7 @@ pub(super) struct Writing<E: Env> {
     acceptor: RefCell<Acceptor>,
     directory: Directory<E::Disk>,
     committed: RefCell<Option<Record<E::Disk>>>,
-    /// Set after a failed write, with the reason that no further writes are allowed.
+    /// The error from a failed write, if any. Once this is set, no further writes are allowed.
     failed: RefCell<Option<String>>,
     /// The txid of the last published commit mark, and when it was published.
     published: Cell<(TxId, Tick)>,
@@ -46,8 +46,8 @@ pub(super) struct Writing<E: Env> {
 ///
 /// Each host has its own lock so that no NameNode waits on a dead host's lock, which a file server
 /// may keep until a lease expires (NFSv4) or forever (NFSv3). Fencing and the epoch protect against
-/// NameNodes on other hosts. On this host, the kernel releases the lock when its holder exits, so a
-/// lock that persists belongs to a running NameNode.
+/// NameNodes on other hosts. On this host, the kernel releases the lock when its holder exits, so
+/// if the lock stays held, another NameNode is still running.
 ///
 /// Returns `None` if file locking is unavailable, as on NFSv3 without its lock service.
 async fn lock<E: Env>(
