@@ -21,8 +21,8 @@ use std::sync::Arc;
 pub(crate) struct AccessControl {
     pub(crate) access: Access,
     hosts: Hosts,
-    /// The NameNodes' HTTP addresses. One NameNode's web UI may query the others, so that it keeps
-    /// working when its own server is down.
+    /// The NameNodes' HTTP addresses. A web UI loaded from one NameNode may query the others, so
+    /// that it keeps working if that NameNode goes down.
     pages: Vec<SocketAddr>,
     policy: HeaderValue,
     refusal_limit: LogLimit,
@@ -54,9 +54,10 @@ impl AccessControl {
         if let Ok(address) = site.parse() {
             return self.pages.contains(&address);
         }
-        // Users type host names, so the origin may contain one. A malicious website could point its
-        // own name at this host, but that would only give it the access that its visitor's host
-        // already has. Clients on this host have extra privileges, so check them more strictly.
+        // Users type host names, so the origin may contain one. A malicious website could make its
+        // own name resolve to this host, but would only gain the access that the visitor's machine
+        // already has. Clients on this host have extra privileges, so for them, also reject any
+        // name that could belong to an outside website.
         if client.is_here && !self.hosts.owns(site) {
             return false;
         }

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 pub(crate) const SAMPLE_MS: u64 = 5_000;
 /// The number of samples to keep, which covers one hour.
 const SAMPLES_MAX: usize = 720;
-/// The number of entries to keep in the history of which NameNode was active.
+/// Maximum number of active NameNode changes to keep.
 const CHANGES_MAX: usize = 100;
 
 /// Returns whether the named call modifies the namespace. All other calls count as reads.
@@ -157,8 +157,8 @@ impl History {
         self.changes.push_back(change);
     }
 
-    /// Records how the active NameNode `name` was promoted. A promotion that is already recorded is
-    /// ignored.
+    /// Records the promotion that made `name` the active NameNode. Does nothing if it is already
+    /// recorded.
     pub(crate) fn note_promotion(&mut self, now_ms: u64, name: &str, promotion: &Promotion) {
         let phases = Phases::from(promotion);
         let known = self
@@ -248,7 +248,8 @@ fn work(last: &Counts, now: &Counts) -> Work {
     }
 }
 
-/// Computes the sample between two snapshots, leaving out the thread load.
+/// Computes the sample for the interval between two snapshots. The caller fills in the `load`
+/// field.
 fn between(last: &Counts, now: &Counts) -> Sample {
     let seconds = seconds(last, now);
     let more = |now: u64, last: u64| now.saturating_sub(last);
@@ -267,8 +268,8 @@ fn between(last: &Counts, now: &Counts) -> Sample {
     }
 }
 
-/// Estimates a latency quantile in microseconds, as precisely as the histogram allows. `share` is
-/// the quantile, from 0 to 1.
+/// Estimates a latency quantile in microseconds by interpolating within a histogram bucket. `share`
+/// selects the quantile and ranges from 0 to 1.
 pub(crate) fn quantile(buckets: &[u64], share: f64) -> Option<f64> {
     let count: u64 = buckets.iter().sum();
     let rank = share * count as f64;

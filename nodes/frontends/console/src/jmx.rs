@@ -25,8 +25,8 @@ pub(crate) struct QueryParams {
 }
 
 impl QueryParams {
-    /// Responds the way HDFS does. Returns all beans if the query does not specify any, and an
-    /// empty list if none match.
+    /// Selects the requested beans and builds the response, as HDFS does. Returns all beans if the
+    /// query has no filter, and an empty list if the pattern matches none.
     pub(crate) fn answer(&self, beans: Vec<Value>) -> Response {
         let found = match (&self.get, &self.qry) {
             (Some(get), _) => match get.split_once("::") {

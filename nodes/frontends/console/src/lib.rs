@@ -1,8 +1,8 @@
 //! The operator's view of the nodes: a web UI, metrics, Hadoop's JMX beans, and health checks.
 //!
-//! The routes run on each node's HTTP server, which also serves WebHDFS. They query the node
-//! through its admin interface, just as operators do, so they cannot block the node.
-//! [`namenode()`], [`datanode()`], and [`journalnode()`] return the routes:
+//! The routes run on each node's HTTP server, which also serves WebHDFS. They cannot block the
+//! node, because they query it through its admin interface like any other client. [`namenode()`],
+//! [`datanode()`], and [`journalnode()`] return the routes:
 //!
 //! | Path | Description |
 //! |---|---|

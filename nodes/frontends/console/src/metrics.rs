@@ -279,8 +279,8 @@ fn namespace_metrics(
         "state",
         rows,
     )?;
-    // Merge DataNodes by name, because a series must not appear twice and a rejected clone has the
-    // same name as the original DataNode.
+    // Merge DataNodes by name to avoid duplicate time series. A rejected clone has the same name as
+    // the original DataNode.
     let mut alive = BTreeMap::<&str, bool>::new();
     for node in nodes.iter() {
         *alive.entry(node.name.as_str()).or_default() |= node.state.is_alive();

@@ -82,7 +82,7 @@ async fn datanodes<S: Source>(
     Json(api::datanodes(&snapshot.report.nodes, &wanted))
 }
 
-/// The cursor at which a list resumes.
+/// A pagination cursor.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct After {
@@ -110,7 +110,7 @@ async fn settings<S: Source>(State(console): Shared<S>) -> Json<Vec<Setting>> {
     Json(console.configuration.clone())
 }
 
-/// Selects part of a file list.
+/// Query parameters that select one page of a file list.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Part {
@@ -153,7 +153,8 @@ struct User {
     name: String,
 }
 
-/// Returns the user for browsers that do not specify one (HDFS: `hadoop.http.staticuser.user`).
+/// Returns the default user, for requests that do not name one (HDFS:
+/// `hadoop.http.staticuser.user`).
 fn nobody() -> String {
     "dr.who".into()
 }

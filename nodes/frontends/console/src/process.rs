@@ -74,8 +74,8 @@ impl Usage {
         let read = |file: &str| read_to_string(file).unwrap_or_default();
         let (stat, status) = (read("/proc/self/stat"), read("/proc/self/status"));
         let io = read("/proc/self/io");
-        // The program name is in parentheses and may contain any character. Field 3 comes right
-        // after it.
+        // Skip past the program name, which is in parentheses and may contain any character. The
+        // next field is field 3.
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
         let ticks = |field: usize| {
             let value = fields.split_whitespace().nth(field - 3);

@@ -21,8 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const QUICK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that takes longer than this to respond is considered unreachable.
 const QUERY_TIMEOUT_MS: u64 = 1_000;
-/// How long the DataNode report is cached. The report is big in a large cluster, so it is fetched
-/// only on demand and at most once per interval.
+/// How long the DataNode report is cached. The report is expensive in a large cluster, so it is
+/// fetched only on demand and reused until it expires.
 const REPORT_TTL: Duration = Duration::from_secs(2);
 /// The user for queries that need no privileges.
 const UNPRIVILEGED_USER: &str = "dr.who";
@@ -76,7 +76,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The last known state of the NameNode that this server runs alongside.
+/// The last known state of the local NameNode.
 struct Known {
     own: Result<Own, Absent>,
     active: String,

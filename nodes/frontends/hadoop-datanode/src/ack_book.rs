@@ -7,14 +7,15 @@ use std::collections::VecDeque;
 pub(crate) enum Sent {
     /// The data from the packet with this sequence number.
     Packet(i64),
-    /// A frame that requests a flush, identified by its sequence number. Its ack means that, on
-    /// every node, all earlier data will survive a process crash.
+    /// A frame that requests a flush, identified by its sequence number. Once it is acknowledged,
+    /// all earlier data will survive a process crash on any node.
     Flush(u64),
 }
 
-/// Holds back each packet's ack until a later flush has completed. Hadoop clients assume that every
-/// acknowledged packet has been flushed, so their hflush is just another packet. Hadal's DataNodes,
-/// however, acknowledge data that is still in memory unless the writer requests a flush.
+/// Delays each packet's ack until a flush that covers the packet has completed. This is needed
+/// because Hadoop clients assume that acknowledged packets have been flushed, and implement hflush
+/// by waiting for acks. Hadal's DataNodes, however, acknowledge data that is still in memory unless
+/// the writer requests a flush.
 #[derive(Default)]
 pub(crate) struct AckBook {
     waiting: VecDeque<Sent>,

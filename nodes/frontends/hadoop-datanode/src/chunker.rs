@@ -7,9 +7,9 @@ use hadal_proto::{Fault, FaultClass};
 /// The maximum amount of data in one frame.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// Returns the chunk size to use for a new replica from this client. The replica store aligns
-/// chunks to pages, so it only supports certain sizes. Readers accept whichever size a DataNode
-/// announces.
+/// Chooses the chunk size for a new replica: the client's size if it is supported, and the default
+/// otherwise. Only certain sizes are supported because the replica store aligns chunks to pages.
+/// Readers accept whichever size a DataNode announces.
 pub(crate) fn stored_chunk(client: DataChecksum) -> u32 {
     let chunk = client.chunk();
     if chunk.is_power_of_two() && (64..=64 << 10).contains(&chunk) {

@@ -20,7 +20,7 @@ use tokio::sync::OwnedSemaphorePermit;
 const SMALL_READ: usize = 4 << 10;
 /// The read size while receiving packets, which fits several of the Java client's 64 KiB packets.
 const LARGE_READ: usize = 256 << 10;
-/// Packets larger than this need a permit, because all clients share one memory budget for them.
+/// Packets larger than this need a permit from a memory budget that all clients share.
 const LARGE_PACKET: usize = 1 << 20;
 
 /// The reason a connection ended.
@@ -105,8 +105,9 @@ impl Input {
         }
     }
 
-    /// Returns the next message that `take` finds in the buffer. Returns `None` if the client
-    /// disconnects or times out, or if too many other connections are waiting.
+    /// Reads until `take` can parse a message from the buffer, and returns that message. Returns
+    /// `None` if the client disconnects or times out, or if the connection is evicted because too
+    /// many are idle.
     pub(crate) async fn next<E: Sockets, T, Malformed>(
         &mut self,
         client: &Client<E>,
@@ -146,16 +147,16 @@ impl Input {
         matches!(packet_length(&self.buffer), Ok(Some(length)) if length <= self.buffer.len())
     }
 
-    /// Reads the next data packet. A writer may pause between packets indefinitely, since TCP
-    /// detects when its machine goes down. This method is cancel safe.
+    /// Reads the next data packet. There is no timeout between packets, since TCP detects when the
+    /// writer's machine goes down. This method is cancel safe.
     pub(crate) async fn packet<E: Sockets>(
         &mut self,
         client: &Client<E>,
     ) -> Result<Packet, ClientError> {
         let (env, shared) = (client.env(), &client.front_end.shared);
         if self.deadline.is_none() && self.permit.take().is_some() {
-            // Replace the buffer, or it would keep the large allocation that the permit accounted
-            // for.
+            // Replace the buffer to free its large allocation, now that the permit has been
+            // released.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         loop {

@@ -16,8 +16,8 @@ use std::collections::VecDeque;
 
 /// Clients fill their packets to about 64 KiB, so a smaller packet indicates an `hflush`.
 const FULL_PACKET: usize = 60 << 10;
-/// Number of full packets after which to flush, unless the next packet has already arrived. The Go
-/// client stops to wait for acknowledgments after five packets.
+/// Flush after this many full packets, unless the next packet has already arrived. The value is
+/// below five because the Go client waits for acknowledgments after sending five packets.
 const PACKETS_PER_FLUSH: usize = 4;
 /// Hard limit on the number of packets per flush.
 const PACKETS_PER_FLUSH_MAX: usize = 16;

@@ -14,8 +14,9 @@ use hadal_hadoop::transfer::{
     BlockOpResponseProto, Operation, Status, TransferError, take_operation,
 };
 
-/// Limits on how long to linger after the final response, and on how many bytes to discard
-/// meanwhile. A client may keep sending before it reads that response.
+/// After the final response, the connection stays open and discards input, because the client may
+/// keep sending before it reads the response. These constants limit the time and the number of
+/// bytes.
 const LINGER_MS: u64 = 10_000;
 const LINGER_BYTES: usize = 64 << 20;
 
@@ -110,8 +111,8 @@ async fn perform<E: Sockets>(
             .await;
     }
     let needs_unix_socket = "short-circuit reads require the Unix socket at dfs.domain.socket.path";
-    // Box the larger futures, because a reader's connection gets a new task every time it moves to
-    // another shard.
+    // Box the larger futures to keep the task small. A new task is allocated every time a reader's
+    // connection moves to another shard.
     match operation {
         Operation::ReadBlock(request) => return read_block(client, input, &request).await,
         Operation::WriteBlock(request) => {

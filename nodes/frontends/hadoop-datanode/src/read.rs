@@ -15,8 +15,8 @@ use hadal_proto::{Fault, FaultClass};
 use std::io;
 use store_replica::{CachedPart, ReadPart};
 
-/// Maximum amount of data per packet. HDFS sends 64 KiB, which takes twice as many system calls on
-/// both sides.
+/// Maximum amount of data per packet. HDFS uses 64 KiB packets, which take twice as many system
+/// calls on both sides.
 const PACKET_BYTES: usize = 128 << 10;
 /// How long a send to a slow client may hold a disk buffer. After that, the unsent data is copied
 /// out of the buffer.

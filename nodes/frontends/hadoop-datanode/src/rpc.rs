@@ -30,8 +30,8 @@ use std::sync::Arc;
 
 /// Maximum size of a call. The supported calls need only about 200 bytes.
 const CALL_LEN_MAX: usize = 64 << 10;
-/// A reader that gets this error tries another node, and treats the block as empty if every node
-/// returns it.
+/// The exception for a missing replica. A reader that receives it tries another node, and treats
+/// the block as empty if every node throws it.
 const REPLICA_NOT_FOUND: &str = "org.apache.hadoop.hdfs.server.datanode.ReplicaNotFoundException";
 /// The protocol behind `dfsadmin -reconfig`, which HDFS serves on the same port.
 const RECONFIGURATION_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ReconfigurationProtocol";
@@ -357,8 +357,8 @@ impl<E: Sockets> Session<'_, E> {
         }
     }
 
-    /// Fails unless the user is allowed to connect. The check cannot run when the connection opens,
-    /// because readers send a block name instead of a user name.
+    /// Fails unless the user is allowed to connect. This is checked per call rather than per
+    /// connection, because readers put a block name in the connection's user field.
     fn admit(&self) -> Result<ProxiedUser, Exception> {
         let access = &self.front_end.options().access;
         let user = short_name(self.user.effective_user());
@@ -381,7 +381,8 @@ impl<E: Sockets> Session<'_, E> {
         };
         if user.may_be_superuser {
             let name = user.name.clone();
-            // Only NameNodes know the proxy user rules, so the proxy must also be a superuser.
+            // DataNodes cannot check the proxy user rules, which only NameNodes know. Require the
+            // proxy to be a superuser as well.
             let proxy = user.client.and_then(|client| client.real_user);
             let check = move || {
                 Ok(is_superuser(&name)? && proxy.map_or(Ok(true), |proxy| is_superuser(&proxy))?)

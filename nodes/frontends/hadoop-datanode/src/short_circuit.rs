@@ -42,8 +42,8 @@ const LEASES_KIB_MAX: usize = 1 << 20;
 /// Minimum amount charged to the memory budget per lease. This also bounds the number of leases,
 /// and therefore the number of file descriptors.
 const LEASE_KIB_MIN: usize = 128;
-/// How often to poll leases that have no shared memory slot, to see whether their clients have
-/// closed the files.
+/// How often to check whether clients have closed their files, for leases that have no shared
+/// memory slot.
 const SWEEP_INTERVAL_MS: u64 = 1_000;
 
 /// The socket on which clients request short-circuit reads (`dfs.domain.socket.path`).

@@ -21,9 +21,9 @@ pub(crate) fn link(node: &DatanodeInfoProto) -> String {
     format!("{}:{}", node.id.ip_addr, node.id.xfer_port)
 }
 
-/// Returns the targets of a block operation and looks up their names. DataNodes dial each other by
-/// name, but clients do not know those names. On failure, the error identifies the unreachable
-/// target.
+/// Converts the targets of a block operation and looks up their node names. The lookup is needed
+/// because DataNodes dial each other by name, which clients do not know. On failure, the error
+/// identifies the unreachable target.
 pub(crate) async fn targets_of<E: Sockets>(
     front_end: &FrontEnd<E>,
     base: &BaseHeaderProto,

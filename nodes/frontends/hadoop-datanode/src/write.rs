@@ -127,8 +127,8 @@ impl<E: Sockets> Pipeline<'_, E> {
         let targets: Vec<SocketAddr> = targets
             .filter_map(|target| target.address_for(header.block.id))
             .collect();
-        // Use a longer timeout than the receiver does for the next node, so that the right node is
-        // blamed.
+        // Wait longer than the receiver waits for the next node. That way the receiver times out
+        // first and blames the right node.
         let timeout_ms = ack_timeout_ms(options.stream_timeout_ms, targets.len() + 1);
         let mut silent_ms = 0;
         loop {

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 /// Minimum free space for a read.
 const READ: usize = 2 << 10;
-/// Buffer usage is tracked in increments of this size, so ordinary calls never touch the shared
-/// counter.
+/// Buffer usage is rounded down to a multiple of this size, so that ordinary small calls never have
+/// to update the shared counter.
 const STEP: usize = 32 << 10;
 /// No new calls start while this many bytes are waiting to be sent.
 const OUTPUT_MAX: usize = 256 << 10;
@@ -16,7 +16,7 @@ pub(crate) struct Buffers<'a, D> {
     shared: &'a ServerContext<D>,
     pub(crate) input: BytesMut,
     pub(crate) output: BytesMut,
-    /// This connection's share of [`ServerContext::buffered`].
+    /// The number of bytes that this connection has added to [`ServerContext::buffered`].
     counted: usize,
     /// How long `counted` has been above zero, in ms.
     counted_ms: u64,

@@ -89,7 +89,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             low_redundancy: stats.under_replicated,
             corrupt_blocks: stats.corrupt_blocks,
             missing_blocks: stats.missing_blocks,
-            // Hadal does not count these separately from other missing blocks.
+            // Hadal does not count missing blocks with a replication factor of 1 separately.
             missing_repl_one_blocks: 0,
             blocks_in_future: stats.future_replicas,
             pending_deletion_blocks: stats.pending_deletion,

@@ -32,10 +32,11 @@ const HANDSHAKE_BYTES: usize = 64 << 10;
 /// When the server has many connections, clients that have been idle this long are disconnected.
 /// Java clients disconnect on their own after 10 s.
 const IDLE_MS: u64 = 20_000;
-/// How often timeouts are checked. A timer per call would cost more than a short call itself.
+/// How often timeouts are checked. A periodic check is used because setting a timer for each call
+/// would cost more than serving a short call.
 const TICK_MS: u64 = 1_000;
-/// Limits on how long to linger after rejecting a client, and on how many bytes to discard
-/// meanwhile. The client may keep sending before it reads the error.
+/// After a client is rejected, the connection stays open and discards input, because the client may
+/// keep sending before it reads the error. These constants limit the time and the number of bytes.
 const LINGER_MS: u64 = 2_000;
 const LINGER_BYTES: usize = 1 << 20;
 
@@ -246,7 +247,7 @@ fn weight(call: &Call) -> u32 {
             | "getDatanodeStorageReport"
             | "listOpenFiles"
     );
-    // A large request uses as much memory as a large response.
+    // Weight calls by request size too, since large requests also use memory.
     let by_length = u32::try_from(call.body.len() >> 13).unwrap_or(WEIGHT_MAX);
     let by_method = if has_large_response {
         LARGE_RESPONSE_WEIGHT

@@ -25,7 +25,7 @@ pub(crate) fn block_group_stats() -> CallResult {
     })
 }
 
-/// Returns the single page of an empty list.
+/// Returns an empty page with no further pages after it.
 pub(crate) fn empty_batch() -> CallResult {
     response(&EmptyBatchProto { has_more: false })
 }

@@ -59,7 +59,8 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         }
     }
 
-    /// Returns the state ID that the response reflects, for clients that read from standbys.
+    /// Returns the state ID to include in the response, which is the latest txid seen. Clients that
+    /// read from standbys need it.
     pub(crate) fn state(&self) -> Option<i64> {
         match self.txid.get() {
             0 => None,
@@ -81,8 +82,8 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
     }
 
     /// Sends a request on behalf of a writer. Hadal identifies a lease holder by client ID while
-    /// HDFS uses the client name, so the ID is derived from the name. Calls from different
-    /// processes with the same name still get distinct call IDs.
+    /// HDFS uses the client name, so the ID is derived from the name. The call ID includes a
+    /// per-process hash, so that processes that share a client name do not collide.
     pub(crate) async fn forward_as_writer(
         &self,
         name: &str,
@@ -164,7 +165,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             client: ClientId(self.client),
             call: CallId(0),
             seen: TxId(0),
-            // Operators also send commands to standbys.
+            // Allow the check to run on a standby, since operators also send commands to standbys.
             from_standby: true,
             proxied: Some(self.session.user.clone()),
             request: Request::CheckSuperuser {

@@ -24,9 +24,9 @@ use hadal_types::{Block, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// How long the server retries on a client's behalf while waiting for a block to complete. The
-/// NameNode learns of the completion shortly after the writer does, but Java clients would wait at
-/// least 400 ms before retrying.
+/// How long the server retries on a client's behalf while waiting for a block to complete. Retrying
+/// here is faster, because the NameNode learns of the completion shortly after the writer does,
+/// whereas Java clients back off for at least 400 ms.
 const SETTLE: Duration = Duration::from_secs(2);
 const SETTLE_PAUSE: Duration = Duration::from_millis(2);
 const SETTLE_PAUSE_MAX: Duration = Duration::from_millis(50);
@@ -96,7 +96,8 @@ macro_rules! settled {
 }
 
 impl<E: Sockets> RpcCall<'_, E> {
-    /// Returns the block pool ID, for responses that contain a block when the request did not.
+    /// Returns the block pool ID. It is needed to encode a block in a response when the request has
+    /// no block to copy the ID from.
     pub(crate) async fn pool(&self) -> Result<BlockPoolId, Failure> {
         let known = &self.front_end.shared.pool;
         if let Some(pool) = known.get() {
@@ -251,9 +252,9 @@ impl<E: Sockets> RpcCall<'_, E> {
         let truncated = self.forward_as_writer(&args.client_name, request).await?;
         let result = parts!(truncated, Response::Flag { value } => value);
         if !result {
-            // `hdfs dfs -truncate -w` waits for the new length to appear, but Hadal reports that
-            // length before the DataNodes have finished truncating. Delay the response so that `-w`
-            // still waits for the DataNodes.
+            // `hdfs dfs -truncate -w` polls until the file has its new length, but Hadal reports
+            // the new length before the DataNodes have finished truncating. Delay the response so
+            // that `-w` still waits for the DataNodes.
             self.wait_until_closed(&args.src).await;
         }
         response(&FlagProto { result })
@@ -351,9 +352,9 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&EmptyProto {})
     }
 
-    /// Recovers a lease and waits briefly for the file to close. If the first response says that a
-    /// dead server's log is still open, HBase sleeps for four seconds, which is much longer than
-    /// closing takes.
+    /// Recovers a lease and waits briefly for the file to close. The wait helps HBase, which
+    /// recovers the lease on a dead server's log and sleeps for four seconds if the file is still
+    /// open. Closing takes much less time than that.
     pub(crate) async fn recover_lease(&self) -> CallResult {
         let args: RecoverLeaseRequestProto = self.request()?;
         let request = Request::RecoverLease {

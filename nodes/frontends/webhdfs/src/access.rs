@@ -1,5 +1,5 @@
-//! Determines the user for a request from the name that the client claims, subject to restrictions
-//! on the client's address.
+//! Determines the user for a request. The client states its own user name, and the access rules
+//! decide whether to accept that name from the client's address.
 
 use crate::exception::{AUTHORIZATION, RemoteException, UNSUPPORTED};
 use crate::parameters::Parameters;

@@ -1,8 +1,9 @@
 //! Restricts the host names that can be used to reach this server.
 //!
-//! A website can point its own name at this server (DNS rebinding). Browsers then treat that site's
-//! pages as if this server had served them, so the pages could act on behalf of anyone who has
-//! access. To prevent this, browsers must use a name that no outside website can control.
+//! In a DNS rebinding attack, a website points its own domain name at this server. The browser then
+//! considers the site's pages and this server to be the same origin, so the pages can send requests
+//! with the visitor's access. To prevent this, browsers must use a name that no outside website can
+//! control.
 
 use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN};
 use axum::http::uri::Authority;
@@ -23,8 +24,8 @@ impl Hosts {
         Self(names.map(|name| normalize(&name)).collect())
     }
 
-    /// Returns whether `site` (a host with an optional port) refers to this server and cannot be an
-    /// outside website.
+    /// Returns whether `site` (a host with an optional port) is a trusted name for this server,
+    /// meaning that no outside website can control it.
     #[must_use]
     pub fn owns(&self, site: &str) -> bool {
         let Ok(site) = site.parse::<Authority>() else {
@@ -64,7 +65,7 @@ impl Hosts {
         let is_browser = origin.is_some() || headers.contains_key(ACCEPT_LANGUAGE);
         let must_be_known = match (is_change, is_browser) {
             (true, true) => true,
-            // Be strict with local clients, since they can always use `localhost`.
+            // Require a known name from local clients, since they can always use `localhost`.
             (true, false) | (false, true) => client.is_here,
             (false, false) => false,
         };
@@ -154,7 +155,8 @@ mod tests {
         assert!(is_allowed(&Method::DELETE, &own, remote_client()));
     }
 
-    /// From the browser's point of view, the site's pages have the same origin as this server.
+    /// After DNS rebinding, the browser considers the attacker's pages to have the same origin as
+    /// this server.
     #[test]
     fn dns_rebinding_cannot_make_changes_or_read_from_this_host() {
         let site = [

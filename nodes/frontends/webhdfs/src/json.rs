@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 /// The type ID for CRC32C in HDFS's `DataChecksum`.
 const CRC32C: u8 = 2;
-/// The value reported for `io.file.buffer.size`, which Hadal has no setting for.
+/// The value reported for `io.file.buffer.size`. Hadal has no equivalent setting.
 const FILE_BUFFER_BYTES: u32 = 4096;
 
 /// An empty token, as encoded by `Token.encodeToUrlString`. HTTP readers do not need a block token.

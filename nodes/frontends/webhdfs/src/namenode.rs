@@ -29,8 +29,8 @@ use std::sync::Arc;
 /// Timeout for checking whether the local NameNode is active.
 const ACTIVE_CHECK_TIMEOUT_MS: u64 = 1_000;
 
-/// The query parameter that marks a request whose data passes through this server. HttpFS sets it
-/// on the second step of a two-step write, and the web UI sets it on every request.
+/// The query parameter that asks this server to proxy the file data. HttpFS sets it on the second
+/// step of a two-step write, and the web UI sets it on every request.
 const DATA: &str = "data";
 
 struct Namenode {
@@ -89,9 +89,10 @@ impl Namenode {
         upload: &mut Option<Upload>,
     ) -> Result<Response, RemoteException> {
         let admitted = self.nameservice.admit(parts)?;
-        // Skip the active check for requests with `data=true`. A web page can neither fail over to
-        // another NameNode nor follow a redirect to a DataNode, because browsers hide cross-origin
-        // responses from it. The client library used below finds the active NameNode on its own.
+        // Requests with `data=true` are served even if this NameNode is not active, because the web
+        // UI depends on that. Browsers hide cross-origin responses from a page, so the UI can
+        // neither fail over to another NameNode nor follow a redirect to a DataNode. The client
+        // library used below finds the active NameNode on its own.
         let data = if admitted.parameters.flag(DATA, false)? {
             DataPath::Namenode
         } else {

@@ -69,8 +69,9 @@ impl PathRequest<'_> {
             Operation::GetStatus => json::fs_status(&dfs.fs_stats().await?),
             Operation::CheckAccess => return self.check_access().await,
             Operation::Mkdirs => {
-                // The Java client sends two permissions. This one only matters under a directory
-                // with default ACLs, which Hadal does not support.
+                // The Java client sends both a masked and an unmasked permission. The unmasked one
+                // is validated but ignored, because it only matters under a directory with default
+                // ACLs, which Hadal does not support.
                 parameters.permission("unmaskedpermission")?;
                 let permission = self.permission()?;
                 json::boolean(dfs.mkdirs(path, permission, true).await?)

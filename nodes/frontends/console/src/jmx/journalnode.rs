@@ -6,8 +6,8 @@ use crate::process::Usage;
 use hadal_proto::qjournal::JournalState;
 use serde_json::{Map, Value, json};
 
-/// Builds the beans. HDFS names a journal after its nameservice, because an HDFS JournalNode can
-/// host several journals.
+/// Builds the beans. The journal's bean is named after the nameservice, as in HDFS, where one
+/// JournalNode can host several journals.
 pub(crate) fn beans(own: &Member, nameservice: &str, state: Option<&JournalState>) -> Vec<Value> {
     let host = own.address.ip().to_string();
     let mut beans = process("JournalNode", &host);

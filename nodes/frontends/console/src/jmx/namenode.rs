@@ -269,8 +269,8 @@ fn average_ms(total_us: u64, count: u64) -> f64 {
     }
 }
 
-/// Builds the RPC activity bean. A NameNode's only queue is its event loop, and time spent there is
-/// counted as processing time.
+/// Builds the RPC activity bean. Queue time is reported as zero, because calls only wait in the
+/// event loop and that time is counted as processing time.
 fn rpc(snapshot: &Snapshot, calls: &[CallTimes], host: &str) -> Value {
     let port = snapshot.member.address.port();
     let count: u64 = calls.iter().map(CallTimes::count).sum();

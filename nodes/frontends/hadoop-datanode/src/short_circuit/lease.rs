@@ -89,16 +89,17 @@ impl Lease {
         let checksums = publish(&self.checksums, &content)?;
         // The lock is passed along with the descriptor and is released when the client closes it.
         flock(&checksums, FlockOperation::NonBlockingLockShared)?;
-        // Check this last. If there has been no recall yet, the path still pointed to this replica
-        // when it was opened, and a later recall will see complete files.
+        // Check for a recall last. If there has been none so far, then the path still referred to
+        // this replica when it was opened, and any later recall will find the files fully written.
         if self.is_recalled.load(Ordering::SeqCst) {
             return Err(io::Error::other("the replica has changed"));
         }
         Ok([data, checksums])
     }
 
-    /// Returns whether the client has closed the files. A client that unlocks the files without
-    /// closing them is treated as having closed them, so they get truncated.
+    /// Returns whether the client has closed the files, which is detected by the release of its
+    /// lock. If a client releases the lock but keeps the files open, they are considered closed and
+    /// get truncated.
     pub(super) fn is_closed(&self) -> bool {
         flock(&self.checksums, FlockOperation::NonBlockingLockExclusive).is_ok()
     }
