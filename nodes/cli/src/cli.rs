@@ -155,16 +155,16 @@ pub(crate) struct NamenodeArgs {
         conflicts_with = "format"
     )]
     bootstrap_standby: bool,
-    /// Start a new journal on the configured JournalNodes or shared directory, continuing from this
-    /// NameNode's latest image
+    /// Start a new journal from this NameNode's latest image, on the configured JournalNodes or in
+    /// the shared directory
     #[arg(
         long = "initializeSharedEdits",
         alias = "initialize-shared-edits",
         conflicts_with_all = ["format", "bootstrap_standby"]
     )]
     initialize_shared_edits: bool,
-    /// Replay a corrupt journal up to the first corrupt edit and start a new journal from there,
-    /// after showing what will be lost and asking for confirmation
+    /// Recover from a corrupt journal: replay it up to the first corrupt edit, then start a new
+    /// journal. Shows what will be lost and asks for confirmation first
     #[arg(
         long,
         conflicts_with_all = ["format", "bootstrap_standby", "initialize_shared_edits"]
@@ -204,7 +204,7 @@ pub(crate) enum UpgradeStart {
 /// Startup options for a DataNode.
 #[derive(Args, Debug)]
 pub(crate) struct DatanodeArgs {
-    /// Accept an empty data directory as the replacement for the volume that was stored there, and
+    /// Accept an empty data directory as the replacement for a lost volume at the same path, and
     /// exit
     #[arg(long = "acceptVolume", alias = "accept-volume", value_name = "DIR")]
     accept_volume: Vec<PathBuf>,

@@ -39,7 +39,7 @@ fn generic(arg: String) -> String {
 pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>, Refusal> {
     let mut rest = args.into_iter();
     let mut out = Vec::new();
-    // Leave the options before the command to clap.
+    // Pass through the options that precede the command, for clap to parse.
     let command = loop {
         let Some(arg) = rest.next() else {
             return Ok(out);
@@ -235,8 +235,8 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns the letters that follow `-p` in a `cp` option such as `-ptop`, which select the
-/// attributes to preserve. A bare `-p` is an ordinary flag.
+/// Returns the letters that follow `-p` in a `cp` option such as `-ptop`. These letters select the
+/// attributes to preserve. Returns `None` for a bare `-p`, which is an ordinary flag.
 fn preserved<'a>(verb: &syntax::Verb, word: &'a str) -> Option<&'a str> {
     let letters = word.strip_prefix('p').filter(|_| verb.name == "cp")?;
     (!letters.is_empty() && letters.chars().all(|c| "topax".contains(c))).then_some(letters)

@@ -95,7 +95,7 @@ fn every_command_in_the_handbook_exists() {
         let (blocks, prose) = split(&page);
         let scripts = blocks.iter().filter(|(language, _)| language == "sh");
         let mut found: Vec<_> = scripts.flat_map(|(_, text)| calls(text)).collect();
-        // Splitting at backticks makes every second piece inline code.
+        // After splitting at backticks, every second piece is inline code.
         let code = prose.split('`').skip(1).step_by(2);
         found.extend(code.filter(|it| it.starts_with("hadal ")).flat_map(calls));
         for arguments in found {
@@ -154,8 +154,8 @@ fn readme_matches_client_library_example() {
     assert!(example.contains(&**code), "not in the example:\n{code}");
 }
 
-/// The example configurations for a three-host cluster are consistent, and the handbook shows the
-/// first one.
+/// Checks that the example configurations for a three-host cluster agree with each other, and that
+/// the handbook includes the configuration for the first host.
 #[test]
 fn example_configurations_are_consistent() {
     let hosts = ["host1", "host2", "host3"].map(|host| {

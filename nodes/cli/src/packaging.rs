@@ -43,8 +43,8 @@ fn every_packaged_file_exists() {
     }
 }
 
-/// A node that refuses to start because its data belongs to another cluster would fail again, so
-/// systemd must not restart it.
+/// If a node refuses to start because its data belongs to another cluster, restarting it cannot
+/// help. The systemd unit must therefore not restart it.
 #[test]
 fn units_start_nodes_and_do_not_restart_after_refusal() {
     let template = read("../packaging/hadal-ROLE@.service");

@@ -545,7 +545,7 @@ fn getconf_prints_values_and_their_sources() {
     );
 }
 
-/// A different cluster is rejected based on its name alone, without contacting any node.
+/// A URI for a different cluster is rejected based on the name alone, without contacting any node.
 #[test]
 fn only_the_configured_file_system_is_accepted() {
     let shell = Shell::new();

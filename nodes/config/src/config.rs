@@ -60,8 +60,8 @@ pub struct Nameservice {
     pub name: String,
     /// The NameNodes that serve this nameservice.
     pub namenodes: Vec<Member>,
-    /// The JournalNodes for this nameservice. They can be shared with other nameservices, on
-    /// different ports.
+    /// The JournalNodes for this nameservice. A JournalNode can also serve other nameservices,
+    /// using a separate port for each.
     #[serde(default)]
     pub journalnodes: Vec<Member>,
 }
@@ -86,7 +86,7 @@ section! {
     /// Cluster membership and cluster-wide settings. Must be the same on every host.
     pub struct Cluster {
         /// The cluster's name in URIs, as in `hdfs://NAME/path` (`dfs.nameservices`). If empty,
-        /// URIs name one of the NameNodes instead.
+        /// URIs use the address of a NameNode instead.
         pub nameservice: String = String::new(),
         /// All NameNodes.
         pub namenodes: Vec<Member> = Vec::new(),
@@ -96,9 +96,10 @@ section! {
         /// has a `name` and its own `namenodes` and `journalnodes`, in the same format as above. A
         /// JournalNode can serve several nameservices, each on a separate port.
         pub nameservices: Vec<Nameservice> = Vec::new(),
-        /// A directory, shared by all NameNodes, in which to store the edit log instead of using
-        /// JournalNodes (HDFS `dfs.namenode.shared.edits.dir`). Requires a fencing command
-        /// (`fence.command`) and `ha.automatic = false`. Leave empty to use JournalNodes.
+        /// A shared directory that stores the edit log, as an alternative to JournalNodes (HDFS
+        /// `dfs.namenode.shared.edits.dir`). All NameNodes must have access to it. Requires a
+        /// fencing command (`fence.command`) and `ha.automatic = false`. Leave empty to use
+        /// JournalNodes.
         pub shared_edits_dir: PathBuf = PathBuf::new(),
         /// The superuser, who bypasses permission checks.
         pub superuser: String = "hdfs".into(),
@@ -107,9 +108,9 @@ section! {
         /// A file with lines of the form `group: user, user`, reloaded when it changes. If empty,
         /// the operating system's groups are used.
         pub groups: PathBuf = PathBuf::new(),
-        /// Whether DataNodes require clients to present a token signed by a NameNode to read or
-        /// write a block. Must be the same on all hosts (`dfs.block.access.token.enable`; off by
-        /// default in HDFS).
+        /// Whether clients need a token signed by a NameNode to read or write a block on a
+        /// DataNode. Must be the same on all hosts (`dfs.block.access.token.enable`; off by default
+        /// in HDFS).
         pub block_tokens: bool = true,
         /// Maximum number of connections that one user can have open to a NameNode or to each
         /// DataNode thread. The limit does not apply to cluster nodes.
@@ -117,9 +118,10 @@ section! {
         /// A connection is considered lost if nothing is received for this long. Idle connections
         /// send a keepalive after a third of this time.
         pub connection_timeout: Duration = Duration(10_000),
-        /// UDP payload size per datagram on every network path, from 1200 to 65507 bytes. If 0,
-        /// connections start at 1452 and probe up to 8900, or use 65000 between processes on the
-        /// same machine. The size is reduced on paths that cannot carry it.
+        /// UDP payload size per datagram, from 1200 to 65507 bytes, for all network paths. If 0,
+        /// connections start at 1452 and probe up to 8900, except that connections within one
+        /// machine use 65000. If a path cannot carry datagrams of this size, a smaller size is
+        /// used.
         pub mtu: u16 = 0,
     }
 }
@@ -129,12 +131,12 @@ section! {
     pub struct Namenode {
         /// Directory for the node's identity and fsimages.
         pub dir: PathBuf = "/var/lib/hadal/namenode".into(),
-        /// Number of threads: one for the namespace, and up to 15 more that handle client and
+        /// Number of threads. One thread manages the namespace, and up to 15 more handle client and
         /// DataNode connections. If set to 1, a single thread does both jobs and also writes the
         /// journal. If set to N greater than 1, the NameNode also starts a dedicated journal thread
-        /// and N threads that help process large block reports. If there are other NameNodes, one
-        /// more thread always maintains the lease on the active role. 0 means one per CPU available
-        /// to the process, up to 8.
+        /// and N threads that help process large block reports. In a cluster with several
+        /// NameNodes, there is always one additional thread, which maintains the lease on the
+        /// active role. 0 means one thread per CPU available to the process, up to 8.
         pub shards: u16 = 0,
         /// Whether permissions are checked.
         pub permissions_enabled: bool = true,
@@ -172,8 +174,8 @@ section! {
         /// Hard limit for file leases. If a lease is not renewed for this long, the NameNode closes
         /// the file.
         pub lease_hard_limit: Duration = Duration(3_600_000),
-        /// How long results stay in the retry cache. Clients stop retrying a call after at most 5
-        /// minutes, which is half of the default.
+        /// How long results stay in the retry cache. The default is twice the maximum time that
+        /// clients retry a call (5 minutes).
         pub retry_cache: Duration = Duration(600_000),
         /// A DataNode is marked stale after this long without a heartbeat.
         pub stale_interval: Duration = Duration(30_000),
@@ -213,8 +215,8 @@ section! {
         /// by an expiration time in milliseconds since the Unix epoch (`IN_MAINTENANCE` and
         /// `maintenanceExpireTimeInMS` in the HDFS hosts file).
         pub hosts_maintenance: PathBuf = PathBuf::new(),
-        /// Minimum number of replicas that a block must have on other DataNodes during maintenance
-        /// (`dfs.namenode.maintenance.replication.min`).
+        /// Minimum number of replicas that a block must have on other DataNodes while a DataNode
+        /// that stores it is in maintenance (`dfs.namenode.maintenance.replication.min`).
         pub maintenance_min_replication: u16 = 1,
         /// A standby writes a checkpoint after this many edits.
         pub checkpoint_txns: u64 = 1_000_000,
@@ -245,8 +247,8 @@ section! {
         /// Data directories. Each one is a separate volume.
         pub dirs: Vec<PathBuf> = vec!["/var/lib/hadal/datanode".into()],
         /// Directory where a DataNode records its list of volumes, so that it can detect an
-        /// unmounted disk. Must not be on any of the disks in `dirs`, and can be shared by several
-        /// DataNodes. If empty, the list is stored on the volumes themselves.
+        /// unmounted disk. Several DataNodes can share this directory. It must not be on any of the
+        /// disks in `dirs`. If empty, the list is stored on the volumes themselves.
         pub state_dir: PathBuf = "/var/lib/hadal/state".into(),
         /// QUIC address of the first shard. Shard k listens on this port plus k.
         pub address: SocketAddr = ([127, 0, 0, 1], 9866).into(),
@@ -287,8 +289,9 @@ section! {
         /// `streams_max`, but no more than a quarter of the machine's memory and no less than 256
         /// MiB. A stream is rejected if it cannot get a buffer in time.
         pub buffer_pool: Size = Size(0),
-        /// If a DataNode that was shut down for an upgrade restarts within this time, writers can
-        /// resume writing to their open replicas (HDFS `dfs.datanode.restart.replica.expiration`).
+        /// After a DataNode is shut down for an upgrade, writers can resume writing to their open
+        /// replicas if it restarts within this time (HDFS
+        /// `dfs.datanode.restart.replica.expiration`).
         pub restart_replica_expiration: Duration = Duration(50_000),
         /// If a disk write or flush takes longer than this, the DataNode reports itself as slow to
         /// its writers. Writers replace a DataNode that is frequently slow. 0 disables the check.
@@ -308,7 +311,7 @@ section! {
         /// Maximum space to use on each volume, which is useful when several DataNodes share a
         /// disk. 0 means no limit.
         pub volume_capacity: Size = Size(0),
-        /// Replicas up to this size share extent files.
+        /// Replicas up to this size are packed into shared extent files.
         pub small_replica: Size = Size(MIB),
         /// Every replica is verified against its checksums once per period
         /// (`dfs.datanode.scan.period.hours`).
@@ -328,9 +331,9 @@ section! {
 section! {
     /// Access for Hadoop clients.
     pub struct Hadoop {
-        /// Whether NameNodes and DataNodes also serve the Hadoop protocols: `hdfs://` over TCP on
-        /// the node's port number, and WebHDFS on its HTTP port. As in HDFS without Kerberos, the
-        /// user name that a client sends is trusted.
+        /// Whether NameNodes and DataNodes also serve the Hadoop protocols: `hdfs://` on the TCP
+        /// port with the same number as the node's QUIC port, and WebHDFS on its HTTP port. As in
+        /// HDFS without Kerberos, nodes trust the user name that a client sends.
         pub enabled: bool = true,
         /// The address that the Hadoop RPC and WebHDFS servers listen on. To accept clients from
         /// other hosts, use `0.0.0.0` or an address that they can reach.
@@ -339,8 +342,9 @@ section! {
         /// are allowed.
         pub networks: Vec<Network> = Vec::new(),
         /// Additional names for this host, such as an alias or a proxy's name. Browser requests
-        /// that use an unknown host name are rejected, because any website could point its own name
-        /// at this host. IP addresses, `localhost` and the system's host name are always accepted.
+        /// that use an unknown host name are rejected to prevent DNS rebinding, in which a website
+        /// points its own domain at this host. IP addresses, `localhost` and the system's host name
+        /// are always accepted.
         pub host_names: Vec<String> = Vec::new(),
         /// Users that clients can act as. If empty, all users are allowed.
         pub users: Vec<String> = Vec::new(),
@@ -388,8 +392,8 @@ section! {
         /// Failed calls are retried for this long.
         pub retry_window: Duration = Duration(15_000),
         /// Which NameNodes serve namespace reads: `active`, `observer` (observers, if there are
-        /// any) or `standby` (observers and standbys). A read never returns older state than the
-        /// client has already seen.
+        /// any) or `standby` (observers and standbys). A read never returns state that is older
+        /// than what the client has already seen.
         pub read_from: ReadFrom = ReadFrom::Active,
         /// Before reading from an observer or standby, the client calls msync if its last msync is
         /// older than this. With `never`, the client calls msync only once, before its first read.
@@ -412,9 +416,9 @@ section! {
         /// packet is acknowledged (Hadal: on; HDFS: off).
         pub sync_on_close: bool = true,
         /// When to replace a failed DataNode in a pipeline: `never`, `default` or `always`. With
-        /// `default`, replacement requires a replication factor of at least three. A node is then
-        /// replaced if no more than half of the nodes remain, or if readers may already depend on
-        /// the data (HDFS `dfs.client.block.write.replace-datanode-on-failure.policy`).
+        /// `default`, a node is replaced only if the replication factor is at least three and one
+        /// of these conditions holds: no more than half of the nodes remain, or readers may already
+        /// depend on the data (HDFS `dfs.client.block.write.replace-datanode-on-failure.policy`).
         pub replace_datanode_policy: ReplaceDatanode = ReplaceDatanode::Default,
         /// If no replacement is available, continue with the remaining nodes instead of failing the
         /// write.
@@ -448,7 +452,7 @@ choice! {
     pub enum ReplaceDatanode {
         /// Never replace a failed node.
         Never = "never",
-        /// Replace it if few nodes remain or readers may depend on the data.
+        /// Replace a failed node if few nodes remain or if readers may depend on the data.
         Default = "default",
         /// Always replace a failed node.
         Always = "always",
@@ -468,7 +472,7 @@ section! {
         pub moves_per_datanode: usize = 50,
         /// Maximum total number of concurrent moves (`dfs.balancer.moverThreads`).
         pub moves_max: usize = 1000,
-        /// An iteration stops starting new moves after this long
+        /// No new moves are started once an iteration has run for this long
         /// (`dfs.balancer.max-iteration-time`).
         pub max_iteration_time: Duration = Duration(20 * 60_000),
     }
@@ -521,13 +525,14 @@ section! {
         /// Whether the NameNodes elect the active automatically. If off, only `haadmin` changes
         /// which NameNode is active.
         pub automatic: bool = true,
-        /// Duration of the lease that a JournalNode grants on the active role. Must be the same on
-        /// all hosts.
+        /// Duration of the lease on the active role, which JournalNodes grant to a NameNode. Must
+        /// be the same on all hosts.
         pub lease_ttl: Duration = Duration(250),
         /// Interval between lease renewals.
         pub renew_interval: Duration = Duration(50),
-        /// Prevent a NameNode in safe mode from becoming active. It does not request the lease, and
-        /// it rejects commands to become active (`dfs.ha.nn.not-become-active-in-safemode`).
+        /// Prevent a NameNode in safe mode from becoming active. While in safe mode, the NameNode
+        /// does not request the lease and rejects commands to become active
+        /// (`dfs.ha.nn.not-become-active-in-safemode`).
         pub not_become_active_in_safe_mode: bool = false,
     }
 }

@@ -49,8 +49,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the nameservice directories in `dir` that match no configured nameservice. These are
-    /// left behind when a nameservice is removed or accidentally renamed.
+    /// Returns the nameservice directories in `dir` that do not belong to any configured
+    /// nameservice. They are left behind when a nameservice is removed or accidentally renamed.
     #[must_use]
     pub fn unknown_nameservice_dirs(&self, dir: &Path) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(dir.join(SUBDIR));
@@ -77,7 +77,8 @@ impl Cluster {
         self.journalnodes.iter().chain(additional)
     }
 
-    /// Rejects nameservices that could be confused with each other.
+    /// Checks that the nameservices have valid, unique names, and that NameNode IDs and JournalNode
+    /// addresses are unique.
     pub(crate) fn check(&self) -> Result<(), String> {
         if self.nameservices.is_empty() {
             return Ok(());

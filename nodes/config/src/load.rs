@@ -266,7 +266,7 @@ fn set(
             "bad value for `{key}' in {origin}: `{text}' is not {what}"
         ))
     };
-    let value = match default.expect("checked above") {
+    let value = match default.expect("the key was validated above") {
         Value::Integer(_) => Value::Integer(text.parse().map_err(|_| bad("a number"))?),
         Value::Float(_) => Value::Float(text.parse().map_err(|_| bad("a number"))?),
         Value::Boolean(_) => Value::Boolean(text.parse().map_err(|_| bad("true or false"))?),

@@ -94,7 +94,7 @@ fn default_of(defaults: &Table, section: &str, name: &str) -> String {
     value.map(ToString::to_string).unwrap_or_default()
 }
 
-/// Keys whose values are hidden because shell commands may contain passwords.
+/// Keys whose values are hidden. The values are shell commands, which may contain passwords.
 const HIDDEN: &[&str] = &["fence.command"];
 
 impl Config {

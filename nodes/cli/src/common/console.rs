@@ -15,8 +15,8 @@ pub(crate) struct Console {
     pub(crate) quiet: bool,
     /// Whether colored output is allowed.
     pub(crate) color: bool,
-    /// Whether standard output is a terminal, which would interpret control characters in file
-    /// names.
+    /// Whether standard output is a terminal. If so, control characters in file names are masked so
+    /// that the terminal does not interpret them.
     terminal: bool,
     out: Mutex<BufWriter<Stdout>>,
 }

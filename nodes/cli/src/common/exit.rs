@@ -6,7 +6,8 @@ pub(crate) const USAGE: i32 = 255;
 /// Exit code for a failed command.
 pub(crate) const FAILED: i32 = 1;
 
-/// Formats an error with its chain of causes, omitting any cause that the text already contains.
+/// Formats an error with its chain of causes, omitting any cause whose message already appears
+/// earlier in the chain.
 pub(crate) fn error_report(error: &anyhow::Error) -> String {
     error
         .chain()

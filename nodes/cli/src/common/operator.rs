@@ -1,4 +1,4 @@
-//! An operator's connection to the cluster, with the calls that the admin tools share.
+//! An operator's connection to the cluster, and the helper calls shared by the admin tools.
 
 use super::console::Console;
 use super::global::Global;
@@ -38,7 +38,7 @@ where
     run_on(global, console, None, work)
 }
 
-/// Like [`run`], but if `path` is a URI, connects to the nameservice that it names.
+/// Like [`run`], but if `path` is a URI, connects to the nameservice in that URI.
 pub(crate) fn run_on<F, W>(
     global: &Global,
     console: Arc<Console>,
@@ -143,7 +143,7 @@ impl Operator {
     }
 
     /// Returns the first NameNode that reports being active, without waiting for the others. If
-    /// there is only one NameNode, returns it without querying it.
+    /// only one NameNode is configured, it is returned without a status check.
     pub(crate) async fn active(&self) -> Result<&Member> {
         let members = &self.config.cluster.namenodes;
         if let [only] = &members[..] {

@@ -11,7 +11,7 @@ const WORKERS_MAX: usize = 4;
 /// Maximum number of threads for local file I/O.
 pub(crate) const BLOCKING_THREADS_MAX: usize = 128;
 
-/// The configuration file for a host's nodes. Clients on the same host can use it too.
+/// The configuration file for the nodes on this host. Clients on the same host can use it too.
 const HOST_CONFIG: &str = "/etc/hadal/hadal.toml";
 
 /// Returns the paths that a client searches for its configuration when neither `--config` nor

@@ -152,8 +152,8 @@ pub(crate) fn nameservice_of(written: &str, cluster: &Cluster) -> Option<Cluster
     all.find(|candidate| is_authority(authority, candidate))
 }
 
-/// If the first URI among `arguments` refers to a different nameservice, returns the cluster
-/// configuration for that nameservice.
+/// Finds the first URI in `arguments` that refers to a configured nameservice. If that nameservice
+/// is not the current one, returns its cluster configuration.
 pub(crate) fn other_nameservice<'a>(
     arguments: impl IntoIterator<Item = &'a str>,
     cluster: &Cluster,

@@ -17,8 +17,8 @@ const PORTS: u16 = 100;
 const HTTP_OFFSET: u16 = 70;
 /// Maximum length of a Unix socket path, in bytes.
 const SOCKET_PATH_MAX: usize = 107;
-/// Maximum number of shards per DataNode. The port range allows this many shards only if the
-/// cluster has few DataNodes.
+/// Maximum number of shards per DataNode. Each shard needs a port, so only clusters with few
+/// DataNodes can have multiple shards.
 const SHARDS_MAX: u16 = 4;
 
 /// One node of the development cluster.
@@ -28,7 +28,7 @@ pub(crate) struct NodeId {
     pub(crate) role: Role,
 }
 
-/// A cluster's directory and shape.
+/// A development cluster's directory, node counts and ports.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     pub(crate) dir: PathBuf,
@@ -191,15 +191,15 @@ impl Layout {
         u16::try_from(at).expect("there are fewer nodes than ports")
     }
 
-    /// Number of QUIC ports that precede the DataNodes' ports: one per NameNode, plus one per
-    /// journal on each JournalNode.
+    /// Number of QUIC ports that precede the DataNodes' ports. Each NameNode uses one port, and
+    /// each JournalNode uses one per nameservice.
     fn before_datanodes(&self) -> u16 {
         let journals = self.shape.journalnodes;
         let journals = journals.saturating_mul(self.shape.nameservices);
         journals.saturating_add(self.namenodes())
     }
 
-    /// Number of DataNodes that can have dedicated ports for their shards.
+    /// Maximum number of DataNodes for which there is room to give every shard its own port.
     fn columns(&self) -> u16 {
         (HTTP_OFFSET.saturating_sub(self.before_datanodes()) / SHARDS_MAX).max(1)
     }
@@ -342,7 +342,7 @@ impl Layout {
         };
         // A development cluster detects a dead node within seconds and allows small blocks.
         common.cluster.connection_timeout = Duration(3_000);
-        // Many nodes share this machine.
+        // Keep the thread count low, because many nodes share this machine.
         common.namenode.shards = 1;
         common.datanode.shards = self.shape.shards;
         common.datanode.heartbeat_interval = Duration(500);
@@ -357,7 +357,7 @@ impl Layout {
         common.namenode.min_block_size = Size(1 << 10);
         common.datanode.stream_timeout = Duration(10_000);
         common.client.stream_timeout = Duration(20_000);
-        // With so few nodes, there may be no replacement for one that fails.
+        // In such a small cluster, there may be no spare DataNode to replace one that fails.
         common.client.replace_datanode_best_effort = true;
         common.namenode.replication = self.shape.datanodes.clamp(1, 3);
         for node in self.nodes() {

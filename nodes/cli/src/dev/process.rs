@@ -33,8 +33,8 @@ enum ProcessState {
 impl ProcessState {
     /// Parses the state from the contents of `/proc/PID/stat` and `/proc/PID/status`.
     fn read(stat: &str, status: &str) -> Self {
-        // Skip the process name, which can contain any characters. The rest starts at field 3 in
-        // proc(5).
+        // Skip the process name, which can contain any characters. The text after it starts with
+        // field 3, as numbered in proc(5).
         let fields = stat.rsplit(')').next().unwrap_or_default();
         let field = |number: usize| fields.split_whitespace().nth(number - 3);
         let number = |index: usize| field(index).and_then(|text| text.parse::<u64>().ok());

@@ -1,5 +1,5 @@
-//! A development cluster's node counts and ports. They are saved in its directory, so that it
-//! restarts with the same shape.
+//! A development cluster's shape: its node counts and ports. The shape is saved in the cluster's
+//! directory, so that it stays the same across restarts.
 
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
@@ -84,8 +84,8 @@ impl Shape {
     }
 
     /// Returns this shape with the given options applied. The number of DataNodes can be increased.
-    /// Any other change is rejected, because nodes would not find their data or would be confused
-    /// with those of another cluster.
+    /// Any other change is rejected, because the nodes would lose track of their data or clash with
+    /// another cluster's nodes.
     pub(crate) fn adjusted(&self, args: &UpArgs) -> Result<Self> {
         let dir = args.dir.display();
         for (name, given, known, what) in [

@@ -27,8 +27,8 @@ pub(crate) struct GetconfArgs {
     defaults: bool,
 }
 
-/// Hadoop keys for which `getconf` prints the cluster default. When passed with `-D`, the same keys
-/// set the client's value instead.
+/// Hadoop keys that `getconf` maps to the NameNode's cluster-wide default. When the same keys are
+/// passed with `-D`, they map to the client setting instead.
 const NAMENODE_DEFAULT_KEYS: [(&str, &str); 3] = [
     ("dfs.replication", "namenode.replication"),
     ("dfs.blocksize", "namenode.block_size"),
@@ -62,7 +62,8 @@ fn print_setting(console: &Console, loaded: &Loaded, requested_key: &str) -> Res
         .find(|(name, _)| *name == requested_key);
     let key = hadoop.map_or_else(|| settings::own_key(requested_key), |(_, own)| own);
     let Some((value, origin)) = loaded.value(key) else {
-        // Try to set the key, because the resulting error suggests the closest match.
+        // Try to set the unknown key, only to get the resulting error. It suggests the closest
+        // valid key.
         let nearest = hadal_config::load(None, [], &[(key.to_owned(), String::new())]);
         let hint = nearest.err().map_or_else(String::new, |error| {
             let text = error.to_string();

@@ -86,8 +86,9 @@ impl Shell {
         self.console.remark(format!("{}: {text}", self.verb().name));
     }
 
-    /// Parses a numeric argument. On invalid input, does what FsShell does: prints `expected` as a
-    /// warning, and then returns a usage error with the text of Java's `NumberFormatException`.
+    /// Parses a numeric argument. Invalid input is handled as in FsShell: this prints the
+    /// `expected` message as a warning, and then returns a usage error with the text of Java's
+    /// `NumberFormatException`.
     pub(crate) fn number<T: FromStr>(&self, text: &str, expected: &str) -> Result<T, Failure> {
         text.parse().map_err(|_| {
             self.console
@@ -307,8 +308,8 @@ struct Walk {
 }
 
 impl Walk {
-    /// Returns the next path. A directory is listed before it is returned, and any listing error is
-    /// printed.
+    /// Returns the next path. For a directory, this first fetches its entries and prints any error
+    /// that occurs.
     async fn next(&mut self, shell: &Shell) -> Option<PathData> {
         if shell.should_stop() {
             return None;

@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind};
 pub(crate) enum Failure {
     /// The command line is invalid. The command prints its usage line and exits with code 255.
     Usage(String),
-    /// No path can be processed, for example because there is no certificate.
+    /// An error that affects every path, such as a missing certificate.
     Fatal(String),
     /// A message to print verbatim.
     Message(String),

@@ -30,8 +30,8 @@ pub(crate) fn unescape(path: &str) -> String {
     out
 }
 
-/// Expands the brace groups that contain a `/`. Groups within a single component are left to
-/// [`Pattern`], so that their matches come back in directory order.
+/// Expands the brace groups that contain a `/`. Groups within a single path component are handled
+/// by [`Pattern`] instead, so that their matches are returned in directory order.
 pub(crate) fn expand_braces(path: &str) -> Result<Vec<String>, String> {
     let mut from = 0;
     while let Some((open, close)) = braces(path, from)? {

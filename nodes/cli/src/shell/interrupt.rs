@@ -33,8 +33,8 @@ impl Interrupt {
         self.0.borrow().stopped
     }
 
-    /// Registers unfinished work until the returned guard is dropped. Fails if the command has been
-    /// interrupted, so that no new work starts.
+    /// Registers a piece of unfinished work, which is tracked until the returned guard is dropped.
+    /// Fails if the command has been interrupted, so that no new work starts.
     pub(crate) fn begin(&self) -> Result<Unfinished, Failure> {
         let begun = self.0.send_if_modified(|state| {
             state.unfinished += usize::from(!state.stopped);

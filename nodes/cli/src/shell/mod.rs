@@ -69,7 +69,8 @@ async fn run_until_signal(shell: &Arc<Shell>, mut signals: Signals) -> i32 {
     };
     shell.console.flush();
     shell.interrupt.stop();
-    // Keep polling `work`, because it does the cleanup itself when files are copied sequentially.
+    // Keep polling `work`. When files are copied sequentially, the cleanup runs inside that future
+    // instead of in a separate task.
     let wait_for_cleanup = async {
         tokio::select! {
             () = shell.interrupt.wait_for_cleanup() => {}

@@ -197,8 +197,8 @@ impl Verb {
             );
         }
         let rest = Arg::new("args").value_name("ARGS").num_args(0..);
-        // An unsupported command accepts any arguments, so that it can always report that it is
-        // unsupported.
+        // An unsupported command accepts any arguments, so that the user sees the "not supported"
+        // message instead of a usage error.
         command.arg(if self.supported {
             rest
         } else {

@@ -33,8 +33,8 @@ pub(crate) struct ViewerFiles {
 }
 
 impl ViewerFiles {
-    /// Calls `write` with the selected output. If it fails, the output written so far is kept, and
-    /// the error names the input file.
+    /// Calls `write` with the output file or standard output. If `write` fails, the output written
+    /// so far is kept, and the error names the input file.
     pub(crate) fn show(
         &self,
         console: &Console,
@@ -61,7 +61,8 @@ impl ViewerFiles {
 }
 
 /// A writer that forwards bytes as text, so that the console can mask unprintable characters. A
-/// buffered writer can split a character across two writes, so incomplete characters are held back.
+/// multibyte character may be split across two writes, so its first bytes are buffered until the
+/// rest arrive.
 struct Utf8Writer<F> {
     print: F,
     /// The leading bytes of an incomplete character.
@@ -118,8 +119,8 @@ pub(crate) fn xml_value(
 }
 
 /// Escapes text for XML. Characters that XML 1.0 cannot represent are written as `\ABCD;`, with the
-/// code point in hexadecimal. This is what HDFS's `XMLUtils` writes and what its readers expect.
-/// The backslash itself is also escaped.
+/// code point in hexadecimal. This matches the encoding used by HDFS's `XMLUtils`. The backslash
+/// itself is also escaped.
 pub(crate) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {

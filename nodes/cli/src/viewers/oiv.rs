@@ -1,9 +1,9 @@
 //! `hadal oiv`: the offline image viewer. Prints a NameNode's image file as XML, as a table, or as
 //! a file size distribution.
 //!
-//! The formats match the HDFS viewer's. Features that Hadal does not have (quotas, snapshots and
-//! policies) are omitted from the XML. In the table, they show the same values that HDFS shows when
-//! they are unset.
+//! The formats match those of the HDFS viewer. Features that Hadal does not have (quotas, snapshots
+//! and policies) are omitted from the XML. In the table, their columns hold the values that HDFS
+//! prints when the feature is not in use.
 
 use super::{ViewerFiles, escaped};
 use crate::common::console::Console;
@@ -282,8 +282,8 @@ mod tests {
         NamespaceInfo, Tick, TxId,
     };
 
-    /// Builds an image with a directory named `directory` that holds a closed 30-byte file, plus an
-    /// open file in the root.
+    /// Builds an image with two files: a closed 30-byte file inside `directory`, and an open file
+    /// in the root.
     fn image(directory: &str) -> ImageContents {
         let config = NamesystemConfig {
             superuser: "hdfs".into(),
@@ -422,8 +422,8 @@ mod tests {
                         totalSpace = 90\nmaxFileSize = 30\n";
         assert_eq!(counts, expected);
     }
-    /// A name can contain anything except `/` and NUL. Each inode must still produce exactly one
-    /// twelve-column row and one XML element.
+    /// A name can contain any character except `/` and NUL. Whatever its name, each inode must
+    /// produce exactly one twelve-column row and one XML element.
     #[test]
     fn special_characters_do_not_break_table_or_xml() {
         let name = "a\tb,c\nd\"e\"\r\u{1}\u{1b}[31m\u{fffe}<&>\\\u{9b}|";

@@ -30,7 +30,8 @@ pub(super) struct Outcome {
     pub(super) bytes_moved: u64,
     /// Size of the smallest block moved, in bytes.
     pub(super) smallest: u64,
-    /// Number of blocks skipped because they were larger than the usage gap between the DataNodes.
+    /// Number of blocks skipped because they were larger than the difference in usage between the
+    /// source and the target.
     pub(super) too_large: u64,
     /// Whether every block on every source was considered.
     pub(super) saw_all: bool,
@@ -43,7 +44,7 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// Returns the blocks in a page, each with the DataNodes that could supply a copy.
+    /// Returns the blocks in a page, each paired with the DataNodes that hold a replica of it.
     fn candidates<'a>(&'a self, page: &'a BlocksPage) -> impl Iterator<Item = Candidate> + 'a {
         page.blocks.iter().map(|held| Candidate {
             block: held.block,
@@ -201,8 +202,8 @@ impl<'a> Mover<'a> {
         Ok((outcome.too_large > 0).then(|| too_large.to_owned()))
     }
 
-    /// Returns whether blocks smaller than `balancer.min_block_size` could be moved for a plan's
-    /// tasks.
+    /// Returns whether any task in the plan could make progress by moving blocks smaller than
+    /// `balancer.min_block_size`.
     async fn smaller_blocks_could_move(&self, plan: &Plan) -> Result<bool> {
         if self.operator.config.balancer.min_block_size.0 <= 1 {
             return Ok(false);

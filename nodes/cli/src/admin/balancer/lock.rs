@@ -17,8 +17,8 @@ pub(super) struct Lock {
 }
 
 impl Lock {
-    /// Acquires the lock, or returns `None` if another balancer holds it. A killed balancer's lock
-    /// becomes available once its lease passes the soft limit.
+    /// Acquires the lock, or returns `None` if another balancer holds it. If a balancer is killed,
+    /// its lock becomes available once the soft limit of its lease expires.
     pub(super) async fn take(dfs: &Dfs) -> Result<Option<Self>> {
         if dfs.try_file_status(PATH).await?.is_some() {
             match dfs.append(PATH, &AppendOptions::default()).await {

@@ -96,8 +96,8 @@ pub(crate) enum Debug {
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Show or set the namespace note, a field used by upgrade tests that exists only in the next
-    /// format version
+    /// Show or set the namespace note (a field for upgrade tests, available only in the next format
+    /// version)
     #[cfg(debug_assertions)]
     #[command(hide = true)]
     Note {
@@ -223,7 +223,7 @@ async fn replicas(operator: &Operator, id: &str) -> Result<Value> {
             Response::Replicas { replicas, more } => (replicas, more),
             other => return Err(unexpected(&other)),
         };
-        // The pages are sorted by this key.
+        // Replicas are sorted by `mix(id)`, so the last key is the cursor for the next page.
         let last = page.last().map(|replica| mix(replica.block.id));
         all.extend(page.iter().map(replica_json));
         match last {

@@ -52,7 +52,8 @@ async fn wait_for_exit(operator: &Operator, name: &str, address: SocketAddr) -> 
     while Instant::now() < deadline {
         let pending = operator.dfs.datanode_info(address, Some(name));
         match tokio::time::timeout(RESPONSE_TIMEOUT, pending).await {
-            // The DataNode has already been restarted.
+            // The uptime went down, so the old process has exited and the DataNode has already been
+            // restarted.
             Ok(Ok(info)) if info.uptime_ms < uptime_ms => return true,
             Ok(Ok(info)) => uptime_ms = info.uptime_ms,
             // An error response still means that the node is running.

@@ -98,7 +98,8 @@ pub(crate) enum Dfsadmin {
         /// Node ID or address of the DataNode
         id: String,
     },
-    /// Set the balancing bandwidth of every live DataNode until it restarts
+    /// Set the balancing bandwidth of every live DataNode; the setting lasts until the DataNode
+    /// restarts
     #[command(alias = "setBalancerBandwidth")]
     SetBalancerBandwidth {
         /// Bytes per second, such as 10m or 104857600
@@ -254,8 +255,8 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
     })
 }
 
-/// Returns an `Operator` that targets a single NameNode if `-fs` gives that NameNode's address, as
-/// in HDFS.
+/// If `-fs` gives the address of one NameNode, returns an `Operator` that targets only that
+/// NameNode, as in HDFS. Otherwise, the returned `Operator` targets all NameNodes.
 fn limit_to_namenode(operator: &Operator, default_fs: Option<&str>) -> Operator {
     let mut config = operator.config.clone();
     if let Some(only) = default_fs.and_then(|it| uri::namenode_of(it, &operator.config.cluster)) {

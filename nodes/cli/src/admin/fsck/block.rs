@@ -17,7 +17,7 @@ fn parse(word: &str) -> Option<BlockId> {
 }
 
 /// Prints the details of each block. As in HDFS, the exit code reflects the state of the last
-/// replica.
+/// replica printed.
 pub(super) async fn run(operator: &Operator, words: &[String], leaving: &Leaving) -> Result<i32> {
     let console = &operator.console;
     let (mut code, mut rows) = (0, Vec::new());

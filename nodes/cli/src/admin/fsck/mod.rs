@@ -74,9 +74,9 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
     })
 }
 
-/// Warns if the NameNode is in safe mode, and returns the final exit code. If the metadata is
-/// stale, the check fails even when every known file is healthy, because newer files are missing
-/// from the namespace.
+/// Warns if the NameNode is in safe mode, and returns the final exit code. If the NameNode's
+/// metadata is stale, the check fails even when every known file is healthy, because files created
+/// more recently are missing from the namespace.
 async fn check_safe_mode(operator: &Operator, code: i32) -> i32 {
     let action = SafeModeAction::Get;
     let request = operators::Request::SafeMode { action };

@@ -53,7 +53,8 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
                 Ok(None) => break,
                 Err(error) => {
                     chains.end().await?;
-                    // A read error is expected for a corrupt block.
+                    // A read error is expected for a corrupt block, so report only errors from
+                    // other blocks.
                     if block.condition != Condition::Corrupt {
                         read_result = Err(error);
                     }

@@ -198,8 +198,8 @@ async fn all_states(operator: &Operator) -> Result<i32> {
     ))
 }
 
-/// Returns the NameNode's lag behind the last committed edit that it knows of, as a number of edits
-/// and in milliseconds. Returns `None` if the NameNode does not report its lag.
+/// Returns how far the NameNode lags behind the last known committed edit, both in edits and in
+/// milliseconds. Returns `None` if the NameNode does not report its lag.
 async fn lag(operator: &Operator, member: &Member) -> Option<(u64, u64)> {
     match operator.ask_namenode(member, &Request::NamenodeStats).await {
         Ok(Response::NamenodeStats { stats }) => Some((stats.behind_txids, stats.behind_ms)),
@@ -276,9 +276,9 @@ async fn transition(operator: &Operator, id: &str, to: HaState, force: bool) -> 
 }
 
 /// Performs a failover in the only safe order: demote the old active NameNode, fence it if
-/// necessary, and then promote the target. Fencing runs if it is required and demotion failed. If
-/// fencing fails, no NameNode is promoted. The inner error corresponds to Hadoop's
-/// `FailoverFailedException`.
+/// necessary, and then promote the target. The fencing step runs when demotion has failed and
+/// fencing is required. If fencing fails, no NameNode is promoted. The inner error corresponds to
+/// Hadoop's `FailoverFailedException`.
 async fn failover(operator: &Operator, plan: FailoverPlan) -> Result<Result<(), String>> {
     let (source, target) = (operator.namenode(&plan.from)?, operator.namenode(&plan.to)?);
     let force_active = plan.force_active;
@@ -350,8 +350,8 @@ async fn demote(
 ) -> Result<()> {
     match operator.status(source).await.1 {
         Ok(status) if status.state == HaState::Active => {}
-        // A shared directory has no lease, so a NameNode that reports standby could be about to
-        // become active. Send it a transition to standby anyway.
+        // A shared edits directory has no lease, so a NameNode that reports itself as standby could
+        // be about to become active. Send the request to transition to standby anyway.
         Ok(status) if status.state == HaState::Standby && shares_edits(operator) => {}
         Ok(_) => {
             failover.handle_demoted(Ok(()));

@@ -218,8 +218,8 @@ where
             Victim::Node(id) => (id.to_owned(), ""),
             Victim::Active => (dfs.service_state().await?.1, ", the active NameNode,"),
         };
-        // A killed process can take a while to exit, and waiting for it here would delay the next
-        // kill.
+        // Kill the node in the background. A killed process can take a while to exit, and waiting
+        // for it here would delay the next kill.
         let (layout, victim) = (cluster.layout.clone(), id.clone());
         kill_tasks.push(tokio::task::spawn_blocking(move || {
             kill_process(&layout, &victim)

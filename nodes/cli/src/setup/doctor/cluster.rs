@@ -72,8 +72,8 @@ async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> QueryResult 
     let after = wall_ms();
     match result {
         Ok(Response::Status { status }) => {
-            // The node read its clock at some point between `before` and `after`, so count only the
-            // skew outside that window.
+            // The node read its clock at some point between `before` and `after`. Only a reading
+            // outside that window counts as skew.
             let theirs = i64::try_from(status.wall_ms).unwrap_or(i64::MAX);
             let ahead_ms = (theirs - after).max(0) + (theirs - before).min(0);
             QueryResult::Status {

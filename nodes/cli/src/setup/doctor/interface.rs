@@ -8,7 +8,8 @@ use std::process::Command;
 
 const JUMBO_MTU: u32 = 9000;
 
-/// Offload features, listed by their `ethtool` names, and the cost of disabling each one.
+/// Offload features, listed by their `ethtool` names, each with the performance cost of having it
+/// disabled.
 const OFFLOADS: [(&str, &str); 3] = [
     (
         "tx-checksumming",

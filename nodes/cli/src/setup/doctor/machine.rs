@@ -5,7 +5,7 @@ use hadal_shard::{Shard, ShardOptions};
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::utsname::uname;
 
-/// Bytes of locked memory that an io_uring may need on older kernels.
+/// The amount of locked memory, in bytes, that io_uring may need on older kernels.
 const MEMLOCK: u64 = 64 << 20;
 /// Number of open files that a busy node may need. Each client connection uses one.
 const OPEN_FILES: u64 = 65_536;

@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 /// O_DIRECT requires buffer addresses and lengths to be multiples of this.
 const BLOCK: usize = 4096;
 
-/// Returns `given`, or if that is empty, the configured directories that exist.
+/// Returns the directories given on the command line. If there are none, returns the configured
+/// directories that exist.
 pub(super) fn directories(config: &Config, given: &[PathBuf]) -> Vec<PathBuf> {
     if !given.is_empty() {
         return given.to_vec();

@@ -19,8 +19,8 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
         .map(|it| compile(&it.to_lowercase()));
     let any_case = any_case.collect::<Result<Vec<_>, _>>()?;
     let tops = shell.existing(&shell.paths_or(".")).await;
-    // `-L` is harmless in the cluster, which has no symbolic links, but it is not supported for
-    // local paths.
+    // Reject `-L` for local paths, where it is not supported. It is accepted for cluster paths,
+    // because the cluster has no symbolic links.
     if tops.iter().any(|top| top.fs.is_local()) {
         shell.reject_options(&["L"])?;
     }

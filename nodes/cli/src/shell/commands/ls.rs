@@ -115,7 +115,8 @@ impl Listing<'_> {
                     (false, _) => status.length,
                 })
         };
-        // The entries arrive sorted by name, and ties keep that order even with `-r`.
+        // The entries arrive sorted by name. Entries with the same time or size stay in name order,
+        // even with `-r`.
         match (by_time || by_size, args.has("r")) {
             (true, true) => entries.sort_by_key(key),
             (true, false) => entries.sort_by_key(|path| std::cmp::Reverse(key(path))),

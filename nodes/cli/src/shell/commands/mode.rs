@@ -118,7 +118,8 @@ fn clause_changes(clause: &str) -> Option<Vec<Change>> {
                 _ => return None,
             }
         }
-        // `u+` is meaningless, but `u=` clears all bits.
+        // An empty permission list is valid only after `=`. For example, `u=` clears the user's
+        // bits, but `u+` is meaningless.
         if which.is_empty() && operation != '=' {
             return None;
         }

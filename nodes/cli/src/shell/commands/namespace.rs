@@ -118,8 +118,8 @@ pub(crate) async fn rmdir(shell: &Shell) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Validates the destination of a copy or move according to FsShell's rules. The `sources` count
-/// includes sources that do not exist.
+/// Validates the destination of a copy or move according to FsShell's rules. `sources` is the
+/// number of source paths, including any that do not exist.
 pub(crate) async fn check_destination(
     destination: &PathData,
     sources: usize,
@@ -164,7 +164,7 @@ pub(crate) fn check_not_into_itself(source: &PathData, target: &PathData) -> Res
     }
 }
 
-/// Returns the target path for a source named `name`.
+/// Returns the path that a source named `name` is copied or moved to.
 pub(crate) fn target_of(destination: &PathData, name: &str) -> PathData {
     // The root has no name.
     if destination.is_dir() && !name.is_empty() {

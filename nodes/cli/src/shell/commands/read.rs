@@ -9,9 +9,9 @@ use std::time::Duration;
 
 /// Number of bytes that `-head` and `-tail` print.
 const PREVIEW_BYTES: u64 = 1024;
-/// Default polling interval for a followed file when `-s` is not given. Hadoop also uses 5 s.
+/// Default polling interval for `-tail -f` when `-s` is not given. Hadoop also uses 5 s.
 const FOLLOW_MS: u64 = 5000;
-/// Magic bytes of the formats that Hadoop's `-text` decodes but Hadal does not.
+/// Magic bytes of the file formats that Hadoop's `-text` can decode but Hadal's cannot.
 const ENCODED: [(&[u8], &str); 4] = [
     (b"\x1f\x8b", "gzip"),
     (b"SEQ", "sequence file"),
@@ -111,8 +111,8 @@ async fn print_rest(shell: &Shell, file: &mut Reader) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints data as it is appended to `path`. Like `tail -F`, this follows the name rather than the
-/// file, because log files get truncated or rotated.
+/// Prints data as it is appended to `path`. Like `tail -F`, this reopens the path on every poll, so
+/// that it keeps working when a log file is truncated or rotated.
 async fn follow(
     shell: &Shell,
     path: &PathData,

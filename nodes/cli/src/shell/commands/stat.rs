@@ -31,7 +31,8 @@ pub(crate) async fn stat(shell: &Shell) -> Result<(), Failure> {
         if shell.console.json {
             shell.row(to_json(&path, status))
         } else {
-            // The format may contain newlines, so mask only the name.
+            // Sanitize only the file name, because the format string may contain intentional
+            // newlines.
             let name = shell.console.name(path.name());
             shell.console.line(formatted(format, &name, status));
         }

@@ -21,9 +21,9 @@ pub(crate) struct PathData {
     pub(crate) kind: Kind,
 }
 
-/// The type of an entry in a local directory listing. `FileStatus` cannot provide this, because it
-/// describes a symbolic link's target. Paths that the user names on the command line are always
-/// `Regular`, so links are followed and pipes are read.
+/// The type of an entry in a local directory listing. `FileStatus` cannot provide this, because for
+/// a symbolic link it describes the target. A path given on the command line is always treated as
+/// `Regular`, so that commands follow it if it is a link and read it if it is a pipe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Regular,
@@ -77,9 +77,9 @@ impl PathData {
         format!("{}{}", self.fs.prefix(), self.path)
     }
 
-    /// Sets the display form of a path that matched the argument `written`. FsShell shows a match
-    /// normalized, but in the same form as the argument: a URI, an absolute path or a relative
-    /// path.
+    /// Sets the display path of a path that matched the argument `written`. As in FsShell, the
+    /// display path is normalized but keeps the form of the argument: a URI, an absolute path or a
+    /// relative path.
     pub(crate) fn matched_by(self, written: &str) -> Result<Self, Failure> {
         let prefix = &written[..uri::path_start(written)];
         let shown = if prefix.ends_with(':') {

@@ -16,8 +16,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Removes an abandoned file, unless it has changed since `stream` wrote it. The check is
-    /// needed because the path may now refer to a different file.
+    /// Removes an abandoned file, unless the file has changed since `stream` wrote it. This check
+    /// is needed because the path may now refer to a different file.
     pub(crate) async fn discard(&self, stream: DfsOutputStream<TokioRuntime>) {
         let file = stream.written_file();
         drop(stream);

@@ -2,8 +2,8 @@
 //!
 //! A regular file is written under a temporary name in the same directory, so it appears either
 //! complete or not at all. As with `cp`, an existing file keeps its owner and mode. Pipes and
-//! devices are written in place. So is a regular file if replacing it would break its hard links or
-//! change its owner.
+//! devices are written in place. A regular file is also written in place if replacing it would
+//! break its hard links or change its owner.
 
 use super::local_writer::LocalWriter;
 use super::temporary::temporary_name;

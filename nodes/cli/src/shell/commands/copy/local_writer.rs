@@ -84,7 +84,8 @@ impl LocalWriter {
                 })
             }
             Some(thread) => {
-                // If the thread has already exited, its result has the error.
+                // Sending fails only if the thread has already exited. In that case, awaiting the
+                // thread below returns its error.
                 drop(thread.batches.send(batch).await);
                 drop(thread.batches);
                 thread.outcome

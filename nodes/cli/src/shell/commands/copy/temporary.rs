@@ -5,8 +5,9 @@ use hadal_proto::client::NAME_LEN_MAX;
 /// The same suffix that Hadoop uses.
 const SUFFIX: &str = "._COPYING_";
 
-/// Returns a unique temporary name for `name`, in the form `.NAME.RANDOM._COPYING_`. Spark and Hive
-/// skip names that start with a dot. A long `name` is truncated so that the result is always valid.
+/// Returns a unique temporary name for `name`, in the form `.NAME.RANDOM._COPYING_`. The leading
+/// dot makes Spark and Hive skip the file. A long `name` is truncated so that the result is always
+/// valid.
 pub(super) fn temporary_name(name: &str) -> String {
     let random = getrandom::u64().expect("the operating system provides random numbers");
     let random = format!(".{random:016x}{SUFFIX}");

@@ -14,8 +14,9 @@ use crate::shell::fs::Reader;
 use crate::shell::fs::path::{Kind, PathData};
 use std::sync::Arc;
 
-/// Maximum number of concurrent local-to-local copies. Each copy uses a reader thread and a writer
-/// thread that wait for each other, so exhausting the thread pool would cause a deadlock.
+/// Maximum number of concurrent local-to-local copies. Each copy needs both a reader thread and a
+/// writer thread, and they wait for each other. Without a limit, the copies could exhaust the
+/// thread pool and deadlock.
 const LOCAL_COPIES_MAX: usize = session::BLOCKING_THREADS_MAX / 4;
 
 /// Runs `-put` or `-copyFromLocal`, or `-moveFromLocal` if `moves` is set.
@@ -275,7 +276,8 @@ impl Copier {
         target: &PathData,
         attributes: &Attributes,
     ) -> Result<(), Failure> {
-        // Standard input and pipes may have no data yet, and may never get any.
+        // Allocate the first block up front only if there is known to be data. Standard input and
+        // pipes may turn out to be empty.
         let has_data = reader.length > 0;
         let mut file =
             TargetFile::create(&self.shell, target, self.flags, attributes, has_data).await?;
