@@ -12,8 +12,8 @@ use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
 use std::time::{Duration, Instant};
 
-/// The total size of the test files, each of which has one block. This is both the default and the
-/// maximum, because 3 GiB did not fit on the DataNodes.
+/// The default total size of the test files, each of which has one block. This is also the maximum,
+/// because 3 GiB did not fit on the DataNodes.
 const TOTAL_BYTES: u64 = 2 << 30;
 const FILE_BYTES: u64 = 16 << 20;
 const CHUNK: usize = 1 << 20;
@@ -31,9 +31,9 @@ const WARM_UP: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ROOT: &str = "/bench/background";
 
-/// Lifts the re-replication throttles, which are tuned for thousands of DataNodes, and the
-/// balancer's bandwidth limit, so that the DataNodes are the bottleneck. Volumes are kept small so
-/// that the files fill a significant fraction of them.
+/// Lifts the balancer's bandwidth limit and the re-replication throttles, so that the DataNodes are
+/// the bottleneck. The default throttles are tuned for thousands of DataNodes. Volumes are kept
+/// small so that the files fill a significant fraction of them.
 const LIMITED: &[(&str, &str)] = &[
     ("HADAL_NAMENODE__REPLICATION_INTERVAL", "50ms"),
     ("HADAL_NAMENODE__REPLICATION_WORK_MULTIPLIER", "1000"),

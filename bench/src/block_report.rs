@@ -18,10 +18,11 @@ use std::time::{Duration, Instant};
 const BLOCKS: [usize; 2] = [100_000, 1_000_000];
 /// The number of DataNodes. Each has one storage, which holds a replica of every block.
 const DATANODES: usize = 3;
-/// The number of full reports that each DataNode sends per run after its first one.
+/// The number of repeat full reports that each DataNode sends per run, not counting the initial
+/// report.
 const REPORTS: usize = 2;
-/// The number of replicas that each DataNode silently drops, so that its next digest report has
-/// differences to find.
+/// The number of replicas that each DataNode silently drops, so that its next digest report differs
+/// from the NameNode's state.
 const CHANGES: u64 = 10;
 /// How long the benchmark sends unmeasured digest reports after the full reports. See
 /// `World::settle`.
@@ -243,8 +244,8 @@ impl World {
     }
 
     /// Sends unmeasured digest reports until the allocator has released the memory used by the full
-    /// reports. The allocator defers the release until a later allocation, and we have seen it take
-    /// ten times as long as a digest report.
+    /// reports. The allocator defers this work until a later allocation, which would skew the
+    /// measurement: we have seen the release take ten times as long as a digest report.
     fn settle(&mut self, datanodes: &mut [FakeDatanode]) -> Result<()> {
         let begun = Instant::now();
         while begun.elapsed() < SETTLE_TIME {
@@ -296,8 +297,8 @@ mod tests {
             .filter_map(|row| Some(row.latency.as_ref()?.samples))
             .collect();
         // In each measured run, every DataNode sends one initial and four repeated full reports.
-        // The first digest report comes from a single DataNode, and the other two come from all
-        // five.
+        // Only one DataNode sends the initial digest report, but all five send the other two digest
+        // reports.
         assert_eq!(samples, [3 * 5, 3 * 5 * 4, 3, 3 * 5, 3 * 5]);
         let median = |figure: &str| {
             let row = result.rows.iter().find(|row| row.figure == figure);

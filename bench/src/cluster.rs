@@ -99,8 +99,8 @@ pub struct Cluster {
     dir: PathBuf,
     config: Config,
     processes: Vec<(String, i32)>,
-    /// The cluster's temporary directory, if the benchmark started the cluster. Such a cluster is
-    /// stopped on drop, and its directory is removed.
+    /// The cluster's temporary directory, set only if the benchmark started the cluster. In that
+    /// case, the cluster is stopped and the directory is removed on drop.
     own: Option<TempDir>,
 }
 
@@ -231,7 +231,8 @@ impl Cluster {
         self.dir.join("data").join(id)
     }
 
-    /// Makes a DataNode accept its data directory, which the caller has emptied, as a new disk.
+    /// Makes a DataNode accept its data directory as a new disk. The caller must empty the
+    /// directory first.
     pub fn accept_new_disk(&self, id: &str) -> Result<()> {
         let config = self.config_file(id);
         let (config, data) = (config.display().to_string(), self.data(id));
@@ -274,7 +275,7 @@ impl Cluster {
             .with_context(|| format!("cannot run {}", self.binary.display()))
     }
 
-    /// Waits until the statistics of the cluster's only NameNode satisfy `wanted`.
+    /// Polls the statistics of a single-NameNode cluster until `wanted` returns true.
     ///
     /// # Errors
     /// Times out after ten minutes. The timeout is long because re-replicating a large DataNode
@@ -568,9 +569,9 @@ pub fn runtime() -> Result<Runtime> {
         .build()?)
 }
 
-/// Builds a runtime for workloads that consist of many small RPCs. One worker is enough, because
-/// each end of a connection is handled by a single thread anyway. With two workers, tokio would
-/// wake the second one for every response, which costs 3 us per call.
+/// Builds a single-threaded runtime for workloads that consist of many small RPCs. A second worker
+/// would not help, because each end of a connection is handled by a single thread. It would also
+/// add 3 us per call, because tokio would wake it for every response.
 pub fn one_worker() -> Result<Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -608,8 +609,8 @@ pub fn binary() -> Result<PathBuf> {
     Ok(sibling)
 }
 
-/// Returns the `given` base port. If it is `None`, searches for a range whose first ten ports are
-/// free and returns the start of that range.
+/// Returns the base port to use. If none is `given`, searches for a port range whose first ten
+/// ports are free.
 ///
 /// # Errors
 /// Fails if no range is free.

@@ -15,8 +15,8 @@ pub struct Pair<'a> {
 }
 
 impl Pair<'_> {
-    /// Returns how many times better the second result is. A value above 1 is an improvement,
-    /// regardless of the unit.
+    /// Returns the improvement factor of the second result over the first. A value above 1 is
+    /// always an improvement, regardless of the unit.
     #[must_use]
     pub fn gain(&self) -> Option<f64> {
         let (first, second) = (self.first?, self.second?);
@@ -69,8 +69,8 @@ fn rows(document: &Document) -> impl Iterator<Item = (&str, &Row)> {
     })
 }
 
-/// Formats the comparison as a table. The `ratio` column shows how many times better B is than A.
-/// The p99 and CPU columns are plain B / A ratios, so lower is better.
+/// Formats the comparison as a table. The `ratio` column is the improvement factor of B over A. The
+/// p99 and CPU columns are plain B / A ratios, so lower is better.
 #[must_use]
 pub fn table(first: &Document, second: &Document) -> String {
     let mut table = Table::new();

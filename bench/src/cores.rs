@@ -1,15 +1,17 @@
-//! `cores`: finds the thread that would be a daemon's bottleneck with one, two and four shards.
+//! `cores`: finds a daemon's bottleneck thread with one, two and four shards.
 //!
-//! A two-core machine cannot show the throughput of four shards. However, the work done per CPU
-//! second of the busiest thread predicts what a machine with enough cores would achieve.
+//! A two-core machine cannot measure the throughput of four shards directly. Instead, this
+//! benchmark measures the work done per CPU second of the busiest thread, which predicts the
+//! throughput on a machine with enough cores.
 //!
 //! The daemon is pinned to one core, and all other processes share the remaining cores. As a
 //! result, a shard always has work when it is scheduled, just as it would if it had its own core
 //! and enough clients to saturate it. Without pinning, four shards would sleep and wake for almost
 //! every call.
 //!
-//! Measurements on the different clusters are interleaved (several times per run for calls and
-//! reads), so that drift in the machine's speed affects all results equally.
+//! Each shard count has its own cluster. Measurements on these clusters are interleaved (several
+//! times per run for calls and reads), so that drift in the machine's speed affects all results
+//! equally.
 
 use crate::cluster::{Cluster, PORTS, Shape, one_worker, runtime, use_all_processors};
 use crate::cpu::ThreadTimes;
@@ -80,8 +82,8 @@ impl Display for Clients {
 
 /// The NameNode workloads, each with the number of passes it makes over the files. `TASKS` models
 /// clients that make one call at a time, so each call needs its own datagram. `SERVICES` models
-/// clients that keep many calls in flight. Those calls share datagrams and are much cheaper, so it
-/// takes several passes to keep the busiest thread occupied for a few tenths of a second.
+/// clients that keep many calls in flight. Its calls share datagrams and are much cheaper, so it
+/// needs several passes to keep the busiest thread occupied for a few tenths of a second.
 const TASKS: (Clients, usize) = (
     Clients {
         connections: 128,
@@ -114,8 +116,8 @@ const PARTS: usize = 8;
 /// The number and size of the single-block files.
 const FILES: usize = 1_000;
 const FILE_BYTES: usize = 1 << 20;
-/// How many times each file is read. A single pass is too short to measure: with four shards, it
-/// keeps each one busy for only a quarter of a second.
+/// How many times each file is read. A single pass is too short to measure: with four shards, each
+/// shard is busy for only a quarter of a second.
 const READ_PASSES: usize = 4;
 /// The number of single-block files whose replicas are reported.
 const REPORTED_FILES: usize = 500_000;
@@ -285,8 +287,8 @@ fn measure(settings: &Settings) -> Result<BenchmarkResult> {
     })
 }
 
-/// Measures one daemon in each cluster under load. `prepare` receives the clients and the round
-/// number.
+/// Measures one daemon in each cluster under load. `prepare` builds the jobs for a round, given the
+/// clients and the round number.
 async fn measure_interleaved(
     clusters: &[(u16, Cluster)],
     (daemon, load): (&str, Clients),

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// Sizes for the blocks-per-storage and memory benchmarks.
+/// Sizes for the block report and memory benchmarks.
 const MANY: [usize; 3] = [100_000, 1_000_000, 10_000_000];
 /// Sizes for the image and restart benchmarks.
 const FILES: [usize; 3] = [100_000, 1_000_000, 5_000_000];

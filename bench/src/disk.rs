@@ -63,8 +63,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     })
 }
 
-/// Measures only bulk writes and reads, so that another benchmark can show them as its upper bound.
-/// Ignores `--bytes`, which that benchmark may use for its own purposes.
+/// Measures only bulk writes and reads, which other benchmarks report as their upper bound. Ignores
+/// `--bytes`, because that option applies to the calling benchmark.
 ///
 /// # Errors
 /// See [`run`].
@@ -83,7 +83,7 @@ fn limit_with(settings: &Settings, bytes: u64) -> Result<Vec<Row>> {
     Ok(rows.into_iter().map(limit).collect())
 }
 
-/// Measures only the group commit, so that another benchmark can show it as its upper bound.
+/// Measures only the group commit, which other benchmarks report as their upper bound.
 ///
 /// # Errors
 /// See [`run`].

@@ -27,7 +27,7 @@ const JOURNALNODES: u16 = 3;
 const CALLERS: [usize; 4] = [1, 64, 1024, 4096];
 /// The size of a record in bytes, excluding 24 bytes of framing.
 const RECORD_BYTES: usize = 200;
-/// The number of batches in flight.
+/// The maximum number of batches in flight.
 const BATCHES_IN_FLIGHT: usize = 4;
 /// The name in the writer's certificate.
 const WRITER: &str = "nn1";

@@ -1,5 +1,5 @@
-//! `fairness`: the impact on other clients when one unprivileged user counts, lists, renames and
-//! deletes very large trees.
+//! `fairness`: measures the impact on other clients when one unprivileged user runs content
+//! summaries, listings, renames and deletes on very large trees.
 
 use crate::cluster::{Cluster, Shape, runtime};
 use crate::fake_datanode::FakeDatanode;
@@ -25,8 +25,8 @@ const QUIET: &str = "/bench/quiet";
 const LARGE: &str = "/bench/large";
 /// A tree that is renamed continuously.
 const MOVED: &str = "/bench/large/moved";
-/// The number of directories that the heavy user owns, split into trees of equal size. Each run
-/// deletes one tree, and one more tree is used for renames.
+/// The number of directories that the heavy user owns, split into trees of equal size. There is one
+/// tree for each run to delete, plus one for renames.
 const DIRECTORIES: usize = 5_000_000;
 /// The number of nested directories that each call creates.
 const CHAIN: usize = 50;
@@ -46,8 +46,8 @@ const COUNTS: usize = 6;
 const LISTINGS: usize = 16;
 /// How long the load runs before measurement starts.
 const WARM_UP: Duration = Duration::from_millis(500);
-/// The nice value for the heavy user's client. That client would normally run on another machine,
-/// but here it competes with the NameNode for CPU time.
+/// The nice value for the heavy user's client. The client would normally run on another machine, so
+/// its priority is lowered to keep it from competing with the NameNode for CPU time.
 const NICENESS: i32 = 10;
 /// The timeout for deleting a tree. The delete may have to wait for all of the user's content
 /// summaries.
@@ -102,8 +102,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
                 (HeavyUser::start(&cluster, run)?, delete)
             };
             let base = format!("{QUIET}/{run}-loaded");
-            // Keep measuring past the delete call, so that the run covers both its permission check
-            // and the start of the tree's removal.
+            // Keep measuring after the delete call returns, so that the run covers both the
+            // permission check and the start of the tree's removal.
             let deleted = async {
                 let deleted = tokio::time::timeout(DELETE_TIMEOUT, delete).await;
                 deleted.context("timed out deleting the tree")???;
@@ -370,8 +370,8 @@ impl HeavyUser {
     }
 }
 
-/// Lists the first of `paths` that exists. The directories are being deleted and renamed
-/// concurrently.
+/// Lists the first of `paths` that exists. Any of them may be missing because of concurrent deletes
+/// and renames.
 async fn list_one_of(dfs: &Dfs, paths: [&str; 3]) -> Result<()> {
     for path in paths {
         match dfs.list(path).await {

@@ -1,4 +1,4 @@
-//! Diskless DataNodes that send the NameNode core the same requests that real ones would.
+//! Fake, diskless DataNodes that send realistic requests to the NameNode core.
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;

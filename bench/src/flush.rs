@@ -12,8 +12,8 @@ use hadal_client::{CreateOptions, Dfs};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// The numbers of files to write concurrently. The first models a single log, and the second a busy
-/// application.
+/// The concurrency levels to measure, as numbers of open files. The first models a single log, and
+/// the second models a busy application.
 const FILES: [usize; 2] = [1, 16];
 /// The size of a record in bytes.
 const RECORD_BYTES: usize = 512;

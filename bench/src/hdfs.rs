@@ -45,8 +45,8 @@ impl System {
 }
 
 /// Runs the comparison. `settings.operations` selects the workloads, and `settings.mtu` selects the
-/// network. Each table is passed to `keep` as soon as it is complete, so that a late failure does
-/// not lose earlier results.
+/// network. Each table is passed to `keep` as soon as it is complete, so that earlier results
+/// survive a later failure.
 ///
 /// # Errors
 /// Returns an error if the process is not running as root, a cluster does not start, Maven cannot

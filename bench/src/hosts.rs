@@ -39,7 +39,8 @@ impl Host {
         format!("hadal-bench-{}-{}", std::process::id(), self.0)
     }
 
-    /// Returns the directory whose files `ip netns exec` mounts over those in `/etc` for this host.
+    /// Returns this host's directory of `/etc` overrides. `ip netns exec` mounts each file in it
+    /// over the corresponding file in `/etc`.
     fn etc(self) -> PathBuf {
         Path::new("/etc/netns").join(self.namespace())
     }
@@ -95,8 +96,8 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// Builds a command that runs `program` on a host. Any Hadoop client that it runs acts as the
-    /// superuser.
+    /// Builds a command that runs `program` on a host. The environment makes Hadoop clients run as
+    /// the superuser.
     #[expect(
         clippy::unused_self,
         reason = "the namespace exists only as long as `self`"

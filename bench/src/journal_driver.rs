@@ -1,5 +1,5 @@
-//! A minimal single-shard driver for [`hadal_qjournal::writer::Writer`]. It talks to the
-//! JournalNodes the way a NameNode does.
+//! A minimal single-shard driver for [`hadal_qjournal::writer::Writer`]. It communicates with the
+//! JournalNodes in the same way as a NameNode.
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -212,7 +212,7 @@ impl JournalDriver {
         Ok(batch.last())
     }
 
-    /// Waits until more edits are durable on a majority. Returns the txid of the last one.
+    /// Waits until more edits are durable on a majority. Returns the highest committed txid.
     ///
     /// # Errors
     /// Fails if another writer has claimed a newer epoch or the quorum is lost.

@@ -26,8 +26,8 @@ pub struct LargeNamespace {
 }
 
 impl LargeNamespace {
-    /// Replaces the namespace of a cluster that has one NameNode and one DataNode. Kills the
-    /// DataNode.
+    /// Replaces the cluster's namespace with a large image and kills its real DataNode. The cluster
+    /// must have one NameNode and one DataNode.
     ///
     /// # Errors
     /// Fails if the NameNode cannot load the image.

@@ -37,7 +37,7 @@ pub fn split_evenly<T>(inputs: Vec<T>, callers: usize) -> Vec<Vec<T>> {
 pub struct Measured {
     /// The number of completed operations.
     pub operations: u64,
-    /// Time from when all callers were ready until the last one finished.
+    /// Time from when all callers were ready until the last caller finished.
     pub elapsed: Duration,
     /// Latency of each operation.
     pub latencies: Latencies,
@@ -71,8 +71,8 @@ where
     for (caller, inputs) in inputs.into_iter().enumerate() {
         let (ready, context, operation) = (Arc::clone(&ready), context(caller), operation.clone());
         callers.spawn(async move {
-            // Use a plain vector, because a histogram per caller would touch 256 KiB of fresh
-            // memory while the clock is running.
+            // Collect latencies in a plain vector. A histogram per caller would touch 256 KiB of
+            // fresh memory during the measurement.
             let mut took = Vec::with_capacity(inputs.len());
             ready.wait().await;
             for input in inputs {

@@ -62,7 +62,8 @@ enum Benchmark {
     Failover,
     /// Sustained full load on NameNodes and DataNodes, which must not cause a failover.
     Endurance,
-    /// Impact on other clients when one user counts, lists, renames and deletes very large trees.
+    /// Impact on other clients when one user runs counts, listings, renames and deletes on very
+    /// large trees.
     Fairness,
     /// Standby lag, and the impact of checkpoints on the active NameNode.
     Standby,
@@ -128,8 +129,8 @@ struct Options {
     /// Duration of each timed run, in seconds.
     #[arg(long, global = true, default_value_t = 2.0)]
     seconds: f64,
-    /// Output directory for curves, goals, hdfs and network. The cost model is written to
-    /// `SCALE.md` in its parent directory.
+    /// Output directory for the `curves`, `goals`, `hdfs` and `network` commands. The cost model is
+    /// written to `SCALE.md` in the parent of this directory.
     #[arg(
         long,
         global = true,

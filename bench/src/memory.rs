@@ -30,7 +30,7 @@ pub struct Footprint {
     pub map: f64,
 }
 
-/// Runs the benchmark. Each size is measured in a fresh process, which re-executes this program.
+/// Runs the benchmark. Re-executes this program to measure each size in a fresh process.
 ///
 /// # Errors
 /// Returns an error if a subprocess fails.

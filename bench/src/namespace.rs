@@ -14,13 +14,13 @@ use std::time::Duration;
 /// server and user. (HDFS was measured with 64 callers on 16 connections, because it performs
 /// better that way.)
 const CONNECTIONS: usize = 1;
-/// The caller counts to measure. Three is included because it does not divide the work evenly, and
-/// 64 because the goals use it.
+/// The caller counts to measure. Three is included to cover an uneven split of the work, and 64 is
+/// the count used in the performance goals.
 const THREADS: [usize; 3] = [1, 3, 64];
 /// Operations per run.
 const FILES: usize = 20_000;
-/// The default limit on how many operations each caller performs in a run. It keeps a single caller
-/// from having to perform all 20,000.
+/// The default limit on operations per caller in each run. Without it, a single caller would have
+/// to perform all 20,000.
 const FILES_PER_THREAD: usize = 2_000;
 /// The number of files per directory.
 const FILES_PER_DIR: usize = 100;

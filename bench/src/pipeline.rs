@@ -71,8 +71,8 @@ struct Runs {
     writes: Vec<Run>,
     /// Reads over the network.
     remote: Vec<Run>,
-    /// Reads directly from the DataNodes' files. These are not in the page cache, because writes
-    /// bypass it and no reader has opened them yet.
+    /// The first local read, directly from the DataNodes' files. The files are not in the page
+    /// cache, because writes bypass it and no reader has opened them yet.
     local: Vec<Run>,
     /// A second local read, which fills the page cache.
     second: Vec<Run>,
@@ -109,7 +109,7 @@ async fn runs_of(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
         let mut file = local_reader.open(&path).await?;
         read(&mut file).await?;
         let local = run(start, cpu)?;
-        // Reuse the same reader, so that it keeps using the replicas it has already opened.
+        // Reuse the reader, because it already has the replicas open.
         let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
         file.seek(0);
         read(&mut file).await?;

@@ -12,8 +12,8 @@ use hadal_client::{CreateOptions, Dfs};
 use std::time::Instant;
 
 /// The number and size of the small files. With `--files 150000`, each failure loses 100,000
-/// replicas. This is because the previously failed DataNode rejoins empty, which leaves the two
-/// replicas of each block spread over only three nodes.
+/// replicas. The DataNode from the previous failure rejoins empty, so the 300,000 replicas are
+/// spread over only three nodes.
 const SMALL_FILES: usize = 3_000;
 const SMALL_BYTES: u64 = 16 << 10;
 /// The total size of the large files. Each file is at most 32 MiB. With `--bytes 30GiB`, the
@@ -28,7 +28,7 @@ const DATANODES: u16 = 4;
 const CALLERS: usize = 16;
 /// Bytes per write call.
 const CHUNK: usize = 1 << 20;
-/// The maximum block size and the number of blocks in the file that is written while a DataNode is
+/// The maximum block size and the block count for the file that is written while a DataNode is
 /// dead. The first block is not measured.
 const BLOCK_BYTES: u64 = 64 << 20;
 const BLOCKS: u64 = 9;
@@ -105,7 +105,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     })
 }
 
-/// Returns a block size that keeps the writer's file no larger than all the large files combined.
+/// Returns the block size for the file that is written while a DataNode is dead. It is chosen so
+/// that this file is no larger than all the large files combined.
 fn block_bytes(settings: &Settings) -> u64 {
     let most = settings.bytes.unwrap_or(LARGE_TOTAL) / BLOCKS;
     (most >> 20 << 20).clamp(1 << 20, BLOCK_BYTES)
@@ -155,7 +156,7 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
         let victim = format!("dn{}", 1 + round % usize::from(DATANODES));
         tokio::task::block_in_place(|| cluster.kill(&victim))?;
         // Remove the dead DataNode's files in the background, so that the measurement does not wait
-        // for it.
+        // for the removal.
         let disk = cluster.data(&victim);
         let emptied = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(disk));
         let dead = cluster
@@ -193,8 +194,8 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
     Ok(lost)
 }
 
-/// Prints a result as soon as it is measured, because large runs take many minutes. The first
-/// failure is a warm-up.
+/// Prints a result as soon as it is measured, because large runs take many minutes. The result for
+/// the first simulated failure is only a warm-up.
 fn print_progress(what: &str) {
     eprintln!("hadal-bench: recovery: {what}");
 }
@@ -222,9 +223,9 @@ async fn fill(dfs: &Dfs, files: usize, bytes: u64) -> Result<()> {
     Ok(())
 }
 
-/// Compares two writes with three replicas, in alternating runs. The first starts with five
-/// DataNodes, and a node in its pipeline is killed right away. The second runs on the four
-/// remaining DataNodes.
+/// Compares write throughput with and without a pipeline failure, using three replicas and
+/// alternating runs. The first write starts with five DataNodes, and a node in its pipeline is
+/// killed right away. The second write runs on the four remaining DataNodes.
 async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
     let shape = Shape {
         datanodes: 5,

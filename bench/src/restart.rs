@@ -304,8 +304,8 @@ fn restart(
 mod tests {
     use super::*;
 
-    /// The image stores block locations to keep restart traffic small. Each storage then sends one
-    /// call of under 300 bytes, instead of 24 bytes per replica.
+    /// The image stores block locations to keep restart traffic small. As a result, each storage
+    /// sends one call of under 300 bytes instead of 24 bytes per replica.
     #[test]
     fn digests_keep_restart_traffic_small() {
         let settings = Settings {

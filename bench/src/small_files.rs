@@ -8,12 +8,12 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
 
-/// Caller counts: one, and the number used in the goals.
+/// The caller counts to measure: a single caller, and the count used in the performance goals.
 const THREADS: [usize; 2] = [1, 16];
 /// The number of connections per node that the callers share. Callers in one process share a file
 /// system client.
 const CONNECTIONS: usize = 1;
-/// The number of files per run, and the limit on how many of them each caller writes.
+/// The number of files per run, and the maximum number per caller.
 const FILES: usize = 2_000;
 const FILES_PER_THREAD: usize = 200;
 /// The size of each file.

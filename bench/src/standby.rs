@@ -1,5 +1,5 @@
-//! `standby`: how far a standby lags behind the active NameNode, and how its checkpoints affect the
-//! active's callers.
+//! `standby`: measures how far a standby lags behind the active NameNode, and how the standby's
+//! checkpoints affect callers of the active.
 
 use crate::cluster::{Cluster, runtime};
 use crate::fill;
@@ -21,11 +21,11 @@ const FILES: usize = 100_000;
 /// share.
 const WRITERS: usize = 256;
 const CONNECTIONS: usize = 4;
-/// The number of callers whose latency is measured during checkpoints. This is the same as in
-/// `failover`.
+/// The number of callers whose latency is measured during checkpoints. The `failover` benchmark
+/// uses the same number.
 const CALLERS: usize = 16;
-/// The fraction of their peak rate at which the callers run. If they saturated the CPUs, any other
-/// activity on the machine would show up in their latency.
+/// The callers' rate, as a fraction of their peak rate. They must not saturate the CPUs, or any
+/// other activity on the machine would show up in their latency.
 const LOAD: f64 = 0.5;
 /// The timeout for a checkpoint, from its start until the active NameNode has received the image.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -41,8 +41,9 @@ const WARM_UP: Duration = Duration::from_millis(500);
 /// How long the load runs before the standby starts its first checkpoint. The standby checks once a
 /// second whether one is needed.
 const UNTIL_IMAGE: Duration = Duration::from_millis(2_500);
-/// Makes the standby checkpoint continuously, and makes the active NameNode accept every image. The
-/// active then rolls its edit log every 40,000 edits. Rolling more often would hurt its callers.
+/// Makes the standby checkpoint continuously, and makes the active NameNode accept every image.
+/// With these settings, the active rolls its edit log every 40,000 edits. Rolling more often would
+/// increase its callers' latency.
 const FREQUENT_CHECKPOINTS: [(&str, &str); 2] = [
     ("checkpoint_txns", "20000"),
     ("checkpoint_check_period", "\"100ms\""),
@@ -325,8 +326,8 @@ async fn measure_run(
     })
 }
 
-/// Measures how much latency the journal device alone would add to a call, by writing to it once
-/// every [`PROBE`]. A write that starts late is timed from its scheduled start.
+/// Measures the latency of the journal device on its own, by writing to it once every [`PROBE`]. A
+/// write that starts late is timed from its scheduled start.
 struct Probe {
     stop: Arc<AtomicBool>,
     writes: JoinHandle<Result<Latencies>>,
@@ -489,15 +490,15 @@ impl Writers {
     }
 }
 
-/// The schedule of one caller's calls.
+/// The schedule on which one caller issues its calls.
 struct Schedule {
     due: Instant,
     interval: Duration,
 }
 
 impl Schedule {
-    /// Creates the schedule for the caller with index `caller`. All `callers` together make `rate`
-    /// calls per second.
+    /// Creates the schedule for the caller with index `caller`. `rate` is the combined number of
+    /// calls per second across all `callers`.
     fn new(rate: f64, callers: usize, caller: usize) -> Self {
         let interval = Duration::from_secs_f64(callers as f64 / rate.max(f64::MIN_POSITIVE));
         Self {

@@ -21,8 +21,8 @@ fn own_pid() -> Result<i32> {
 
 impl Cluster {
     /// Pins a daemon to one CPU and all other benchmark processes, including this one, to the
-    /// remaining CPUs. The daemon's threads do not preempt each other on wakeup. Returns the
-    /// daemon's process ID.
+    /// remaining CPUs. Also switches the daemon to batch scheduling, so that its threads do not
+    /// preempt each other on wakeup. Returns the daemon's process ID.
     ///
     /// # Errors
     /// Fails if there is only one CPU, the daemon is not running, or `chrt` (util-linux) is

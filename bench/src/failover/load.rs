@@ -17,7 +17,7 @@ pub(super) const WORK: &str =
     "mkdirs and getFileInfo in turn, every eighth time a file written and read back";
 /// The run fails if the cluster does not accept writes again within this time.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of directories that a caller creates for each file it writes.
+/// Each caller writes one file after creating this many directories.
 const FILE_EVERY: u64 = 8;
 /// The number of paths that are verified concurrently after a run.
 const CHECKS: usize = 64;

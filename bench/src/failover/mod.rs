@@ -18,10 +18,9 @@ use std::time::{Duration, Instant, SystemTime};
 const ROOT: &str = "/bench/failover";
 /// The number of files in the smallest namespace, which is the baseline for larger ones.
 const FILES: usize = 1_000;
-/// How long the load runs before the failover, and how long it continues after the first successful
-/// write that follows.
+/// How long the load runs before the failover. It also runs for this long after writes resume.
 const STEADY: Duration = Duration::from_millis(1_500);
-/// How long after the NameNode's death an in-flight response may still arrive.
+/// The grace period for responses that were already in flight when the NameNode was killed.
 const IN_FLIGHT_GRACE: Duration = Duration::from_millis(10);
 
 /// Runs the benchmark with a thousand files, and again with `settings.files` files if that number

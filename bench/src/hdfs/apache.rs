@@ -106,8 +106,8 @@ pub(super) fn start(hosts: &Hosts, java: &Java, dir: &Path, is_encrypted: bool) 
 }
 
 /// Builds `hdfs-site.xml`. Hadal uses the standard ports, so the HDFS ports are offset by 10,000.
-/// Two NameNodes are configured because HDFS does not use JournalNodes otherwise, but the second
-/// one is never started.
+/// HDFS uses JournalNodes only if two NameNodes are configured, so this lists a second NameNode
+/// that is never started.
 fn hdfs_site(hosts: &Hosts, is_encrypted: bool) -> Vec<(&'static str, String)> {
     let [first, second, _] = Host::SERVERS.map(Host::ip);
     let journal = Host::SERVERS

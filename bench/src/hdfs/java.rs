@@ -13,8 +13,8 @@ const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/hdfs");
 /// The jar that provides Hadoop's native library. Apache does not publish the library with its
 /// jars, but Trino's build of Hadoop includes it.
 const NATIVE_JAR: &str = "io.trino.hadoop:hadoop-apache:3.3.5-3";
-/// JDK packages whose internals Spark and HBase access. Their own launch scripts open these
-/// packages too.
+/// JDK packages to pass to `--add-opens`, because Spark and HBase access their internals. The Spark
+/// and HBase launch scripts do the same.
 const OPENED: [&str; 7] = [
     "java.lang",
     "java.lang.invoke",
@@ -49,9 +49,9 @@ pub(super) const BLOCK_REPORTS: Source = Source {
     ..CALLS
 };
 
-/// Like [`CALLS`], but with an older client that can do short-circuit reads. Those reads need
-/// `NativeIO`, which Hadoop 3.4 and later cannot initialize from [`NATIVE_JAR`]. With those
-/// versions, the JVM also crashes if a DataNode offers shared memory.
+/// Like [`CALLS`], but with an older client that can do short-circuit reads. Short-circuit reads
+/// need `NativeIO`, which Hadoop 3.4 and later cannot initialize from [`NATIVE_JAR`]. The newer
+/// clients also crash the JVM if a DataNode offers shared memory.
 pub(super) const LOCAL_CALLS: Source = Source {
     title: "Hadoop 3.3.6 client",
     libraries: &[

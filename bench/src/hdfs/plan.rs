@@ -18,7 +18,7 @@ pub(super) struct Workload {
     pub(super) threads: usize,
     pub(super) count: usize,
     pub(super) bytes: u64,
-    /// The workload that creates the data for this one.
+    /// The name of the workload that must run first to create the input data.
     after: Option<&'static str>,
 }
 
@@ -89,8 +89,8 @@ const CALL_WORKLOADS: [Workload; 15] = [
 ];
 /// The workloads that are sensitive to the MTU, encryption and client location.
 const DATA_WORKLOAD_NAMES: [&str; 4] = ["write", "read", "pread-4k", "hflush"];
-/// The maximum file size for the [`DATA_WORKLOAD_NAMES`] workloads. It is kept small because they run in
-/// several setups.
+/// The maximum file size for the [`DATA_WORKLOAD_NAMES`] workloads. It is kept small because they
+/// run in several setups.
 const DATA_BYTES_MAX: u64 = 256 * MIB;
 
 const SPARK_WORKLOADS: [Workload; 2] = [
@@ -110,8 +110,8 @@ pub(super) struct Setup {
     /// traffic between its nodes and never encrypts traffic to Hadoop clients.
     pub(super) is_hdfs_encrypted: bool,
     pub(super) sections: Vec<Section>,
-    /// Whether to run [`REPORTS`] after the sections. It runs last because it leaves fake DataNodes
-    /// registered with HDFS.
+    /// Whether to run [`REPORTS`] after the sections. That workload runs last because it leaves
+    /// fake DataNodes registered with HDFS.
     pub(super) has_reports: bool,
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Measurement {
     /// Total CPU time of all servers, excluding the client.
     pub(super) cpu_seconds: f64,
     pub(super) disk_requests: u64,
-    /// The share of the busiest server's CPU time that was used by its busiest thread.
+    /// The busiest thread's share of CPU time, within the busiest server.
     pub(super) busiest_thread: f64,
 }
 
@@ -184,7 +184,7 @@ impl Results {
         Ok(())
     }
 
-    /// Rewrites the page and the chart in `dir` from the raw data there.
+    /// Regenerates the page and the chart from the raw data saved in `dir`.
     ///
     /// # Errors
     /// Fails if the data cannot be read or a file cannot be written.

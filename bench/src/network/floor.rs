@@ -24,8 +24,8 @@ pub(super) struct Floor {
 }
 
 impl Floor {
-    /// Measures the cost on a single thread that alternates between sending and receiving. Using
-    /// one thread avoids context switches.
+    /// Measures the cost of sending and receiving. A single thread alternates between the two, to
+    /// avoid context switches.
     pub(super) fn measure(hosts: &Hosts, mtu: u16, bytes: u64) -> Result<Self> {
         let open = |host: Host| -> Result<(UdpSocket, UdpSocketState)> {
             let socket = hosts
