@@ -37,8 +37,8 @@ impl Handle {
                 let mut machines = shared.machines.borrow_mut();
                 let index = machines.len();
                 let mut rng = Rng::new(self.seed(), Stream::Clock, index as u64);
-                // Randomize the clock's origin, so that one machine's ticks never accidentally look
-                // valid on another.
+                // Randomize the clock's origin, so that a tick from one machine never looks valid
+                // on another by accident.
                 let clock = MachineClock::new(shared.now.get(), rng.range(HOUR_NS, 1000 * HOUR_NS));
                 let disk = DiskCell::new(self.seed(), index, shared.config.disk.clone());
                 machines.push(Machine { clock, disk, rng });

@@ -105,7 +105,8 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
             superuser: SUPERUSER.into(),
             min_block_size: 1 << 10,
             block_size: 64 << 10,
-            // Keep this low, so that small directories exercise the code path for large ones.
+            // Use a low limit, so that even small directories exercise the code path for large
+            // directories.
             inodes_at_once: 3,
             // Disable access times, because the model treats opening a file as read-only.
             access_time_precision_ms: 0,
@@ -244,8 +245,8 @@ pub(crate) async fn run_namenode_with<E: Env>(
 pub async fn only_namenode<E: Env>(env: E, block_size: u64) {
     let mut config = namenode_config(0, 1, 1);
     config.namesystem.block_size = block_size;
-    // This limit is shorter than the default lease renewal interval, so clients only keep their
-    // leases if they fetch the limit from the NameNode.
+    // This soft limit is shorter than the default lease renewal interval. Clients that do not fetch
+    // the limit from the NameNode would renew too slowly and lose their leases.
     config.namesystem.lease_soft_limit_ms = 20_000;
     only_namenode_with(env, config).await;
 }

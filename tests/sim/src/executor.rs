@@ -171,8 +171,8 @@ impl Executor {
         })
     }
 
-    /// Puts an unfinished task back. If the task was killed while it was being polled, returns its
-    /// future instead.
+    /// Puts an unfinished task back after polling. If the task was killed during the poll, returns
+    /// the future to the caller instead.
     pub(crate) fn put_back(&mut self, key: TaskKey, future: TaskFuture) -> Option<TaskFuture> {
         match self.task(key) {
             Some(task) => {
@@ -197,8 +197,9 @@ impl Executor {
         slot.task.take().and_then(|task| task.future)
     }
 
-    /// Kills all of a node's tasks, or every task if `node` is `None`. The futures' destructors
-    /// access the world, so the caller must not hold any borrows when it drops them.
+    /// Kills all of a node's tasks, or every task if `node` is `None`, and returns their futures.
+    /// The caller must release all borrows of the world before dropping the futures, because their
+    /// destructors access the world.
     pub(crate) fn kill(&mut self, node: Option<NodeId>) -> Vec<TaskFuture> {
         let mut killed = Vec::new();
         for index in 0..self.slots.len() {

@@ -5,10 +5,12 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use tracing::subscriber::{NoSubscriber, with_default};
 use tracing::{Dispatch, Level};
 
-/// A dummy second subscriber that keeps log statements enabled. With only one subscriber, the first
-/// thread to reach a log statement determines whether it is enabled, and `tracing` caches that
-/// result for all threads. That thread may belong to another test that does not capture logs. With
-/// two subscribers, `tracing` checks both.
+/// A dummy second subscriber that keeps log statements enabled.
+///
+/// If there is only one subscriber, `tracing` decides whether a log statement is enabled on the
+/// first thread that reaches it, and caches the result for all threads. If that thread belongs to a
+/// test that does not capture logs, the statement stays disabled. With two subscribers, `tracing`
+/// checks both instead.
 static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
 
 /// A shared buffer of captured log lines.

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// With the system allocator, about 10% of the run time would be spent on memory allocation.
+/// Replaces the system allocator, which would take about 10% of the run time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

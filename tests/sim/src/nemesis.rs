@@ -189,8 +189,9 @@ impl Nemesis {
         self.handle.at(wait, action);
     }
 
-    /// Crashes a node, either now or during one of its next few disk operations. A crash only does
-    /// damage between two writes, and a crash at a random time would usually hit an idle node.
+    /// Crashes a node, either now or during one of its next few disk operations. Crashes are aimed
+    /// at disk operations because a crash only does damage between two writes, and at a random time
+    /// the node would usually be idle.
     fn end(&mut self, node: NodeId, crash: Crash) {
         if self.rng.chance(1, 3) {
             self.handle.crash(node, crash);

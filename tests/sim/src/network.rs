@@ -71,7 +71,7 @@ pub struct NetConfig {
     /// On average, one in this many messages takes an extra 2 to 30 ms. Set to 0 to disable these
     /// delays.
     pub hiccup_one_in: u64,
-    /// The idle timeout. A side that receives nothing for this long loses the connection.
+    /// The idle timeout. A side that receives nothing for this long considers the connection lost.
     pub idle_timeout_ms: u64,
     /// A dial that gets no response fails after this long.
     pub handshake_timeout_ms: u64,

@@ -55,7 +55,8 @@ pub struct NodeSpec {
     pub role: Role,
     /// One endpoint per shard. Must not be empty.
     pub endpoints: Vec<SocketAddr>,
-    /// The node to share a machine (disk and clock) with, or `None` for a dedicated machine.
+    /// An existing node whose machine (disk and clock) this node shares, or `None` for a dedicated
+    /// machine.
     pub machine_of: Option<NodeId>,
 }
 

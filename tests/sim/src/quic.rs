@@ -38,8 +38,8 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 thread_local! {
-    /// The networks of all worlds on this thread. quinn requires its state to be `Send`. A world is
-    /// not `Send`, so quinn holds an index into this list instead of a reference.
+    /// The networks of all worlds on this thread. quinn refers to a network by its index in this
+    /// list, because quinn's state must be `Send` and a reference to a world is not.
     static HUBS: RefCell<Vec<Weak<Hub>>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -147,8 +147,8 @@ impl Datagrams {
         self.0.state.borrow_mut().cuts.clear();
     }
 
-    /// Changes the address that peers see for the socket at `bound` to `seen`, simulating a NAT
-    /// rebinding or an interface change. Datagrams sent to the old address are dropped.
+    /// Makes the socket bound to `bound` appear to its peers at the address `seen`, simulating a
+    /// NAT rebinding or an interface change. Datagrams sent to the old address are dropped.
     pub fn move_to(&self, bound: SocketAddr, seen: SocketAddr) {
         self.0.state.borrow_mut().moves.insert(bound, seen);
     }

@@ -32,8 +32,8 @@ impl<'a> Run<'a> {
             ""
         };
         // Include the build profile, because the same seed behaves differently in debug and release
-        // builds. Only debug builds have a newer version to upgrade to, so only they perform
-        // rolling upgrades.
+        // builds. Rolling upgrades run only in debug builds, since release builds have no newer
+        // version to upgrade to.
         let build = if cfg!(debug_assertions) {
             "--profile test"
         } else {
@@ -131,8 +131,8 @@ pub trait Scenario: Sync {
     fn run(&self, run: &mut Run<'_>) -> Result<Counters, Violation>;
 }
 
-/// The faults that can be planted in the simulated disk. A scenario detects all of them if its
-/// daemons use every kind of write and sync.
+/// The faults that can be planted in the simulated disk. To detect all of them, a scenario's
+/// daemons must use every kind of write and sync.
 pub const DISK_BUGS: [&str; 4] = [
     "skip-fsync",
     "skip-dir-sync",
@@ -140,8 +140,8 @@ pub const DISK_BUGS: [&str; 4] = [
     "swallow-write-errors",
 ];
 
-/// Returns the steps that the disk skips under the given planted fault. If it is not a disk fault,
-/// no steps are skipped.
+/// Returns the steps (such as syncs) that the disk skips when the named fault is planted. Faults
+/// that are not disk faults skip nothing.
 #[must_use]
 pub fn omissions(planted: Option<&str>) -> Omissions {
     let mut omissions = Omissions::default();

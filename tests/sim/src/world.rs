@@ -270,7 +270,7 @@ impl Handle {
     /// Returns a random stream that depends only on the seed, `purpose` and `index`.
     #[must_use]
     pub fn rng(&self, purpose: Stream, index: u64) -> Rng {
-        // Odd indices keep these streams separate from the ones that the world uses internally.
+        // Use odd indices, so that these streams never collide with the world's internal streams.
         Rng::new(
             self.seed(),
             purpose,

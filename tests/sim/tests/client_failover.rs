@@ -206,8 +206,9 @@ fn connection_is_not_reused_after_call_timeout() {
     scene.succeeds_within(20);
 }
 
-/// A client connects to a real network shard while the NameNode is still starting. That startup
-/// fails, for example because the namespace is not formatted yet, and the next one succeeds.
+/// A client connects to a real network shard while the NameNode is still starting. The first
+/// startup fails (for example, because the namespace is not formatted yet), and the second
+/// succeeds.
 #[test]
 fn call_is_retried_after_namenode_startup_fails() {
     let world = World::new(7);
@@ -303,8 +304,8 @@ fn client_stops_retrying_calls_that_bring_down_namenodes() {
     }
 }
 
-/// If a NameNode was already unresponsive, this call cannot have brought it down. Attempts on such
-/// a NameNode must not count against the call's retry limit.
+/// A call cannot have brought down a NameNode that was already unresponsive, so attempts on that
+/// NameNode must not count against the call's retry limit.
 #[test]
 fn recursive_delete_skips_namenodes_that_were_not_active() {
     let standby = Behavior::Standby("");
@@ -475,8 +476,8 @@ fn dropping_client_closes_all_connections() {
     assert_eq!(fakes[0].connections.get(), 0);
 }
 
-/// If the client kept the higher txid, its reads from standbys would wait for a transaction that no
-/// longer exists.
+/// A NameNode restored from a backup reports a lower txid. If the client kept the higher txid, its
+/// reads from standbys would wait for a transaction that no longer exists.
 #[test]
 fn client_lowers_seen_txid_after_namenode_is_restored() {
     let scene = scene(&[Behavior::Active]);

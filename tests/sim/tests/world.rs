@@ -13,7 +13,7 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// With the system allocator, a run would spend a tenth of its time on allocation.
+/// Replaces the system allocator, which would take about 10% of the run time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -94,15 +94,16 @@ fn assert_cluster_seed_passes(seed: u64, minutes: u64) {
 }
 
 /// After a partition, a NameNode heard from only one of four DataNodes and considered the rest
-/// dead. It then dropped a block that two of the other nodes held, so synced bytes were lost.
+/// dead. It then dropped a block that was stored on two of the supposedly dead nodes, so synced
+/// bytes were lost.
 #[test]
 fn seed_620_block_is_not_dropped_while_datanodes_reconnect() {
     assert_cluster_seed_passes(620, 10);
 }
 
-/// After a failover, the new active NameNode knew about only one of a pipeline's two nodes, the one
-/// that had lost power. It recovered the block from that replica alone, losing flushed bytes that
-/// the other node still had.
+/// After a failover, the new active NameNode knew about only one of a pipeline's two nodes, and
+/// that node had lost power. The NameNode recovered the block from that node's replica alone,
+/// losing flushed bytes that the other node still had.
 #[test]
 fn seed_758_recovery_waits_for_better_replicas() {
     assert_cluster_seed_passes(758, 10);
@@ -122,9 +123,10 @@ fn seed_344_active_namenode_does_not_request_uploads() {
     assert_cluster_seed_passes(344, 10);
 }
 
-/// All nodes lost power during a flush, after its bytes had reached the DataNodes but while it was
-/// still waiting for a NameNode. The simulator's durability checker wrongly assumed that the nodes
-/// had been running ever since they received the bytes. The bug was in the checker.
+/// This seed exposed a bug in the simulator's durability checker. All nodes lost power during a
+/// flush, after the bytes had reached the DataNodes but while the flush was still waiting for a
+/// NameNode. The checker wrongly assumed that the nodes had been running ever since they received
+/// the bytes.
 #[test]
 fn seed_13_restart_during_flush_does_not_count_as_still_running() {
     assert_cluster_seed_passes(13, 1);
@@ -139,9 +141,9 @@ fn seed_22_transfer_is_retried_after_full_disk() {
     }
 }
 
-/// At startup, two nodes each failed twice to read the same synced replica, and discarded it. Their
-/// disks recovered a moment later, but the data was already lost. Reads are now retried more times
-/// before the replica is discarded.
+/// At startup, two nodes each failed twice to read their replica of a synced block, and discarded
+/// it. Their disks recovered a moment later, but the data was already lost. Reads are now retried
+/// more times before the replica is discarded.
 ///
 /// This seed later exposed a second bug. After its volume failed, a DataNode reported that it had
 /// no replica, which made a reader treat the block as empty.
@@ -158,9 +160,9 @@ fn seed_22_missing_replica_is_not_read_as_empty() {
 }
 
 /// A power failure destroyed the flushed bytes of an open block on two nodes, and the run's final
-/// fault hit the third. None of the block's bytes are guaranteed at that point, so its recovery may
-/// wait for the third node. The check wrongly attributed guaranteed bytes from the previous block
-/// to this one.
+/// fault hit the third. None of the block's bytes are guaranteed at that point, so its recovery is
+/// allowed to wait for the third node. The checker reported a violation anyway, because it counted
+/// the previous block's guaranteed bytes as part of this block.
 #[test]
 fn seed_36_recovery_may_wait_if_no_bytes_are_guaranteed() {
     assert_cluster_seed_passes(36, 2);
@@ -174,8 +176,8 @@ fn seed_1000_uncommitted_tail_is_not_mistaken_for_acknowledged_edits() {
 }
 
 /// One JournalNode was rolled back and so could not vote, and a second lost power in the middle of
-/// a write. Recovery waited forever for the first, so no NameNode became active. The fix uses the
-/// third JournalNode's log to bound what the torn record could have been.
+/// a write. Recovery waited forever for the rolled-back node, so no NameNode became active. The fix
+/// uses the third JournalNode's log to narrow down what the torn record could have been.
 ///
 /// This seed no longer reproduces the bug and passes even without the fix. A test in
 /// `nodes/core/qjournal` covers the rule directly.

@@ -27,8 +27,8 @@ impl Pool {
         })
     }
 
-    /// Waits until `size` more bytes fit within the limit. A buffer that exceeds the limit is only
-    /// handed out when no other buffers are in use.
+    /// Waits until `size` more bytes fit within the limit. A buffer that is larger than the whole
+    /// limit is handed out once no other buffers are in use.
     pub(crate) async fn take(self: &Arc<Self>, size: usize) -> SimBuf {
         poll_fn(|cx| {
             let used = self.used.load(Ordering::Relaxed);
@@ -94,7 +94,8 @@ impl SimBuf {
         }
     }
 
-    /// Calls `read` to fill `range` from its start. `read` returns the number of bytes it wrote.
+    /// Calls `read` to fill `range` of the buffer. `read` must write from the start of the slice
+    /// and return the number of bytes written.
     pub(super) fn fill<E>(
         &mut self,
         range: Range<usize>,

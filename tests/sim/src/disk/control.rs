@@ -50,10 +50,10 @@ impl SimDisk {
         state.names.unsynced_changes() + files
     }
 
-    /// Chooses which unsynced changes survive the next power failure, whether or not that failure
-    /// is planned. A change survives intact if its bit is set in `kept`, and is lost otherwise.
-    /// Bits follow the order used by [`Self::unsynced_changes`], and changes past the 64th are
-    /// lost. This lets a test try every subset.
+    /// Chooses which unsynced changes survive the next power failure, so that a test can try every
+    /// subset. The failure itself can be planned or random. A change survives intact if its bit is
+    /// set in `kept`, and is lost otherwise. Bits follow the order used by
+    /// [`Self::unsynced_changes`], and changes past the 64th are lost.
     pub fn choose_loss(&self, kept: u64) {
         self.cell.state.borrow_mut().chosen_loss = Some(kept);
     }
@@ -63,7 +63,7 @@ impl SimDisk {
         self.cell.state.borrow_mut().rates = rates;
     }
 
-    /// Plants bugs in the disk itself.
+    /// Makes the disk skip certain steps, to imitate bugs in the storage code.
     pub fn set_omissions(&self, omissions: Omissions) {
         self.cell.state.borrow_mut().omissions = omissions;
     }

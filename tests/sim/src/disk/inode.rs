@@ -46,8 +46,8 @@ impl<'a> Decision<'a> {
         }
     }
 
-    /// Returns whether each change survives, oldest first. `count` is the number of unsynced
-    /// changes to one file or to the directory tree.
+    /// Decides which of `count` unsynced changes survive, and returns one flag per change, oldest
+    /// first. The changes all belong to one file or to the directory tree.
     pub(crate) fn kept(&mut self, count: usize) -> Vec<bool> {
         let prefix = self.rng.below(count as u64 + 1) as usize;
         let keep = |index: usize, decided: u32, rng: &mut Rng| match self.loss {

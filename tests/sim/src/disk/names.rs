@@ -215,8 +215,8 @@ impl Names {
                 change.apply(&mut self.durable);
             }
         }
-        // A directory's removal can survive while the removal of a file inside it is lost. In that
-        // case, the directory must still exist.
+        // A directory's removal can survive the failure while the removal of a file inside it is
+        // lost. Recreate such directories, so that every file still has a parent.
         let mut missing = BTreeSet::new();
         for name in self.durable.keys() {
             let mut above = parent(name);

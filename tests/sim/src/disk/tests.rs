@@ -71,7 +71,7 @@ fn synced_bytes_survive_and_unsynced_ones_are_lost_kept_or_torn() {
                 .await
                 .expect("write the file");
         });
-        let bytes = after_power_failure(&world, node).expect("the name is durable");
+        let bytes = after_power_failure(&world, node).expect("the directory entry is durable");
         assert_eq!(
             &bytes[..8192],
             &[1; 8192][..],
@@ -120,7 +120,7 @@ fn writes_are_reordered_but_older_never_overwrites_newer() {
                     .expect("write the file");
             }
         });
-        let mut bytes = after_power_failure(&world, node).expect("the name is durable");
+        let mut bytes = after_power_failure(&world, node).expect("the directory entry is durable");
         bytes.resize(1024, 0);
         outcomes.insert((bytes[0], bytes[512]));
     }

@@ -137,7 +137,7 @@ impl DiskState {
         if !self.names.is_dir(path) || path == Path::new("/") {
             return Err(missing());
         }
-        // Remove names one at a time, so that a crash can leave any part of the tree behind.
+        // Remove entries one at a time, so that a crash can leave any part of the tree behind.
         for (path, entry) in self.names.below(path).into_iter().rev() {
             self.names.change(vec![(path, None)]);
             if let Entry::File(inode) = entry {

@@ -123,8 +123,8 @@ impl Connection {
         }
     }
 
-    /// Reads until the connection closes and returns the remaining bytes. Fails only if the read
-    /// times out because the server keeps the connection open.
+    /// Reads until the connection closes and returns the remaining bytes. The only possible error
+    /// is a timeout, which means that the server kept the connection open.
     pub async fn read_to_end(&mut self) -> io::Result<Bytes> {
         match self.next(|_| None::<()>).await {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
@@ -193,7 +193,7 @@ impl Connection {
         .await
     }
 
-    /// Reads the result of the next call to complete.
+    /// Reads the next RPC response and returns its result.
     pub async fn response<R: Message + Default>(&mut self) -> Result<R, Error> {
         let mut frame = self.response_frame().await?;
         let header = RpcResponseHeaderProto::decode_length_delimited(&mut frame)
@@ -241,7 +241,7 @@ impl Connection {
         }
     }
 
-    /// Sends a packet, setting the length in its header from `data`.
+    /// Sends a packet. The data length in the header is set to the length of `data`.
     pub async fn send_packet(
         &self,
         mut header: PacketHeaderProto,

@@ -45,7 +45,7 @@ struct Pipeline {
     seqno: i64,
 }
 
-/// The action that a packet requests once its data has been stored.
+/// What a packet asks the DataNode to do after storing its data.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
     Flush,

@@ -13,8 +13,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::Poll;
 
-/// A handle shared by a connection's clones and streams. The connection closes when the last of
-/// them is dropped.
+/// The handle shared by all clones of a connection and by its streams. The connection closes when
+/// the last reference is dropped.
 pub(super) struct ConnHandle {
     pub(super) shared: Rc<WorldState>,
     pub(super) key: ConnKey,
@@ -215,8 +215,8 @@ impl Conn for SimConn {
     }
 }
 
-/// Releases one half of a stream. If that frees the stream, wakes the tasks that are waiting to
-/// open one.
+/// Releases one half of a stream. If this was the last half, wakes the tasks that are waiting to
+/// open a new stream.
 pub(super) fn release_half(handle: &ConnHandle, stream: StreamKey) {
     let mut net = handle.shared.net.borrow_mut();
     let Some(conn) = net.conn(handle.key) else {

@@ -207,8 +207,8 @@ pub(super) fn end_side(
 /// connections at staggered times, so that no peer loses all of its connections at once.
 pub(crate) const REFUSED_WITHIN: Duration = Duration::from_secs(3);
 
-/// Closes connections on which one side no longer accepts the other's certificate. A node that has
-/// a new certificate can reconnect.
+/// Closes every connection where one side no longer accepts the other's certificate. The rejected
+/// node can reconnect once it has a new certificate.
 pub(crate) fn end_refused(shared: &WorldState) {
     let mut net = shared.net.borrow_mut();
     if net.revoked.is_empty() && net.certificates.is_empty() {
@@ -378,8 +378,8 @@ pub(super) fn links_healed(shared: &WorldState) {
     update_all_idle_timers(shared);
 }
 
-/// Handles a process exit. The seed decides when peers notice: either immediately, because the host
-/// resets their connections, or only when their idle timeout expires.
+/// Handles a process exit. The seed decides whether peers notice immediately (the host resets their
+/// connections) or only after the idle timeout.
 pub(crate) fn node_ended(shared: &WorldState, node: NodeId) {
     {
         let mut net = shared.net.borrow_mut();

@@ -114,8 +114,8 @@ impl Handle {
         self.shared.net.borrow_mut().link(from, to).extra_ns = crate::world::nanos(extra);
     }
 
-    /// Sets the packet loss rate from `from` to `to`, in messages per million. An affected message
-    /// still arrives, but late.
+    /// Sets the packet loss rate from `from` to `to`, in parts per million. A lost message is
+    /// retransmitted, so it still arrives, but late.
     pub fn set_loss(&self, from: NodeId, to: NodeId, loss_ppm: u32) {
         self.shared.net.borrow_mut().link(from, to).loss_ppm = loss_ppm;
     }

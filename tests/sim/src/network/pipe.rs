@@ -38,7 +38,7 @@ pub(super) struct Pipe {
     arrived: VecDeque<Bytes>,
     fin_arrived: bool,
     reset_arrived: Option<u64>,
-    /// The number of bytes sent for which the sender has not received credit yet.
+    /// The number of bytes that have been sent but not yet credited back to the sender.
     outstanding: usize,
     /// Credit that is held back because the link to the sender is cut.
     pub(super) held_credit: usize,
@@ -61,7 +61,8 @@ pub(super) enum ReadOutcome {
 }
 
 impl Pipe {
-    /// Queues an item. If no delivery is pending, returns the time at which one must be scheduled.
+    /// Queues an item. If the caller needs to schedule a delivery event, returns the time for that
+    /// event.
     pub(super) fn push(&mut self, at: u64, item: Item) -> Option<u64> {
         self.outstanding += item.len();
         self.last_at = self.last_at.max(at);

@@ -101,7 +101,7 @@ pub(super) struct StreamState {
     pub(super) opener: usize,
     /// The data in each direction, indexed by the sending side.
     pub(super) pipes: [Pipe; 2],
-    /// How many of the stream's four halves are still held or waiting to be accepted.
+    /// The number of stream halves (out of four) that are still in use or waiting to be accepted.
     pub(super) halves: u8,
 }
 

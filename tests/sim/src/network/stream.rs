@@ -31,8 +31,8 @@ impl SimSend {
         }
     }
 
-    /// Returns the number of bytes sent for which no flow control credit has come back yet. This
-    /// never exceeds the stream window.
+    /// Returns the number of bytes that have been sent but not yet credited back by flow control.
+    /// This never exceeds the stream window.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         let mut net = self.handle.shared.net.borrow_mut();

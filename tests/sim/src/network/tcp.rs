@@ -165,7 +165,8 @@ impl SimEnv {
         Ok(SimStream::new(self, keys, 0).expect("the connection was just added"))
     }
 
-    /// Simulates a round trip to a host. Returns the host's node if a reply can get back.
+    /// Simulates a round trip to `address`. Returns the node at that address, or `None` if it is
+    /// unreachable in either direction.
     async fn round_trip(&self, address: SocketAddr) -> Option<NodeId> {
         if !self.shared.alive(self.node, self.incarnation) {
             return pending().await;
@@ -234,8 +235,8 @@ impl Sockets for SimEnv {
         if read.map_err(io::Error::other)? < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        // The real system call does not use a buffer, so release this one before waiting for a slow
-        // reader.
+        // Release the buffer before waiting for a slow reader, because the real system call does
+        // not hold one.
         let mut bytes = head.chain(Bytes::copy_from_slice(&buf.as_ref()[..length]));
         drop(buf);
         while bytes.has_remaining() {

@@ -126,8 +126,9 @@ fn dial_verifies_the_peer_identity() {
     });
 }
 
-/// A certificate is valid until it is revoked or until it expires by the peer's clock. Either event
-/// also closes existing connections. The node is accepted again once it has a new certificate.
+/// A certificate is valid until it is revoked or until the peer's clock passes its expiration time.
+/// Either event also closes existing connections. The node is accepted again once it has a new
+/// certificate.
 #[test]
 fn expired_or_revoked_certificate_is_rejected_until_renewed() {
     const DAY: Duration = Duration::from_secs(24 * 3_600);

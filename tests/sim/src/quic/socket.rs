@@ -117,7 +117,7 @@ impl State {
         self.moves.get(&bound).copied().unwrap_or(bound)
     }
 
-    /// Translates the address that peers see (`seen`) to the address that the socket is bound to.
+    /// Maps the address that peers see back to the address that the socket is bound to.
     fn bound(&self, seen: SocketAddr) -> Option<SocketAddr> {
         let moved = self.moves.iter().find(|(_, now)| **now == seen);
         match moved {

@@ -87,9 +87,9 @@ const START_LIMIT: Duration = Duration::from_secs(120);
 /// Returns the number of NameNodes for a run. A third of all seeds use one NameNode, and the rest
 /// use two.
 ///
-/// Runs with a planted fault use one NameNode unless the fault needs two writers. A single NameNode
-/// exposes most faults. With two, a partitioned active NameNode steps down before some faults can
-/// surface.
+/// Runs with a planted fault use one NameNode unless the fault needs two writers. Most faults are
+/// easier to expose with one NameNode. With two, the active NameNode steps down when it is
+/// partitioned, which hides some faults.
 fn namenodes(run: &Run<'_>) -> usize {
     match run.planted {
         Some(name) if planted::needs_two(name) => 2,
@@ -123,8 +123,8 @@ pub(crate) struct Ctx {
     /// The highest txid of an acknowledged mutation.
     frontier: Rc<Cell<u64>>,
     history: Rc<RefCell<Vec<Operation>>>,
-    /// Maps each contested create or rename to the client that received a success response. Only
-    /// one client can win each of them.
+    /// The winning client for each create or rename that the clients race for. Only one client may
+    /// receive a success response in each race.
     winners: Rc<RefCell<BTreeMap<String, usize>>>,
     trees: Rc<RefCell<Vec<model::Tree>>>,
     /// Every DataNode that has ever been part of the cluster.

@@ -32,8 +32,8 @@ use std::time::Duration;
 pub(crate) struct SharedNames;
 
 const DATANODES: usize = 3;
-/// The block size, and also the size of the file range covered by each block location request. It
-/// is small enough that readers must query the NameNode again partway through a file.
+/// The block size. Each block location request also covers only this much of a file, so readers
+/// must query the NameNode again partway through.
 const BLOCK_BYTES: u64 = 8 << 10;
 /// The lease soft limit. Once a writer has been silent for this long, other clients may take over
 /// its file.

@@ -4,8 +4,8 @@
 //! * Even seeds run the **claims** variant, with three NameNodes that are each configured as the
 //!   only NameNode. No lease coordinates them, so their claims on the journal constantly overlap,
 //!   and only the JournalNodes can uphold the invariants. See [`claims`].
-//! * Odd seeds run the **roles** variant, with two NameNodes that use a lease to elect the active
-//!   one. Their reads must be linearizable. See [`roles`].
+//! * Odd seeds run the **roles** variant, with two NameNodes that use a lease to decide which one
+//!   is active. Their reads must be linearizable. See [`roles`].
 //!
 //! The journals are checked whenever a JournalNode's disk changes. Each epoch must have one writer,
 //! and promises must be honored (P3). Acknowledged edits must be on a majority, and finalized edits

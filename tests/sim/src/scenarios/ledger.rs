@@ -354,7 +354,8 @@ fn check_progress(world: &Handle, ctx: &Ctx, servers: &[NodeId]) {
         if world.run_until(Duration::from_secs(1), all_acked) || world.violation().is_some() {
             break;
         }
-        // An error scheduled before the faults stopped can still crash a server.
+        // Repair again, because a disk error that was scheduled before the faults stopped can still
+        // crash a server.
         repair_all(world, servers);
     }
     if !all_acked() {

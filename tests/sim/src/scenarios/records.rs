@@ -75,7 +75,7 @@ fn check(world: &Handle, model: &mut Model, contents: &Contents) {
         );
         world.violate(Invariant::P2, detail);
     }
-    // A version that has been read once must never be lost.
+    // Once a version has been read, it must never be lost.
     model.durable = model.durable.max(found);
 }
 

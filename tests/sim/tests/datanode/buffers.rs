@@ -7,7 +7,7 @@ use hadal_proto::transfer::WriteStage;
 use std::time::Duration;
 
 /// Returns a plan for DataNodes with room for only six or seven group buffers. The stream window is
-/// small, so the network holds less than two buffers of data for a stalled reader.
+/// kept small, so that the network can absorb less than two buffers of data for a stalled reader.
 fn plan(datanodes: usize) -> Plan {
     let mut plan = Plan::new(datanodes);
     plan.world.disk.pool_bytes = 272 << 10;

@@ -153,8 +153,8 @@ fn nameservice_epochs_are_independent() {
     assert_eq!(scene.read(0, 1), Ok(data(0)));
 }
 
-/// A block token does not name a block pool. It is valid only in the pool of the NameNode that
-/// signed it.
+/// A block token does not name a block pool, but it is still valid only in the pool of the NameNode
+/// that signed it.
 #[test]
 fn token_is_valid_only_in_its_own_nameservice() {
     let signer = |seed: u64| {

@@ -1,5 +1,5 @@
-//! Tests for one DataNode with several NameNodes. They cover whose commands it executes, which
-//! NameNodes it reports to, and when it gives up.
+//! Tests for one DataNode with several NameNodes. They cover which commands the DataNode executes,
+//! which NameNodes it reports to, and when it gives up.
 
 use crate::scene::{Plan, Scene, block, claim, content, info};
 use hadal_proto::FaultClass;
@@ -192,9 +192,9 @@ fn deletions_in_one_command_share_flushes() {
     assert_eq!(scene.replicas(0), []);
 }
 
-/// Injects an error into each disk operation during storage creation, one per run, and also fails
-/// the first request to the first NameNode. Both NameNodes must still see a registration and a
-/// storage. The process must keep running, and both storages must be present after a restart.
+/// Each run injects an error into a different disk operation during storage creation, and also
+/// fails the first request to the first NameNode. The DataNode must keep running, register with
+/// both NameNodes and report a storage to each. Both storages must be present after a restart.
 #[test]
 fn storage_creation_is_retried_after_failure() {
     let plan = Plan {
@@ -242,8 +242,8 @@ fn storage_creation_is_retried_after_failure() {
     );
 }
 
-/// If one NameNode belongs to another cluster, the DataNode retries it only occasionally and keeps
-/// serving its own NameNode.
+/// If one NameNode belongs to another cluster, the DataNode retries that NameNode only occasionally
+/// and keeps serving the other one.
 #[test]
 fn foreign_namenode_does_not_block_own_namenode() {
     let plan = Plan {
@@ -270,9 +270,9 @@ fn foreign_namenode_does_not_block_own_namenode() {
     assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
 }
 
-/// The DataNode starts while its only NameNode is running with the wrong directory. It tells the
-/// NameNode which cluster its data belongs to and executes no commands. Once the mistake is fixed,
-/// it starts serving without a restart.
+/// The DataNode starts while its only NameNode is running with another cluster's metadata
+/// directory. The DataNode reports which cluster its data belongs to and executes no commands. Once
+/// the NameNode is fixed, the DataNode starts serving without a restart.
 #[test]
 fn datanode_waits_for_own_cluster_at_startup() {
     let scene = Scene::ready(&Plan::new(1));

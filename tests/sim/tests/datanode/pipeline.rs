@@ -178,8 +178,8 @@ fn read_while_downstream_is_paused(data: &[u8]) -> Vec<u8> {
     scene.read(0, 1).expect("the replica should be readable")
 }
 
-/// Bytes that only the first node has would be lost if it died, so readers must only see bytes that
-/// all nodes have.
+/// Readers must only see bytes that all pipeline nodes have. Bytes that exist only on the first
+/// node would be lost if that node died.
 #[test]
 fn readers_of_an_open_replica_see_only_acknowledged_bytes() {
     let data = content(4, 9_000);
@@ -350,7 +350,7 @@ fn replacement_node_receives_acknowledged_unflushed_bytes() {
     drop(writer);
 }
 
-/// The last node stalls while data is flowing. Its upstream neighbor then stops accepting frames
+/// The last node stalls while data is flowing. The node upstream of it then stops accepting frames
 /// and reports the last node as the cause.
 #[test]
 fn stalled_last_node_is_reported_as_bad() {

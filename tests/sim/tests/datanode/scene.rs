@@ -72,7 +72,8 @@ pub(crate) struct Namenode {
     pub(crate) received: Rc<RefCell<Vec<(String, Request)>>>,
     /// Commands to send to DataNodes in the response to their next heartbeat.
     queued: Rc<RefCell<Vec<(String, Command)>>>,
-    /// Planned faults. Each one is returned for the next request with the given name.
+    /// Planned faults, each paired with a request name. The next request with that name fails with
+    /// the fault.
     faults: Rc<RefCell<VecDeque<(&'static str, Fault)>>>,
     /// The delay before responding to ReportBadBlocks and ErrorReport, in milliseconds.
     pub(crate) slow_ms: Rc<Cell<u64>>,
@@ -543,8 +544,8 @@ impl Scene {
         })
     }
 
-    /// Sends `data[from..]` the way a client does, starting each packet on a chunk boundary. Then
-    /// sends a frame of kind `then` and waits for its acknowledgment.
+    /// Sends `data[from..]` the way a client does, starting each packet on a chunk boundary. Ends
+    /// with a frame of kind `then` and waits for its acknowledgment.
     pub(crate) fn send(
         &self,
         writer: Writer,
@@ -840,7 +841,8 @@ impl Writer {
         sent
     }
 
-    /// Waits until `frame` is acknowledged or, if it is `None`, until the pipeline is set up.
+    /// Waits until the frame with the given sequence number is acknowledged. If `frame` is `None`,
+    /// waits for pipeline setup instead.
     async fn await_ack(&mut self, frame: Option<u64>) -> Result<(), Fault> {
         loop {
             let ack = self

@@ -378,8 +378,8 @@ fn internal_operations_are_restricted_to_one_role() {
     assert!(scene.replicas(1).is_empty());
 }
 
-/// The Java client retries a failed pipeline setup this way if
-/// `replace-datanode-on-failure.min-replication` is set.
+/// If `replace-datanode-on-failure.min-replication` is set, the Java client retries a failed
+/// pipeline setup with a new generation stamp.
 #[test]
 fn failed_setup_is_retried_with_new_generation_stamp() {
     let namenode = signer(1);

@@ -23,8 +23,8 @@ fn checkpoint_every(txns: u64) -> CheckpointConfig {
 }
 
 /// One of three NameNodes is down for ten checkpoint periods. One image is saved per period, and
-/// the active NameNode receives each of them. The NameNode that was down receives images after it
-/// returns, without causing extra checkpoints.
+/// the active NameNode receives each image. When the third NameNode comes back, it also receives
+/// images, without causing extra checkpoints.
 #[test]
 fn one_image_per_period_while_one_of_three_namenodes_is_down() {
     let setup = Setup {
@@ -317,8 +317,9 @@ fn image_upload_does_not_delay_calls() {
     assert_eq!(cluster.active().map(namenode_name), Some("nn1".into()));
 }
 
-/// A requested image is waiting for edits to commit. A failover then discards those edits, and
-/// different edits reuse their txids. The image must not be published, and the request must fail.
+/// A requested image is waiting for edits to commit. A failover then discards those edits and
+/// reuses their txids for different edits. The image must not be published, and the request must
+/// fail.
 #[test]
 fn image_never_contains_discarded_edits() {
     let cluster = Cluster::start(28, &automatic());

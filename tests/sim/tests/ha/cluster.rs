@@ -49,7 +49,8 @@ pub(crate) struct Setup {
     pub(crate) image_bytes_per_second: u64,
     /// Prevents a NameNode in safe mode from becoming active.
     pub(crate) not_become_active_in_safe_mode: bool,
-    /// Makes the next NameNode that starts roll back the current upgrade instead of serving.
+    /// If a rollback is requested here, the next NameNode to start rolls back the current upgrade
+    /// instead of serving.
     pub(crate) rollback: Rc<Rollback>,
 }
 

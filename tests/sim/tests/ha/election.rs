@@ -1,5 +1,5 @@
-//! Tests that elections are fast, need no additional daemon, and have a result that any client can
-//! query.
+//! Tests that elections are fast and need no additional daemon, and that any client can query the
+//! result.
 
 use crate::cluster::{
     Cluster, Task, automatic, journalnode_address, journalnode_name, namenode_address,
@@ -134,9 +134,9 @@ fn every_namenode_and_journalnode_reports_the_active() {
     assert_eq!(check(&cluster, None), second);
 }
 
-/// Sends heartbeats to a NameNode for five seconds. Finds the last response that carried a command
-/// and claimed the active role, and returns when that heartbeat was sent, in milliseconds since the
-/// start.
+/// Sends heartbeats to a NameNode for five seconds. Returns the send time (in milliseconds since
+/// the start) of the last heartbeat that the NameNode answered with a command while claiming to be
+/// active.
 async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
     let expect = Expect::node(Role::Namenode, namenode_name(namenode));
     let address = namenode_address(namenode);
@@ -150,7 +150,8 @@ async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
     env.spawn("calls", async move {
         driver.await;
     });
-    // An unregistered DataNode gets a command in every response, telling it to register.
+    // This DataNode is not registered, so every response contains a command that tells it to
+    // register.
     let heartbeat = Heartbeat {
         uuid: DatanodeUuid(7),
         ..Heartbeat::default()

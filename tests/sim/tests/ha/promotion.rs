@@ -1,6 +1,6 @@
 //! Tests that promote a standby while it is saving or uploading an image, or while it is in safe
-//! mode. The promotion must not wait for that work to finish. These tests take about 1 s of CPU
-//! time in total.
+//! mode. The promotion must not wait for the save or upload to finish. These tests take about 1 s
+//! of CPU time in total.
 
 use crate::cluster::{Cluster, Setup, manual, namenode_name};
 use hadal_namesystem::CheckpointConfig;
@@ -119,8 +119,8 @@ fn promotion_cancels_save_and_leaves_directory_usable() {
 }
 
 /// The active role is handed over to a standby that is uploading an image at 100 B/s. Instead of
-/// waiting, the handover cancels the upload, and the partial image is not published. The other
-/// NameNode saves the next image.
+/// waiting, the handover cancels the upload, and the partial image is not published. The former
+/// active NameNode, now a standby, saves the next image.
 #[test]
 fn handover_cancels_upload() {
     let setup = Setup {

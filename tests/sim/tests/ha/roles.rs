@@ -106,8 +106,8 @@ fn journal_gap_fails_promotion_without_crashing() {
     }
 }
 
-/// The final edit of a handover never commits: the JournalNodes are unreachable at first, and have
-/// promised a newer epoch by the time they are reachable again. The old active NameNode steps down,
+/// The final edit of a handover never commits. The old active NameNode cannot reach the
+/// JournalNodes at first, and by the time it can, they have promised a newer epoch. It steps down,
 /// and the handover request still gets a response.
 #[test]
 fn handover_finishes_when_journal_is_lost() {

@@ -139,8 +139,8 @@ fn downgrade_keeps_all_data() {
 }
 
 /// A rollback discards everything written since the upgrade began, so it runs only once, and only
-/// while no NameNode is serving. If a rollback is interrupted, the NameNode does not start until it
-/// has been run to completion.
+/// while no NameNode is serving. After an interrupted rollback, the NameNode does not start until
+/// the rollback is rerun to completion.
 #[test]
 fn interrupted_rollback_completes_and_runs_only_once() {
     let setup = automatic();

@@ -69,8 +69,8 @@ fn each_call_makes_one_request_and_propagates_errors() {
         "setPermission",
         "setTimes",
     ];
-    // The test sends only a path. For these methods, that either causes a different error or
-    // returns a separate error for each path, so their exception is not checked.
+    // The exception is not checked for these methods. Given only a path, they either fail with a
+    // different error or report errors per path.
     let others = [
         "getBlockLocations",
         "getBatchedListing",
@@ -230,8 +230,8 @@ fn stalled_clients_are_dropped_without_delaying_others() {
             sent > 5_000 && evaluated < 400,
             "the server should stop evaluating calls from a client that does not read: {sent} sent, {evaluated} evaluated"
         );
-        // Wait until well past the timeout, so that the reads below cannot unblock the `not_reading`
-        // connection before it is dropped.
+        // Wait until well past the timeout. Otherwise, the reads below could unblock the
+        // `not_reading` connection before the server drops it.
         scene.env.world().sleep(Duration::from_secs(10)).await;
         for mut stalled in [silent, halfway, not_reading] {
             stalled.read_to_end().await.unwrap();

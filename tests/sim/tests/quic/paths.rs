@@ -321,8 +321,8 @@ fn stream_survives_address_change() {
 }
 
 /// Identities are verified even with loss, duplication and reordering. A dial fails if the caller
-/// has another cluster's certificate or reaches the wrong node, and it reports the reason whenever
-/// the server responds. Legitimate peers are accepted.
+/// has another cluster's certificate or reaches the wrong node. Whenever the server responds, the
+/// error includes the reason. Legitimate peers are accepted.
 #[test]
 fn identities_are_verified_on_unreliable_network() {
     let scene = Scene::new(17);

@@ -34,7 +34,8 @@ const ALLOWED: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
     ),
     (Role::Namenode, ProtocolId::Admin, CALLS, OPERATORS),
     (Role::Namenode, ProtocolId::Ha, CALLS, OPERATORS),
-    // Operators may download images. An operator's upload is rejected once its header arrives.
+    // Operators may download images. They may also open an upload stream, but it is rejected once
+    // its header arrives.
     (Role::Namenode, ProtocolId::Image, &KINDS, OPERATORS),
     (
         Role::Journalnode,
@@ -48,8 +49,8 @@ const ALLOWED: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
     (Role::Datanode, ProtocolId::Admin, CALLS, OPERATORS),
 ];
 
-/// Returns whether a node denies a stream with this prelude. The stream's body is malformed, so an
-/// admitted stream also fails, but with a different error.
+/// Returns whether a node denies access to a stream with this prelude. The stream's body is
+/// malformed on purpose, so the stream fails even if access is granted, but with a different error.
 async fn is_denied(env: SimEnv, address: SocketAddr, node: Expect, prelude: Prelude) -> bool {
     let conn = env
         .net()
@@ -368,8 +369,8 @@ fn calls_beyond_role_privileges_are_denied() {
     assert_eq!(read, b"x");
 }
 
-/// Unread data on later streams can hold up an earlier stream's header, so the DataNode must read
-/// the later streams without waiting for that header.
+/// The DataNode must read later streams without waiting for an earlier stream's header, because
+/// their unread data can be what is holding up that header.
 #[test]
 fn stream_without_header_does_not_block_later_streams() {
     let cluster = Cluster::start(95, 1);

@@ -1,4 +1,4 @@
-//! Tests that streams that start at the same time share a single dial.
+//! Tests that concurrently opened streams share a single dial.
 
 use super::*;
 use futures_util::future::{join, join_all};

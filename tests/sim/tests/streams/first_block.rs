@@ -57,8 +57,8 @@ fn closed_empty_file_has_no_block() {
     });
 }
 
-/// No DataNode has the block yet. A reader can conclude that the block is empty only if it can
-/// reach every DataNode in the pipeline.
+/// No DataNode has the block yet. A reader may treat the block as empty only if it can reach every
+/// DataNode in the pipeline.
 #[test]
 fn unwritten_block_reads_as_empty() {
     let cluster = Cluster::start(88, 3);
@@ -114,7 +114,7 @@ fn bytes_flushed_after_canceled_close_are_readable() {
                 file.write_all(&all).await?;
                 file.hflush().await
             };
-            // The close may have completed before it was dropped.
+            // The write may fail, because the close may have completed before it was canceled.
             if written.await.is_ok() {
                 flushed += 1;
                 assert!(
@@ -135,8 +135,9 @@ fn bytes_flushed_after_canceled_close_are_readable() {
     });
 }
 
-/// The client can write the first block while the NameNode is down, because it needs no further
-/// call. After a restart, the NameNode recovers the block from the journal and closes the file.
+/// The client can write the first block while the NameNode is down, because the block is already
+/// allocated. After a restart, the NameNode recovers the block from the journal and closes the
+/// file.
 #[test]
 fn first_block_is_written_while_namenode_is_down() {
     let cluster = Cluster::start(81, 3);

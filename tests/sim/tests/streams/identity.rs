@@ -110,8 +110,8 @@ fn reader_finds_new_replicas_when_known_ones_are_down() {
     });
 }
 
-/// The NameNode does not know the length of an open block, so a reader must keep the length it
-/// already knows when it refreshes block locations.
+/// The NameNode does not know the length of an open block, so refreshing the block locations must
+/// not overwrite the length that the reader already has.
 #[test]
 fn reader_of_open_file_survives_location_refresh() {
     let cluster = Cluster::start(73, 3);
@@ -296,8 +296,8 @@ fn second_concurrent_writer_is_rejected() {
     });
 }
 
-/// The server's lease limit is shorter than the client's default renewal interval, so the client
-/// has to fetch the limit from the server.
+/// The server's lease limit is shorter than the client's default renewal interval. The lease
+/// survives only if the client fetches the limit from the server and renews more often.
 #[test]
 fn live_writer_keeps_its_lease() {
     let cluster = Cluster::start(78, 3);

@@ -207,8 +207,8 @@ fn close_after_failed_setup_loses_no_replica() {
     }
 }
 
-/// After a failure, hdfs-native requests a new generation stamp and passes the one it kept as the
-/// old stamp.
+/// After a failure, hdfs-native requests a new generation stamp. It passes the stamp that it kept
+/// during the append as the block's old stamp.
 #[test]
 fn writer_that_kept_generation_stamp_recovers_pipeline() {
     for (position, during_setup) in [(0, true), (2, true), (0, false), (2, false)] {

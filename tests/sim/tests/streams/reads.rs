@@ -65,9 +65,9 @@ fn names(block: &LocatedBlock) -> BTreeSet<String> {
         .collect()
 }
 
-/// A reader that finds no good replica reports none as corrupt, because faulty memory in the reader
-/// would also make every replica look corrupt. In this test, all replicas really are corrupt, but
-/// the reader cannot know that.
+/// A reader that finds no good replica does not report any as corrupt, because faulty memory in the
+/// reader would also make every replica look corrupt. In this test, all replicas really are
+/// corrupt, but the reader cannot know that.
 #[test]
 fn reader_reports_nothing_if_every_replica_looks_corrupt() {
     let cluster = Cluster::start(60, 3);
@@ -90,8 +90,8 @@ fn reader_reports_nothing_if_every_replica_looks_corrupt() {
     });
 }
 
-/// Once a reader finds a good replica, it reports the corrupt ones that it tried first. Their
-/// DataNodes confirm the corruption, and readers are no longer directed to them.
+/// Once a reader finds a good replica, it reports the corrupt replicas that it tried first. The
+/// DataNodes confirm the corruption, and readers are no longer directed to those replicas.
 #[test]
 fn corrupt_replicas_are_reported_once_good_one_is_found() {
     let cluster = Cluster::start(61, 3);

@@ -24,8 +24,8 @@ impl Scene {
         );
     }
 
-    /// Runs the equivalent of `dfsadmin -shutdownDatanode NAME upgrade`. If `restart_delay_ms` is given, the
-    /// process restarts after that delay.
+    /// Runs the equivalent of `dfsadmin -shutdownDatanode NAME upgrade`. If `restart_delay_ms` is
+    /// given, the process restarts after that delay.
     async fn upgrade(&self, name: &str, restart_delay_ms: Option<u64>) {
         let world = self.env.world();
         let node = world.node(name).expect("the DataNode exists");
@@ -137,8 +137,8 @@ fn write_fails_when_only_datanode_stays_down() {
     });
 }
 
-/// If a restart takes too long, the open replica cannot be resumed. It waits for recovery, as it
-/// would after an unannounced restart.
+/// If a restart takes too long, the open replica cannot be resumed. It waits for block recovery
+/// instead, as it would after an unannounced restart.
 #[test]
 fn open_replica_is_not_resumed_after_slow_restart() {
     let cluster = Cluster::start(44, 1);
@@ -325,8 +325,9 @@ fn a_restarted_datanode_is_not_blamed_for_stale_connections() {
     });
 }
 
-/// After a restart with no image, safe mode must wait for the blocks of every edit in the journal.
-/// If it counted only the edits replayed so far, it would initially have no blocks to wait for.
+/// When the NameNode restarts without an image, safe mode must wait for all blocks in the journal.
+/// If safe mode counted only the blocks from the edits replayed so far, it would initially have
+/// none to wait for.
 #[test]
 fn safe_mode_waits_for_all_journaled_blocks_after_restart() {
     const FILES: u64 = 20;
@@ -456,7 +457,7 @@ impl Scene {
         self.wait(3_000).await;
     }
 
-    /// Writes the rest of `all` to `/f`, asserts that the pipeline has `nodes` nodes, and reads the
+    /// Writes the rest of `all` to `/f`, asserts that the pipeline length is `nodes`, and reads the
     /// file back.
     async fn finish_on(&self, nodes: usize, mut file: DfsOutputStream<SimEnv>, all: &[u8]) {
         let at = file.position() as usize;
@@ -487,8 +488,9 @@ fn write_resumes_after_only_datanode_is_resharded() {
 fn resharded_last_datanode_stays_in_pipeline() {
     for change in SHARD_CHANGES {
         let cluster = resharding(51, 4, change);
-        // The writer is on dn1's host and therefore waits for it. Have dn1 join as a replacement,
-        // so that it ends up last in the pipeline.
+        // The writer waits for dn1 to restart only because it runs on dn1's host, but that would
+        // also put dn1 first in the pipeline. Have dn1 join as a replacement instead, so that it
+        // ends up last.
         let dn1 = cluster.datanodes[0];
         cluster.world.crash(dn1, Crash::Process);
         cluster.world.run_for(Duration::from_secs(10));

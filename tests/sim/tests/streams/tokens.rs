@@ -7,7 +7,8 @@ use super::*;
 const ALL_EXPIRED_MS: u64 = 121_000;
 
 /// After their tokens expire, a reader finishes reading a file, and a writer writes to a block that
-/// was allocated at create time. No DataNode is treated as failed for rejecting an expired token.
+/// was allocated at create time. The client does not mark a DataNode as failed for rejecting an
+/// expired token.
 #[test]
 fn expired_tokens_are_renewed_transparently() {
     let cluster = Cluster::start(90, 3);

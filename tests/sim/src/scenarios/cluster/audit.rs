@@ -101,9 +101,11 @@ struct Journal {
     record: (Mark, AcceptorRecord),
     /// The highest epoch ever durably promised on this disk.
     promised: u64,
-    /// Whether a fault made this node lose data, which releases it from its earlier promises.
+    /// Whether a fault made this node lose data. If so, the node is no longer expected to keep its
+    /// earlier promises.
     lost_data: bool,
-    /// Segment files that can still change, plus finalized segments that have not been read yet.
+    /// Segment files that still need to be read: those in progress, and finalized ones that have
+    /// not been read yet.
     open: Vec<PathBuf>,
     /// [`SimDisk::names_version`] at the last check.
     names: u64,
@@ -139,8 +141,8 @@ pub(in crate::scenarios) struct Audit {
     /// was first seen, and the segment's last txid.
     ends: BTreeMap<u64, (usize, u64)>,
     writers: BTreeSet<u64>,
-    /// The NameNodes whose images allow edits to be purged, and the number of edits to retain
-    /// before an image.
+    /// The NameNodes whose images determine which edits may be purged, and the number of edits that
+    /// must be retained before an image.
     purgers: (Vec<NodeId>, u64),
     /// Edits below this txid may be purged.
     purgeable: u64,
@@ -276,8 +278,8 @@ impl Audit {
         self.handle.violate(invariant, detail);
     }
 
-    /// Releases a JournalNode from its promises. Must be called before injecting a fault that makes
-    /// the node lose data.
+    /// Marks a JournalNode as having lost data, so that it is no longer expected to keep its
+    /// earlier promises. Must be called before the fault is injected.
     pub(in crate::scenarios) fn forget(&mut self, index: usize) {
         let journal = &mut self.journals[index];
         journal.lost_data = true;
@@ -319,8 +321,8 @@ impl Audit {
         }
     }
 
-    /// Checks that a segment is only started in an epoch that a majority has promised. This is
-    /// cheap enough to call often.
+    /// Checks that a majority has promised the epoch of the newest segment. This is cheap enough to
+    /// call often.
     pub(in crate::scenarios) fn check_promises(&mut self) {
         let mut promised = Vec::new();
         for index in 0..self.nodes.len() {
@@ -360,7 +362,7 @@ impl Audit {
         }
         for ((epoch, txid), holders) in &fresh {
             // A JournalNode that promised a higher epoch may legitimately have copied the record
-            // from a peer. The record is therefore only a violation if every node that holds it had
+            // from a peer. Report a violation only if every node that holds the record had already
             // promised a higher epoch.
             let journals = holders.iter().map(|index| &self.journals[*index]);
             let mut bound = journals.map(|journal| !journal.lost_data && journal.promised > *epoch);

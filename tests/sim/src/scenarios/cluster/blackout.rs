@@ -52,9 +52,9 @@ impl Groups {
     }
 }
 
-/// Injects correlated faults until `end`. In half of all runs, several nodes lose power at once. In
-/// an independently chosen half, a NameNode is occasionally cut off from the JournalNodes and then
-/// killed.
+/// Injects correlated faults until `end`. There are two kinds, each enabled independently in half
+/// of all runs: several nodes lose power at once, or a NameNode is cut off from the JournalNodes
+/// and then killed.
 pub(super) fn start(world: &Handle, cluster: &Cluster, mut rng: Rng, end: Duration) {
     let groups = Groups {
         journalnodes: cluster.journalnodes.clone(),

@@ -23,8 +23,8 @@ use std::time::Duration;
 
 /// The cluster must become healthy within this time.
 pub(super) const HEAL_LIMIT: Duration = Duration::from_secs(120);
-/// The timeout for reading everything back. The time needed depends on the amount of data, so this
-/// limit is not one of the cluster's guarantees.
+/// The timeout for reading everything back. This is only a test limit, not a cluster guarantee,
+/// because the time needed depends on the amount of data.
 const READ_LIMIT: Duration = Duration::from_secs(600);
 /// The size of the probe file that tests whether the cluster accepts writes.
 const PROBE_BYTES: u64 = 100_000;
@@ -72,7 +72,8 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
     let Some(active) = wait_until_healthy(world, ctx, cluster, &dfs, &up) else {
         return;
     };
-    // Only the active NameNode serves files, so fail over to check the standby's state.
+    // Only the active NameNode serves files, so the only way to check the standby's state is to
+    // fail over to it.
     if up.len() > 1 && world.rng(Stream::Faults, 3).chance(1, 2) {
         world.count("last failovers", 1);
         world.crash(cluster.namenodes[active], Crash::Process);
@@ -143,7 +144,8 @@ pub(super) fn wait_until_healthy(
         if world.run_until(Duration::from_secs(1), done) || world.violation().is_some() {
             break;
         }
-        // A crash scheduled before the faults stopped can still fire.
+        // Repair again, because a crash that was scheduled before the faults stopped can still
+        // fire.
         repair_all(world, &daemons);
     }
     if world.violation().is_some() {
@@ -213,8 +215,9 @@ async fn poll_until_healthy(
     let mut attempt = 0;
     loop {
         attempt += 1;
-        // Check whether the clients have finished before fetching the statistics, because a client
-        // may close its last file before the file is fully replicated.
+        // Check that the clients have finished before fetching the statistics. In the opposite
+        // order, a client could close one more file in between, and that file might not be fully
+        // replicated yet.
         let clients_ended = ctx.ended.get() == ctx.trees.borrow().len();
         let mkdir_result = dfs.mkdirs(&format!("/healed{attempt}"), 0o755, true).await;
         if up.len() > 1 {
@@ -264,7 +267,7 @@ async fn probe(dfs: &Dfs, path: &str) -> Result<(), ClientError> {
 }
 
 /// Injects the run's final fault, if any: one DataNode goes down permanently or has its disk
-/// corrupted. Every block is fully replicated by now, so no data may be lost (P4, P5).
+/// corrupted. Every block is fully replicated by now, so this must not lose any data (P4, P5).
 fn final_fault(world: &Handle, cluster: &Cluster) -> FinalFault {
     let mut rng = world.rng(Stream::Faults, 2);
     let mut fault = FinalFault::default();
@@ -544,10 +547,10 @@ async fn recover_leases(
         wait_ms(env, 1000).await;
     }
     for (path, file) in open {
-        // If the bytes in the last block are no longer guaranteed, they may exist only on the node
-        // hit by the final fault. Recovery never drops a block that some node may still hold. It
-        // waits for that node instead (`RecoveryError::Unknown`), so the lease may legitimately
-        // remain open.
+        // An open lease is not always a violation. If the bytes in the last block are no longer
+        // guaranteed, they may exist only on the node hit by the final fault. Recovery then waits
+        // for that node (`RecoveryError::Unknown`), because it never drops a block that some node
+        // may still hold.
         world.count("leases not recovered", 1);
         let guaranteed = file.guaranteed_after_recovery(world, fault);
         let last_block = file.written.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;

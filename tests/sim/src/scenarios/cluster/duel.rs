@@ -17,10 +17,10 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a NameNode is silenced. This is close to the lease duration, after which a silent
-/// NameNode is no longer active.
+/// The range of times for which a NameNode is silenced. It is close to the lease duration, after
+/// which a silent NameNode stops being active.
 const SILENCE_MS: (u64, u64) = (500, 2_500);
-/// The time within which most claims on the journal finish.
+/// Most claims on the journal finish within this time.
 const CLAIM_MS: u64 = 400;
 /// How often to check the promises while a claim is expected.
 const POLL_INTERVAL_MS: u64 = 3;
@@ -239,7 +239,8 @@ impl Duel {
 }
 
 /// Damages one JournalNode's disk, once per run, by wiping it, rolling it back, or flipping bits in
-/// finalized segments. Acknowledged edits are only guaranteed to survive one such loss (P2).
+/// finalized segments. Only one is damaged, because acknowledged edits are not guaranteed to
+/// survive data loss on more than one JournalNode (P2).
 async fn forget(
     handle: Handle,
     journalnodes: Vec<NodeId>,

@@ -6,8 +6,8 @@
 //! * **hflush**: the bytes are guaranteed as long as at least one pipeline node has kept running.
 //!   If all nodes have restarted, block recovery uses the shortest replica, so the bytes are
 //!   guaranteed only if no node lost its page cache.
-//! * Any further bytes that a reader has **seen** are guaranteed as long as every pipeline node has
-//!   kept running.
+//! * Unacknowledged bytes that a reader has **seen** are guaranteed as long as every pipeline node
+//!   has kept running.
 
 use crate::node::NodeId;
 use crate::world::Handle;
@@ -94,8 +94,9 @@ impl Witness {
 
     /// Records that the nodes in `pipeline` acknowledged the flush.
     ///
-    /// This uses their state from before the flush. A node that restarted during the flush may have
-    /// received the bytes before the restart, so it does not count as having kept running.
+    /// Each node's state is taken from before the flush, so a node that restarted during the flush
+    /// does not count as having kept running. Such a node may have received the bytes before it
+    /// restarted.
     pub(super) fn acknowledged(mut self, world: &Handle, pipeline: &[String]) -> Self {
         let nodes: Vec<_> = pipeline.iter().map(|name| world.node(name)).collect();
         let is_in_pipeline = |member: &&Member| nodes.contains(&Some(member.node));
@@ -103,7 +104,7 @@ impl Witness {
         self
     }
 
-    /// Returns whether it is known which nodes held the last acknowledged bytes.
+    /// Returns whether the pipeline that holds the last acknowledged bytes is known.
     fn is_known(&self) -> bool {
         self.is_last && !self.members.is_empty()
     }

@@ -1,7 +1,7 @@
 //! Exercises checkpoints. In half of all seeds, standbys save images frequently. In some of those
 //! seeds, the superuser also requests images, and NameNodes are restarted afterward. A NameNode
-//! that starts from an image loads the replica locations stored in it, which the DataNodes' digests
-//! must then confirm.
+//! that starts from an image loads the replica locations from it, and then confirms them against
+//! the DataNodes' digests.
 //!
 //! In half of the seeds with frequent images, the journal is purged almost up to the oldest
 //! retained image. A NameNode that has been down may then need edits that no longer exist. In that
@@ -35,8 +35,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between attempts to leave safe mode.
 const LEAVE_EVERY: Duration = Duration::from_millis(500);
-/// The longest time after which an unanswered request can still be executed. No connection stays
-/// silent for longer than this.
+/// An upper bound on how late an unanswered request can still be executed. A connection that is
+/// silent for longer than this is closed.
 const MAX_REQUEST_DELAY: Duration = Duration::from_secs(15);
 
 /// How often to check for NameNodes that need purged edits.
@@ -244,8 +244,8 @@ impl Operator {
             action: SafeModeAction::Enter,
         };
         let entered = self.send_command(index, &enter).await;
-        // Read the incarnation after sending the request, because the request may have been delayed
-        // across a restart and reached the new process.
+        // Read the incarnation only after sending the request. If the NameNode restarted in the
+        // meantime, the request may have reached the new process.
         let incarnation = handle.incarnation(node);
         let mut certain = matches!(entered, Some(Ok(_)));
         let saved = match entered {

@@ -3,7 +3,7 @@
 //! Names are never reused, and once an operation on an entry has an unknown outcome, the client
 //! never touches that entry again. Each entry can therefore be checked on its own, without
 //! searching through combinations of outcomes. An entry must exist under exactly one of its
-//! possible names, unless it is marked as possibly absent, in which case it may not exist at all.
+//! possible names. An entry that is marked as possibly absent is also allowed to be missing.
 
 use super::durability::{FinalFault, Witness};
 use crate::rng::scramble;
@@ -62,8 +62,8 @@ pub(super) struct File {
     pub(super) synced: u64,
     /// The file length that an hsync last reported to the NameNode.
     pub(super) recorded: u64,
-    /// The number of bytes that a reader saw after the writer stopped, if it exceeds the flushed
-    /// length.
+    /// The file length that a reader saw after the writer stopped. Only relevant if it exceeds the
+    /// flushed length.
     pub(super) seen: u64,
     /// The nodes that held the bytes of the last hflush or hsync.
     pub(super) witness: Witness,
@@ -205,7 +205,7 @@ pub(super) enum Expected<T> {
     #[default]
     Any,
     Is(T),
-    /// The old and new values of a change whose outcome is unknown and that may still take effect.
+    /// A change with an unknown outcome, which may still take effect. Holds the old and new values.
     /// An old value of `None` matches anything.
     Either(Option<T>, T),
 }
@@ -393,8 +393,8 @@ impl Tree {
     }
 
     /// Returns whether a move into this directory may still take effect. If so, the directory must
-    /// not be renamed or deleted. A late move would find no directory at that path and rename its
-    /// source to that path instead.
+    /// not be renamed or deleted. Otherwise, a delayed move would find its destination missing and
+    /// act as a plain rename to the directory's old path.
     pub(super) fn awaits_move(&self, dir: usize) -> bool {
         self.entries.iter().any(|it| it.moving_to == Some(dir))
     }

@@ -143,8 +143,8 @@ pub(in crate::scenarios) async fn journalnode(env: SimEnv, config: JournalnodeCo
 
 /// Runs a NameNode. The first NameNode formats the namespace, and the others copy it.
 ///
-/// If `alone` is set, each NameNode then serves as if it had no peers. It takes no lease, so only
-/// the JournalNodes prevent concurrent writers.
+/// If `alone` is set, the NameNode serves as if it had no peers. It takes no lease, so only the
+/// JournalNodes prevent concurrent writers.
 pub(in crate::scenarios) async fn namenode(
     env: SimEnv,
     index: usize,

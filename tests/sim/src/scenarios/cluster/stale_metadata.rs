@@ -8,7 +8,7 @@
 //!   case, the cluster must not delete any replica of an acknowledged file without an explicit
 //!   operator command, even across failovers. Once the newer metadata is restored, every file must
 //!   read back as it was written (P4). If the operator abandons the newer metadata instead, the
-//!   cluster accepts writes again (P7), and that metadata can still be restored later.
+//!   cluster accepts writes again (P7), and the newer metadata can still be restored later.
 
 use super::images::Images;
 use super::model::content;
@@ -337,8 +337,8 @@ impl Script {
     /// Replicas may have moved. A working cluster re-replicates the blocks of a DataNode that is
     /// down, and deletes an arbitrary excess replica when the node returns.
     async fn check_replica_counts(&self, blocks: &[Block], before: &Replicas) {
-        // The DataNodes are queried one at a time, so a single pass can miss a replica that is
-        // moving.
+        // Query twice. The DataNodes are queried one at a time, so a single pass can miss a replica
+        // that is moving between them.
         let mut now = self.replicas().await;
         now.extend(self.replicas().await);
         for block in blocks {

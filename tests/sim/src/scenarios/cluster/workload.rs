@@ -216,8 +216,8 @@ impl Client {
         self.ctx.handle.violate(invariant, detail);
     }
 
-    /// Runs and records a namespace operation. Checks that the txid it observes is at least as high
-    /// as any txid acknowledged before it began.
+    /// Runs and records a namespace operation. Checks that the txid the operation observes is no
+    /// lower than any txid acknowledged before the operation began.
     async fn operation<T>(
         &self,
         what: String,
@@ -250,7 +250,8 @@ impl Client {
                 );
                 self.violate(Invariant::P1, &message);
             }
-            // Like an acknowledged write, state that a read has observed must never be rolled back.
+            // Advance the frontier for reads too. Once a read has observed some state, that state
+            // must never be rolled back.
             self.ctx.frontier.set(self.ctx.frontier.get().max(seen));
         }
         let result = result.map_err(Failed::from);
@@ -487,7 +488,8 @@ impl Client {
         let witness = witness.acknowledged(&self.ctx.handle, pipeline);
         self.file(id, |file| {
             file.flushed = file.written;
-            // A full block is finalized, and therefore durable.
+            // An empty pipeline means that the block was full and has been finalized, so its bytes
+            // are durable.
             if synced || pipeline.is_empty() {
                 file.synced = file.written;
             }

@@ -59,8 +59,8 @@ enum Episode {
     Faults,
     /// An operator prepares a rolling upgrade.
     Prepare,
-    /// The operator installs the new or the old version. Of the nodes that do not run that version
-    /// yet, either half or all are switched.
+    /// The operator installs the new or the old version, on either half or all of the nodes that do
+    /// not run it yet.
     Software { is_new: bool, everywhere: bool },
     /// The operator finalizes the upgrade.
     Finalize,
@@ -122,8 +122,7 @@ const EPISODES: u32 = (UPGRADES.len() + OTHERS.len()) as u32;
 const QUIET_DAYS: u32 = 365 / EPISODES;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-/// The lifetime of a certificate in days, and the number of days before expiration at which it is
-/// renewed.
+/// The lifetime of a certificate, and how long before expiration it is renewed, both in days.
 const VALID_DAYS: u32 = 180;
 const RENEWAL_DAYS: u32 = 10;
 
@@ -282,8 +281,8 @@ impl YearRun {
     /// Runs the cluster through the next episode. Returns `false` if an invariant was violated.
     fn run_episode(&mut self, episode: Episode) -> bool {
         self.pass_days(QUIET_DAYS);
-        // A connection is closed when the certificate it was opened with expires. Wait for those
-        // connections to close, because files written in the meantime may be under-replicated.
+        // Wait for the connections that were opened with now-expired certificates to close. Files
+        // written while those connections are closing may be under-replicated.
         self.world.run_for(REFUSED_WITHIN);
         if !self.pause_until_healthy() {
             return false;
@@ -338,8 +337,9 @@ impl YearRun {
     /// Closes all open files by recovering their leases.
     ///
     /// An open block is never re-replicated, so it could lose another replica with each dead disk.
-    /// In a real cluster, the file's lease would expire in the weeks between disk failures. Here,
-    /// those weeks pass only on the wall clocks, which do not affect leases.
+    /// In a real cluster, the file's lease would expire in the weeks between disk failures. In the
+    /// simulation, it does not, because only the wall clocks skip those weeks and leases use the
+    /// monotonic clocks.
     fn close_open_files(&self) {
         self.ctx.clients_paused.set(true);
         let (dfs, world) = (self.dfs.clone(), self.world.clone());

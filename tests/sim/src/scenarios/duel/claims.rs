@@ -83,7 +83,7 @@ impl Claims {
     }
 
     /// Pauses all other writers, lets `writer` reach only the JournalNodes in `reached`, and waits
-    /// for it to claim the journal. Returns the writer's new epoch.
+    /// for the writer to claim the journal. Returns its new epoch.
     async fn take_over(&mut self, writer: usize, reached: &[usize]) -> Option<u64> {
         let handle = self.scene.handle.clone();
         for other in 0..CLAIMANTS {
@@ -133,8 +133,9 @@ impl Claims {
         }
     }
 
-    /// Leaves an uncommitted tail on JournalNode `at`. The writer starts a segment on the
-    /// JournalNodes in `reached`, then writes at least `records` records that only `at` receives.
+    /// Leaves an uncommitted tail on the JournalNode with index `at`. The writer starts a segment
+    /// on the JournalNodes in `reached`, then writes at least `records` records that reach only
+    /// that one JournalNode.
     async fn tail(&mut self, writer: usize, reached: [usize; 2], at: usize, records: usize) {
         let Some(epoch) = self.take_over(writer, &reached).await else {
             return;
@@ -175,9 +176,9 @@ impl Claims {
     }
 
     /// Writer W1 leaves uncommitted records on JournalNode Y. W2 recovers the journal on X and Z
-    /// without those records, and is stopped once one of the two has finalized the segment. The
-    /// other of the two restarts, and W3 recovers from that node and Y. The recovery that the node
-    /// accepted from W2 must win over Y's longer log.
+    /// without those records, and is stopped as soon as either X or Z has finalized the segment.
+    /// The node that has not finalized it restarts, and W3 recovers from that node and Y. The
+    /// recovery that the restarted node accepted from W2 must win over Y's longer log.
     async fn accepted_beats_longer_tail(&mut self) {
         let [a, b, c] = self.writers;
         let [x, y, z] = self.journalnodes;

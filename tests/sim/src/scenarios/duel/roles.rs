@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const LEASE_MS: u64 = hadal_failover::LEASE_TTL_MS as u64;
 /// How long a candidate's incoming messages are blocked. This is about one lease duration, so that
-/// the lease appears to have expired.
+/// the candidate believes the active NameNode's lease has expired.
 const CUT_OFF_MS: (u64, u64) = (LEASE_MS * 63 / 100, LEASE_MS * 107 / 100);
 /// A range of pause durations that are long enough for a NameNode to lose its lease.
 const LAPSE_MS: (u64, u64) = (620, 1_500);
@@ -54,7 +54,7 @@ impl Roles {
         let (active, other) = self.pair();
         let scene = self.scene.clone();
         scene.handle.count("schedule deaf candidate", 1);
-        // Send only reads to the active NameNode, so that it cannot learn from a rejected write
+        // Direct writes away from the active NameNode. Otherwise, a rejected write would tell it
         // that it was deposed.
         self.write_to(other);
         let candidate = scene.namenodes[other];

@@ -173,9 +173,9 @@ impl<D: Disk> Log<D> {
             file.sync_data().await?;
             return Ok((file, valid_len as u64));
         }
-        // The bytes just read may exist only in the page cache, because a sync that failed before
-        // the restart may have marked them clean. A later sync is not guaranteed to write them, so
-        // rewrite the file.
+        // Rewrite the file, because the bytes just read may exist only in the page cache. A sync
+        // that failed before the restart may have marked their pages clean, in which case a later
+        // sync would not write them.
         let new = dir.join("tail.new");
         let file = disk.open(&new, OpenOptions::create()).await?;
         file.truncate(0).await?;
@@ -212,7 +212,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Syncs records that a planted fault acknowledged too early.
+    /// Performs the delayed sync for records that were acknowledged too early because of a planted
+    /// fault.
     pub(super) async fn sync_late(&self) -> Result<(), DiskError> {
         self.file.sync_data().await
     }

@@ -146,7 +146,8 @@ impl<T> Clone for Queue<T> {
     }
 }
 
-/// The maximum queue length. Clients wait for their acknowledgments, so a queue never exceeds it.
+/// The maximum queue length. Queues stay below this limit because clients wait for acknowledgments
+/// before sending more records.
 const QUEUE_MAX: usize = 1024;
 
 impl<T> Queue<T> {

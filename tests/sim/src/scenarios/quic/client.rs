@@ -25,7 +25,7 @@ use std::time::Duration;
 /// The timeout for any operation. It is several times the sum of the idle timeout, the longest
 /// server pause, and the time needed to recover from packet loss.
 pub(super) const LIMIT: Duration = Duration::from_secs(20);
-/// How far a dial may overrun its timeout, in milliseconds.
+/// How far a dial may run past its timeout, in milliseconds.
 const DIAL_SLACK_MS: u64 = 1;
 
 /// Awaits `future`. If it takes longer than `limit` (usually [`LIMIT`]), reports a violation and
@@ -72,7 +72,8 @@ pub(super) async fn work(ctx: Ctx, env: SimEnv, index: usize, until: Duration) {
         env.sleep_until(env.now().after_ms(env.random_u64() % 1_500))
             .await;
     }
-    // The faults have stopped, but their effects may only surface after a timeout.
+    // The faults have stopped, but their effects can linger until a timeout fires, so retry until a
+    // session succeeds.
     let final_session = async {
         loop {
             if let Ok(conn) = dial(&ctx, &env, &expect).await

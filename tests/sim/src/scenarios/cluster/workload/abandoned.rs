@@ -124,8 +124,8 @@ impl Client {
         if let Err(message) = check_bytes(path, &file, &bytes) {
             self.violate(Invariant::P5, &message);
         }
-        // Checking now is safe: a node that is still running was also running when the lease was
-        // recovered.
+        // It is safe to compute the guarantee this late, because a node that has kept running until
+        // now was also running when the lease was recovered.
         let guaranteed = file.guaranteed_after_recovery(&self.ctx.handle, &FinalFault::default());
         let left = bytes.len() as u64;
         if left < guaranteed {

@@ -57,7 +57,7 @@ impl Client {
         self.write_up_to(id, &path, stream, old + more).await;
     }
 
-    /// Adds up to `most` bytes to a file's model and returns them.
+    /// Appends between 1 and `most` bytes to a file's model and returns them.
     fn more_bytes(&mut self, id: usize, most: u64) -> Vec<u8> {
         let more = self.rng.range(1, most);
         self.file(id, |file| {
@@ -79,8 +79,8 @@ impl Client {
         }
     }
 
-    /// Flushes a few bytes and abandons the file. The NameNode knows only the old length, so a
-    /// replica that missed the append still has the length that the NameNode expects.
+    /// Flushes a few bytes and abandons the file. The NameNode knows only the old length, so it
+    /// cannot tell from the length alone that a replica missed the append.
     async fn flush_and_leave(&mut self, id: usize, path: &str, mut stream: Stream) {
         let bytes = self.more_bytes(id, 2_000);
         let result = stream.write_all(&bytes).await;

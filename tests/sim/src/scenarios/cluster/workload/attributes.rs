@@ -105,8 +105,8 @@ impl Client {
             return;
         };
         let path = self.tree().path(id);
-        // Use two or three replicas. One would not survive the loss of a DataNode at the end of a
-        // run, and the cluster may have only three DataNodes.
+        // Use two or three replicas. A single replica would not survive the loss of a DataNode at
+        // the end of the run, and more than three may not fit in the cluster.
         let replication = self.rng.range(2, 3) as u16;
         let what = format!("setrep {replication} {path}");
         let work = async {

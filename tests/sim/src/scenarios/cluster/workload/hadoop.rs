@@ -1,5 +1,5 @@
-//! Writes and reads files over Hadoop's protocols. These files share a model with all other files,
-//! so the native client later reads them, appends to them and recovers their leases.
+//! Writes and reads files over Hadoop's protocols. These files are tracked in the same model as all
+//! other files, so the native client later reads them, appends to them and recovers their leases.
 
 use super::super::durability::Witness;
 use super::super::model::content;
