@@ -4,8 +4,8 @@ use crate::ledger::{ClientNumber, Ledger, Moment, SessionNumber, ViolationKind};
 use hadal_client::{ClientError, FaultClass};
 use hadal_types::InodeId;
 
-/// How long after a writer stops its last lease renewal can still arrive, in ms. The delay can be
-/// long because renewals are retried while no NameNode is responding.
+/// How late a writer's last lease renewal can arrive after the writer has stopped, in ms. The delay
+/// can be long because renewals are retried while no NameNode is responding.
 const MARGIN_MS: u64 = 20_000;
 /// The text in the NameNode's error when the caller already holds the lease.
 const OWN_LEASE: &str = "already the current lease holder";

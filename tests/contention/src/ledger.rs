@@ -93,8 +93,8 @@ pub(crate) struct Session {
     pub(crate) left: Option<(Moment, u64)>,
 }
 
-/// The interval during which a path-based call may have taken effect, on whichever file was at that
-/// path.
+/// The interval during which a path-based call may have taken effect. The affected file is unknown,
+/// because the path may have referred to different files over time.
 #[derive(Clone, Copy, Debug)]
 struct Effect {
     began: Moment,
@@ -129,7 +129,8 @@ pub struct Ledger {
     clients: usize,
     sessions: Vec<Session>,
     sessions_by_inode: BTreeMap<InodeId, Vec<SessionNumber>>,
-    /// When each file was last known to exist, which is the start of the call that observed it.
+    /// The latest moment at which each file is known to have existed. This is the start of the last
+    /// call that observed the file.
     seen: BTreeMap<InodeId, Moment>,
     /// Calls that remove whichever file is at a given path.
     removals: Vec<Effect>,
@@ -332,8 +333,8 @@ impl Ledger {
         let ended = self.now();
         let session = self.session_mut(number);
         let upto = session.handed;
-        // Only record the first acknowledgment for the same bytes, because the client may complete
-        // later ones locally.
+        // If the same bytes are acknowledged more than once, record only the first acknowledgment.
+        // The client may complete later flushes without contacting the cluster.
         if session.acks.last().map_or(session.start, |ack| ack.upto) < upto {
             session.acks.push(Ack { upto, began, ended });
         }
@@ -436,10 +437,14 @@ impl Ledger {
         self.cuts[cut].effect.end(outcome, now);
     }
 
-    /// Returns whether a truncation can explain why a reader saw only part of a session's data. The
-    /// session began writing at offset `start`, and the reader, which started at `read`, saw the
-    /// data up to offset `kept`. Truncations that finished before `since` are ignored. A reader can
-    /// see more than the new length while DataNodes are still truncating a block.
+    /// Returns whether a truncation can explain why a reader saw only part of a session's data.
+    ///
+    /// * `start` is the offset at which the session began writing.
+    /// * `kept` is the offset up to which the reader saw the session's data.
+    /// * `since` is a cutoff. Truncations that finished before it are ignored.
+    /// * `read` is the moment at which the read started.
+    ///
+    /// While DataNodes are still truncating a block, a reader can see data beyond the new length.
     fn was_truncated(&self, start: u64, kept: u64, since: Moment, read: Moment) -> bool {
         let fits = |cut: &Truncation| {
             let is_over = cut.effect.until < read;
@@ -495,8 +500,8 @@ impl Ledger {
         self.count("openings compared", checked);
     }
 
-    /// Returns whether the file's creator discarded it and no later session had any bytes
-    /// acknowledged in it.
+    /// Returns whether the file was discarded by its creator and contains no acknowledged bytes
+    /// from any other session.
     fn is_discarded(&self, inode: InodeId) -> bool {
         let numbers = self.sessions_by_inode.get(&inode).into_iter().flatten();
         let (creators, others): (Vec<&SessionNumber>, Vec<_>) =
@@ -505,8 +510,8 @@ impl Ledger {
         !creators.is_empty() && others.all(|session| session.acks.is_empty())
     }
 
-    /// Checks that every file that has vanished is explained by a removal. `existing` holds the files
-    /// that still exist. Call this after all clients have stopped.
+    /// Checks that every file that has vanished is explained by a removal. `existing` holds the
+    /// files that still exist. Call this after all clients have stopped.
     pub fn check_names(&mut self, existing: &BTreeSet<InodeId>) {
         self.check_failed_readings(existing);
         let excused = |inode: &InodeId| self.removed.contains(inode) || self.is_discarded(*inode);
@@ -547,8 +552,8 @@ impl Ledger {
                 ..
             } = failed;
             let exists = existing.contains(inode);
-            // A truncation explains the error. So does a recent NameNode restart, because the
-            // NameNode does not know the replica locations yet.
+            // The error is expected if the read overlapped with a truncation or a NameNode restart.
+            // A restarted NameNode does not know the replica locations yet.
             if self.was_truncated_between(failed.began, failed.until)
                 || self.namenode_started > failed.began
             {

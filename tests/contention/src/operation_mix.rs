@@ -1,8 +1,8 @@
 //! Selects the operations that clients use in a run.
 
 /// The kinds of operations that clients use. Each run enables a random subset, because some
-/// operations mask bugs in others. For example, removals can mask a lost file. In a run where no
-/// client removes files by name, any file that vanishes indicates a bug.
+/// operations mask bugs in others. For example, removals can mask a lost file, but in a run without
+/// removals by name, any file that vanishes indicates a bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OperationMix {
     /// The number of paths that the clients share.

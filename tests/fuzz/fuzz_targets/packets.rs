@@ -1,6 +1,6 @@
-//! Fuzzes the packets that a client writes to a block, which are re-split to match the replica's
-//! chunk size. For any input, the store must receive contiguous pieces. Their checksums must be
-//! correct if the client's checksums were.
+//! Fuzzes the code that splits a client's packets to match the replica's chunk size. For any input,
+//! the resulting pieces must be contiguous. If the client's checksums were correct, the pieces'
+//! checksums must be correct too.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};

@@ -107,9 +107,8 @@ impl TestClient {
         self.dfs_with(|_| true, |_| {})
     }
 
-    /// Creates a file system client with the timeouts from the client configuration, so that it
-    /// detects a dead DataNode as quickly as the nodes of a development cluster do. `set` can
-    /// override other options.
+    /// Creates a file system client with the timeouts from the client configuration. It detects a
+    /// dead DataNode as quickly as the cluster's own nodes do. `set` can override other options.
     pub fn dfs_quick(&self, set: impl FnOnce(&mut ClientOptions)) -> Dfs {
         self.dfs_with(
             |_| true,
@@ -151,8 +150,8 @@ impl TestClient {
             ClientOptions::new(known.map(|member| (member.id.clone(), member.address)));
         options.failover.window_ms =
             u64::try_from(RETRY_WINDOW.as_millis()).expect("the retry window fits in a u64");
-        // Match the shell's behavior. In a cluster this small, there may be no spare DataNode to
-        // replace a dead one.
+        // Use best-effort DataNode replacement if the shell would. In a cluster this small, there
+        // may be no spare DataNode to replace a dead one.
         options.replacement.best_effort = self.config.client.replace_datanode_best_effort;
         set(&mut options);
         let _inside = self.runtime.enter();

@@ -13,7 +13,8 @@ use tokio::task::JoinSet;
 pub const CALLERS: usize = 16;
 /// Each caller writes one file for every `FILE_EVERY` directories that it creates.
 const FILE_EVERY: u64 = 6;
-/// Enough changes (twenty per caller) for every caller to have performed every kind of operation.
+/// A number of changes (twenty per caller) after which every caller has performed every kind of
+/// operation.
 pub const BUSY: usize = 20 * CALLERS;
 
 /// What the callers observed.
@@ -163,8 +164,8 @@ async fn tree(dfs: &Dfs, base: &str) -> BTreeSet<String> {
     found
 }
 
-/// Runs one caller until `stop` is set. Every change (create, rename or delete) fails if it is
-/// executed twice, so errors also reveal calls that took effect more than once.
+/// Runs one caller until `stop` is set. Each change (create, rename or delete) would fail if it
+/// were executed twice, so a call that takes effect more than once shows up as an error.
 async fn call(dfs: Dfs, own: String, seen: Arc<Mutex<Seen>>, stop: Arc<AtomicBool>) {
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {

@@ -67,9 +67,9 @@ fn parse(text: &str) -> Option<(u16, u16)> {
     Some((low.parse().ok()?, high.trim().parse().ok()?))
 }
 
-/// Returns the base of each range that lies outside the ephemeral ports. Inside them, a client
-/// could be assigned the port of a node that is down. Falls back to the usual ranges if every range
-/// overlaps the ephemeral ports.
+/// Returns the first port of each range that does not overlap the ephemeral ports. An ephemeral
+/// port is unsafe for a node, because the OS could assign it to a client while the node is down.
+/// Falls back to the usual ranges if every range overlaps.
 fn bases((low, high): (u16, u16)) -> Vec<u16> {
     let clear = |ranges: Range<u16>| -> Vec<u16> {
         let all = ranges.step_by(usize::from(RANGE));

@@ -23,9 +23,9 @@ while [ "$pass" -lt 600 ]; do
 done
 "#;
 
-/// Kills every process whose command line contains a given directory, either on drop or when the
-/// test process exits for any other reason. Daemons run in their own background process groups, so
-/// they would otherwise survive both Ctrl-C and the end of the test.
+/// Kills every process whose command line contains a given directory. This happens on drop, or when
+/// the test process exits without running destructors. Daemons run in their own background process
+/// groups, so they would otherwise survive both Ctrl-C and the end of the test.
 #[derive(Debug)]
 pub struct Reaper(Child);
 

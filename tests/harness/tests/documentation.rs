@@ -179,7 +179,7 @@ fn comments_and_pages_name_files_that_exist() {
             line.split(|letter: char| !letter.is_ascii_alphanumeric() && !"/._-".contains(letter))
         });
         for word in words.map(|word| word.trim_matches(['.', '/', '-'])) {
-            // In Markdown pages, these references are links, which a separate test checks.
+            // File references in Markdown pages are links, and a separate test checks those.
             let is_named_page = word.ends_with(".md") && !is_page;
             let is_file = is_named_page || word.ends_with(".rs") && word.contains('/');
             if is_file && !known.iter().any(|path| path.ends_with(&format!("/{word}"))) {
@@ -205,7 +205,7 @@ fn examples_in_comments_are_run() {
             let fences = comments
                 .map(str::trim)
                 .filter(|line| line.starts_with("```"));
-            // Skip every second fence, since it closes a block.
+            // Look only at opening fences. Every second fence closes a block.
             let has_example = fences.step_by(2).any(|fence| fence != "```text");
             assert!(
                 !has_example || !text.contains("doctest = false"),

@@ -44,10 +44,10 @@ fn used(cluster: &TestCluster, id: &str) -> u64 {
 }
 
 /// Two DataNodes on different racks each hold a replica of every block. A third DataNode joins the
-/// second rack and must only receive replicas from that rack, because moving one from the first
-/// rack would put both replicas on the same rack. The test checks that every block keeps two
+/// second rack. It must only receive replicas from that rack, because moving a replica off the
+/// first rack would leave both replicas on the second. The test checks that every block keeps two
 /// replicas on two racks, no data is lost, only one balancer runs at a time, and the bandwidth
-/// limit applies.
+/// limit reaches every DataNode.
 #[test]
 fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     let _turn = take_turn();

@@ -66,8 +66,8 @@ fn scanners_replace_corrupt_and_missing_replicas() {
         cluster.reconfigure(&id, &EAGER);
     }
     cluster.await_healthy("/", SOON);
-    // Wait for the third replicas, left over from before the replication factor was reduced, to be
-    // deleted. Otherwise the test might corrupt a replica that is about to be removed anyway.
+    // Reducing the replication factor leaves excess replicas, so wait for them to be deleted.
+    // Otherwise the test might corrupt a replica that is about to be removed anyway.
     let client = TestClient::new(&cluster);
     for path in ["/small", "/large"] {
         cluster.await_equal_replicas(&client, &client.dfs(), path, 2, SOON);

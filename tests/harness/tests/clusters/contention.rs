@@ -1,6 +1,6 @@
 //! In-process clients and `hadal dfs -put` subprocesses contend for the same few paths, while some
-//! of the subprocesses are killed or paused. The checks live in the `contention` crate, and the
-//! simulator runs them for longer.
+//! of the subprocesses are killed or paused. The checks are in the `contention` crate. The
+//! simulator runs a longer version of this workload.
 
 use contention::content::MARK;
 use contention::{Client, ClientNumber, DIR, Ledger, OperationMix, SharedLedger, ViolationKind};

@@ -86,8 +86,8 @@ fn full_journalnodes_reject_edits_and_lose_nothing() {
     let mut acknowledged = vec!["/before".to_owned()];
     let fillers = disks.each_ref().map(SmallDisk::fill);
     // Segments are preallocated, so it takes many edits to run out of space. Use the library
-    // instead of the shell, which would wait out a full retry window for every remaining path after
-    // the first rejection.
+    // instead of the shell, because after the first rejection the shell would spend a full retry
+    // window on each remaining path.
     let client = TestClient::new(&cluster);
     let dfs = client.dfs_with(|_| true, |options| options.failover.window_ms = 5_000);
     for edit in 0.. {

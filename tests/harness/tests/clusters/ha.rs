@@ -148,8 +148,8 @@ fn namenode_deposed_while_paused_serves_nothing() {
         })
     };
     let mut calls: Vec<_> = (0..20).map(asked).collect();
-    // Wait for a later change to complete. It runs on the same threads as the calls above, so by
-    // then those calls have been sent.
+    // Make sure that the calls above have been sent, by waiting for a later change that runs on the
+    // same threads.
     load.await_change_after(Instant::now());
     cluster.signal(&old, Signal::SIGCONT);
     // Send more calls while the old NameNode resumes.
@@ -157,9 +157,9 @@ fn namenode_deposed_while_paused_serves_nothing() {
         load.await_changes(1);
         asked(number)
     }));
-    // On a busy machine, some calls time out before they get a response, or while the NameNode is
-    // still discovering that it was deposed and reloading the namespace. That is acceptable too,
-    // since those calls were not served.
+    // On a busy machine, some calls time out instead of being rejected, either because no response
+    // arrives or because the deposed NameNode is still reloading its namespace. That is acceptable
+    // too, since those calls were not served.
     let refused = |error: &ClientError| error.class() == Some(FaultClass::Standby);
     let is_timeout = |error: &ClientError| match error.class() {
         Some(class) => matches!(class, FaultClass::Retry | FaultClass::JournalUnavailable),

@@ -68,7 +68,7 @@ fn write_through_failure(with_datanode: bool) {
     };
     client.block_on(write(&dfs, "/long", &random, kill_nodes));
     client.block_on(read(&dfs, "/long", &random));
-    // The new active NameNode must not report any corrupt, missing or under-replicated blocks.
+    // The new active NameNode must not report any corrupt or missing blocks.
     let report = cluster.run(&["fsck", "/long"]).stdout;
     for text in ["Corrupt blocks:\t\t0", "Missing blocks:\t\t0", "is HEALTHY"] {
         assert!(report.contains(text), "`{text}' not found in {report}");

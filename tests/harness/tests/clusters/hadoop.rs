@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Returns the directory with Hadoop's client libraries. Tests run concurrently, so the first one
-/// to get here downloads the libraries for all of them.
+/// Returns the directory with Hadoop's client libraries. The first test to call this downloads
+/// them, and the other tests reuse them.
 fn jars() -> &'static Path {
     static JARS: OnceLock<PathBuf> = OnceLock::new();
     JARS.get_or_init(make_jars)

@@ -102,9 +102,8 @@ fn daemon_rejects_another_nodes_certificate() {
     }
 }
 
-/// A DataNode's certificates are consistent with each other but belong to another cluster. The
-/// DataNode logs the problem and joins as soon as it gets the right certificates, without a
-/// restart.
+/// A DataNode starts with a valid set of certificates from another cluster. It logs the problem,
+/// and joins without a restart once it is given the correct certificates.
 #[test]
 fn a_datanode_joins_once_its_certificates_are_right() {
     let _turn = take_turn();

@@ -61,8 +61,8 @@ fn counting_and_deleting_large_trees_causes_no_failover() {
                 assert_eq!(summary.directories as usize, 1 + CHAIN * CHAINS);
                 answered += 1;
             }
-            // Each user can only have a limited number of calls queued. Queued calls always
-            // complete, however long they take.
+            // Calls beyond the per-user queue limit are rejected as busy. Calls that were queued
+            // always complete, however long they take.
             Err(error) => assert_eq!(error.class(), Some(FaultClass::Busy), "{error}"),
         }
     }

@@ -69,7 +69,8 @@ fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
 
 /// Decommissioning cannot finish because no other DataNode is available for the third replicas.
 /// `fsck` names the blocking files, and decommissioning finishes once their replication factor is
-/// reduced. `-listOpenFiles -blockingDecommission` lists only those blocking files that are open.
+/// reduced. `-listOpenFiles -blockingDecommission` lists only files that are both open and
+/// blocking.
 #[test]
 fn stuck_decommission_lists_the_blocking_files() {
     let _turn = take_turn();
@@ -122,8 +123,8 @@ fn stuck_decommission_lists_the_blocking_files() {
         });
     };
     status("Decommission in progress");
-    // One of the two replicas of `/two` may have been on dn2. If so, that file is also listed until
-    // the third DataNode has a replica.
+    // One of the two replicas of `/two` may have been on dn2. If so, `/two` is also listed until
+    // that replica has been copied to another DataNode.
     eventually("fsck lists only /three", SOON, || {
         let output_text = cluster.run(&["fsck", "/"]).stdout;
         let held = output_text

@@ -93,7 +93,7 @@ fn check(cluster: &TestCluster, acknowledged: &Acknowledged) {
 }
 
 /// Every acknowledged operation survives 50 NameNode crashes (override the count with
-/// `HADAL_KILLS`), and client retries hide all of the crashes.
+/// `HADAL_KILLS`). Clients retry, so no namespace operation fails.
 #[test]
 fn acknowledged_operations_survive_sigkill() {
     let _turn = take_turn();

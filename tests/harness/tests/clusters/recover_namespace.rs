@@ -1,5 +1,5 @@
-//! Tests `namenode -recover`. If every JournalNode has lost a segment, the command reads the
-//! journal up to the gap and starts a new journal from there.
+//! Tests `namenode -recover`. If the same segment is missing from every JournalNode, the command
+//! reads the journal up to the gap and starts a new journal from there.
 
 use harness::{Output, SOON, TestCluster, eventually, hadal, run, take_turn};
 use std::ffi::OsString;
@@ -30,9 +30,9 @@ fn recover(cluster: &TestCluster, more: &[&str]) -> Output {
     run(command.arg(cluster.config_file("nn1")))
 }
 
-/// If the journal has no gap, the command changes nothing. If it has one, the command reports the
-/// lost range and drops edits only when forced. Afterward, the namespace is writable and back in
-/// the state it had before the gap.
+/// If the journal has no gap, the command changes nothing. If there is a gap, the command reports
+/// the lost range and drops edits only when forced. Afterward, the namespace is writable and
+/// contains only the changes from before the gap.
 #[test]
 fn journal_gap_is_reported_and_dropped_only_when_forced() {
     let _turn = take_turn();

@@ -120,8 +120,8 @@ fn long_write_survives_failure_of_each_pipeline_node() {
     let length = client.block_on(check(&dfs, path, pattern, 0));
     assert_eq!(length, ((FAULTS + 1) * part * MIB) as u64);
     cluster.await_healthy(path, SOON);
-    // The paused DataNodes still have stale open replicas. The NameNode deletes them after the next
-    // full block reports.
+    // The DataNodes that were paused still have stale open replicas. The NameNode deletes those
+    // replicas after the next full block reports.
     for id in cluster.datanode_ids() {
         cluster
             .debug(&["block-report", "--id", &id])
@@ -234,8 +234,8 @@ fn flushed_bytes_survive_a_killed_writer() {
     checked("/failover", 13, flushed, written);
     cluster.start_node(&active);
     roles.settled();
-    // Kill all DataNodes along with the writer. They come back with replicas that are waiting for
-    // recovery, and none of those may be shorter than the synced length.
+    // Kill all DataNodes along with the writer. After the restart, their replicas are waiting for
+    // recovery, and each must still contain all of the synced bytes.
     let (writer, flushed, written) = started("/open", 14, "hsync");
     writer.kill();
     for id in cluster.datanode_ids() {

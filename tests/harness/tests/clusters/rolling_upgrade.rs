@@ -49,8 +49,8 @@ fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, next: bool) {
         start.env("HADAL_NEXT_VERSION", "1");
     }
     start.arg("dev").arg("--dir").arg(cluster.root());
-    // The node notifies systemd when it is ready for the operator to proceed, so the test listens
-    // on a socket in systemd's place.
+    // The node notifies systemd when it is ready, which tells the operator to move on to the next
+    // node. The test stands in for systemd by listening on the notification socket.
     let socket = std::env::temp_dir().join(format!("hadal-{}-{id}", std::process::id()));
     let _ = std::fs::remove_file(&socket);
     let systemd = UnixDatagram::bind(&socket).expect("the socket is bound");
@@ -241,7 +241,7 @@ fn rollback_restores_deleted_and_truncated_files() {
         let votes = back["learner"] == false && back["promised_epoch"] == other["promised_epoch"];
         votes.then_some(()).ok_or_else(|| back.to_string())
     });
-    // With jn1 down, the next active NameNode needs jn3's edits.
+    // With jn1 down, the next active NameNode can only reach a quorum through jn3.
     for id in ["jn1", "nn1", "nn2"] {
         cluster.kill_node(id);
     }

@@ -66,7 +66,8 @@ fn datanode_can_restart_with_a_different_shard_count() {
         cluster.start_datanode("dn2");
         cluster.await_live(2, SOON);
     }
-    // The DataNode started with one shard, then had 3, 1, 4 and 2.
+    // The log has one line per shard and start. The DataNode ran with 1, 3, 1, 4 and finally 2
+    // shards.
     let ports = cluster.log("dn1").matches(" is listening on ").count();
     assert_eq!(
         ports,
@@ -75,9 +76,9 @@ fn datanode_can_restart_with_a_different_shard_count() {
     );
 }
 
-/// With several shards, responses wait for their edits to commit on threads other than the
-/// namespace thread. Neither a graceful failover nor a crash of the active NameNode may fail a call
-/// or lose an acknowledged change.
+/// With several shards, responses are held on the network threads, not the namespace thread, until
+/// their edits commit. Neither a graceful failover nor a crash of the active NameNode may cause a
+/// call to fail or an acknowledged change to be lost.
 #[test]
 fn sharded_namenodes_fail_over_without_errors() {
     let _turn = take_turn();
@@ -112,9 +113,9 @@ fn sharded_namenodes_fail_over_without_errors() {
     roles.await_equal_digests(&["nn1", "nn2"]);
 }
 
-/// A dedicated thread renews the lease, so the lease survives when the namespace thread is busy for
-/// a few seconds. However, renewals would also continue if a network thread or the journal thread
-/// got stuck. In that case, the log must name the stuck thread and the other NameNode must take
+/// A dedicated thread renews the lease, so the NameNode stays active when the namespace thread is
+/// busy for a few seconds. But it must not stay active when a network thread or the journal thread
+/// is stuck. In that case, the log must name the stuck thread and the other NameNode must take
 /// over.
 #[test]
 fn stuck_shard_is_logged_and_triggers_a_failover() {

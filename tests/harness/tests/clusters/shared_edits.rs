@@ -1,5 +1,5 @@
 //! Tests two NameNodes that store their edits in a shared directory. Roles only change through
-//! `haadmin`. It only activates a NameNode after the other one has stepped down or been fenced.
+//! `haadmin`, which activates a NameNode only after the other one has stepped down or been fenced.
 
 use harness::{Output, Ports, SOON, eventually, run, take_turn, without_settings};
 use std::path::{Path, PathBuf};

@@ -229,8 +229,8 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
         (Signal::SIGTERM, 143),
         (Signal::SIGHUP, 129),
     ] {
-        // Skip signals that this test ignores, as it does under nohup. The command would inherit
-        // that setting and keep running.
+        // Skip signals that the test process ignores, such as SIGHUP under nohup. The command would
+        // inherit that setting and keep running.
         if is_ignored(signal) {
             continue;
         }

@@ -162,7 +162,8 @@ fn a_reader_with_a_token_gets_exactly_its_block_and_cannot_write() {
             kept.push(file);
         }
     }
-    // Reusing the slot must have freed the memory for the first replica's copy.
+    // Opening the second replica reused the slot, which must have freed the in-memory copy of the
+    // first replica.
     assert!(kept[..2].iter().all(|file| content_of(file).is_empty()));
 }
 

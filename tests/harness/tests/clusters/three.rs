@@ -93,8 +93,8 @@ fn a_panic_leaves_no_process(cluster: TestCluster) {
     assert_eq!(processes(&root), [""; 0]);
 }
 
-/// Checks that only the configured daemons are running, since leader election needs no extra
-/// process.
+/// Checks that only the configured daemons are running. In particular, leader election must not
+/// need an extra process.
 fn assert_only_configured_daemons_run(cluster: &TestCluster) {
     let mut running: Vec<String> = cluster
         .processes()
