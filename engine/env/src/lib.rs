@@ -68,16 +68,16 @@ pub trait Runtime: Clock + Random + Clone + 'static {
 
     /// Returns whether `address` belongs to this machine, in which case the DataNode's files can be
     /// read directly. Always false in the simulator.
-    fn is_here(&self, address: IpAddr) -> bool {
+    fn is_local_address(&self, address: IpAddr) -> bool {
         let _ = address;
         false
     }
 
-    /// Counts a rare event, such as a pipeline recovery, under the name `what`. The simulator
+    /// Counts a rare event, such as a pipeline recovery, under the name `event_name`. The simulator
     /// reports these counts to show which rare paths its runs actually exercised. Does nothing on a
     /// real machine, where such events are logged instead.
-    fn count_event(&self, what: &'static str) {
-        let _ = what;
+    fn count_event(&self, event_name: &'static str) {
+        let _ = event_name;
     }
 
     /// Obtains a local replica's files by sending `ticket` to the Unix socket `socket`, which is a
@@ -141,7 +141,7 @@ pub trait Env: Runtime + Compute {
 
     /// Notifies the service manager that this node is ready to serve. Does nothing in the
     /// simulator.
-    fn serves(&self) {}
+    fn notify_ready(&self) {}
 
     /// Returns the name of a shard in this process that has been stalled for several seconds, if
     /// any. Always `None` in the simulator.
@@ -154,6 +154,6 @@ pub trait Env: Runtime + Compute {
     fn stop(&self, exit_code: i32, reason: &str);
 
     /// Reports the length of a queue that has no bound of its own but should be limited by some
-    /// other mechanism. The simulator fails the run if the length exceeds `_most`.
-    fn queue_length(&self, _queue: &'static str, _length: usize, _most: usize) {}
+    /// other mechanism. The simulator fails the run if the length exceeds `_limit`.
+    fn queue_length(&self, _queue: &'static str, _length: usize, _limit: usize) {}
 }

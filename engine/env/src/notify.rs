@@ -10,7 +10,7 @@ struct Inner {
     count: AtomicU64,
     /// Whether a task has started waiting since the last notification. Most notifications have no
     /// waiters and can skip [`Event::notify`], which always takes a lock.
-    is_awaited: AtomicBool,
+    has_waiters: AtomicBool,
     event: Event,
 }
 
@@ -30,7 +30,7 @@ impl Notify {
     /// Wakes all waiting tasks. Any later wait that uses an older mark returns immediately.
     pub fn notify(&self) {
         self.inner.count.fetch_add(1, Ordering::SeqCst);
-        if self.inner.is_awaited.swap(false, Ordering::SeqCst) {
+        if self.inner.has_waiters.swap(false, Ordering::SeqCst) {
             self.inner.event.notify(usize::MAX);
         }
     }
@@ -45,7 +45,7 @@ impl Notify {
     pub async fn changed(&self, mark: u64) {
         while self.mark() == mark {
             let listener = self.inner.event.listen();
-            self.inner.is_awaited.store(true, Ordering::SeqCst);
+            self.inner.has_waiters.store(true, Ordering::SeqCst);
             // Check again, in case a notification arrived before the listener was registered.
             if self.mark() == mark {
                 listener.await;
@@ -100,13 +100,13 @@ mod tests {
     fn wait_keeps_only_latest_waker_and_releases_it_on_drop() {
         let notify = Notify::new();
         let tasks: [Arc<Task>; 10] = Default::default();
-        let is_kept = |task: &&Arc<Task>| Arc::strong_count(task) > 1;
+        let is_retained = |task: &&Arc<Task>| Arc::strong_count(task) > 1;
         let mut wait = Box::pin(notify.changed(notify.mark()));
         for task in &tasks {
             assert!(!is_ready(wait.as_mut(), task));
         }
-        assert_eq!(tasks.iter().filter(is_kept).count(), 1);
+        assert_eq!(tasks.iter().filter(is_retained).count(), 1);
         drop(wait);
-        assert_eq!(tasks.iter().filter(is_kept).count(), 0);
+        assert_eq!(tasks.iter().filter(is_retained).count(), 0);
     }
 }

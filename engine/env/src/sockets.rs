@@ -114,11 +114,11 @@ pub async fn write_all(
 pub async fn linger(clock: &impl Clock, stream: &impl TcpStream, limit: usize, timeout_ms: u64) {
     stream.shutdown();
     let drain = async {
-        let (mut buffer, mut left) = (BytesMut::with_capacity(16 << 10), limit);
-        while left > 0
+        let (mut buffer, mut remaining) = (BytesMut::with_capacity(16 << 10), limit);
+        while remaining > 0
             && let Ok(count @ 1..) = stream.read(&mut buffer).await
         {
-            left = left.saturating_sub(count);
+            remaining = remaining.saturating_sub(count);
             buffer.clear();
         }
     };

@@ -31,7 +31,7 @@ static PARALLELISM: LazyLock<usize> = LazyLock::new(|| {
 });
 
 /// The number of CPUs in the machine, whether or not this process may use them.
-static ONLINE: LazyLock<i64> = LazyLock::new(|| {
+static ONLINE_CPUS: LazyLock<i64> = LazyLock::new(|| {
     let count = sysconf(SysconfVar::_NPROCESSORS_ONLN);
     count.ok().flatten().unwrap_or(i64::MAX)
 });
@@ -86,7 +86,7 @@ impl Compute for Cores {
 
     fn is_cpu_contended(&self) -> bool {
         let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-        runnable(&load).is_some_and(|threads| threads > *ONLINE)
+        parse_runnable(&load).is_some_and(|threads| threads > *ONLINE_CPUS)
     }
 
     /// Uses a dedicated thread, because a thread's priority cannot be raised again once it has been
@@ -115,7 +115,7 @@ impl Compute for Cores {
 }
 
 /// Parses the number of runnable threads from a line such as `0.61 0.54 0.38 3/412 11206`.
-fn runnable(load: &str) -> Option<i64> {
+fn parse_runnable(load: &str) -> Option<i64> {
     let threads = load.split(' ').nth(3)?;
     threads.split_once('/')?.0.parse().ok()
 }
@@ -138,7 +138,7 @@ mod tests {
         assert!(
             (0..)
                 .zip(&done)
-                .all(|(n, (square, at))| *square == n * n && *at != test_thread)
+                .all(|(n, (square, thread_id))| *square == n * n && *thread_id != test_thread)
         );
         assert_eq!(done.len(), 100);
         assert!(Cores.parallelism() > 0);
@@ -146,9 +146,9 @@ mod tests {
 
     #[test]
     fn runnable_threads_are_parsed_from_loadavg() {
-        assert_eq!(runnable("0.61 0.54 0.38 3/412 11206\n"), Some(3));
-        assert_eq!(runnable(""), None);
+        assert_eq!(parse_runnable("0.61 0.54 0.38 3/412 11206\n"), Some(3));
+        assert_eq!(parse_runnable(""), None);
         let load = std::fs::read_to_string("/proc/loadavg").unwrap();
-        assert!(runnable(&load).unwrap() > 0 && *ONLINE > 0);
+        assert!(parse_runnable(&load).unwrap() > 0 && *ONLINE_CPUS > 0);
     }
 }

@@ -62,10 +62,10 @@ fn is_denied_or_unsupported(error: &io::Error) -> bool {
 /// Lists a directory, sorted by name. Skips broken links and files that disappear during the
 /// listing.
 pub(crate) fn list(path: &Path) -> Result<Vec<DirEntry>, DiskError> {
-    let failed = |source| DiskError::new(DiskOp::Directory, path, source);
+    let to_disk_error = |source| DiskError::new(DiskOp::Directory, path, source);
     let mut entries = Vec::new();
-    for entry in fs::read_dir(path).map_err(failed)? {
-        let Ok(name) = entry.map_err(failed)?.file_name().into_string() else {
+    for entry in fs::read_dir(path).map_err(to_disk_error)? {
+        let Ok(name) = entry.map_err(to_disk_error)?.file_name().into_string() else {
             continue;
         };
         match fs::metadata(path.join(&name)) {
@@ -80,7 +80,7 @@ pub(crate) fn list(path: &Path) -> Result<Vec<DirEntry>, DiskError> {
                 length: found.len(),
             }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(to_disk_error(error)),
         }
     }
     entries.sort();

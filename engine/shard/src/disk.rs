@@ -46,7 +46,7 @@ impl ShardDisk {
 /// descriptor, even in this process. Released on drop or when the process exits.
 #[derive(Debug)]
 pub struct DirLock {
-    _held: Flock<std::fs::File>,
+    _flock: Flock<std::fs::File>,
 }
 
 impl Disk for ShardDisk {
@@ -84,9 +84,9 @@ impl Disk for ShardDisk {
             .then(|| page_cache::open(path, access | OFlags::from_bits_retain(flags as u32)));
         let file = match cached.flatten() {
             Some(fd) => tokio_uring::fs::File::from_std(fd.into()),
-            None => open_detached(path, ring_options)
-                .await
-                .map_err(|source| DiskError::new(DiskOp::Open, path, explain(source, options)))?,
+            None => open_detached(path, ring_options).await.map_err(|source| {
+                DiskError::new(DiskOp::Open, path, explain_open_error(source, options))
+            })?,
         };
         let file = ShardFile::new(file, path.to_owned(), options.direct);
         if options.random {
@@ -162,10 +162,10 @@ impl Disk for ShardDisk {
             Flock::lock(file, FlockArg::LockExclusiveNonblock)
                 .map_err(|(_, errno)| io::Error::from(errno))
         });
-        let held = locked
+        let flock = locked
             .await
             .map_err(|source| DiskError::new(DiskOp::Lock, path, source))?;
-        Ok(DirLock { _held: held })
+        Ok(DirLock { _flock: flock })
     }
 }
 
@@ -184,7 +184,7 @@ async fn open_detached(
 
 /// Replaces the bare `EINVAL` from a file system without direct I/O with an error that explains the
 /// cause.
-fn explain(source: io::Error, options: OpenOptions) -> io::Error {
+fn explain_open_error(source: io::Error, options: OpenOptions) -> io::Error {
     if options.direct && source.raw_os_error() == Some(libc::EINVAL) {
         return io::Error::new(
             io::ErrorKind::Unsupported,

@@ -95,7 +95,7 @@ impl<N: Net> Env for ShardEnv<N> {
         tokio::task::yield_now().await;
     }
 
-    fn serves(&self) {
+    fn notify_ready(&self) {
         systemd::notify_ready();
     }
 

@@ -37,11 +37,11 @@ pub(crate) fn run<T>(mut step: impl FnMut() -> Option<T>) -> T {
     lower_priority();
     let mut pauses = Pauses::new(Instant::now(), times_preempted());
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         if let Some(result) = step() {
             return result;
         }
-        if let Some(pause) = pauses.after_step(began, Instant::now(), times_preempted()) {
+        if let Some(pause) = pauses.after_step(started, Instant::now(), times_preempted()) {
             std::thread::sleep(pause);
         }
     }
@@ -67,7 +67,7 @@ impl Pauses {
         }
     }
 
-    fn after_step(&mut self, began: Instant, now: Instant, preempted: i64) -> Option<Duration> {
+    fn after_step(&mut self, started: Instant, now: Instant, preempted: i64) -> Option<Duration> {
         if preempted != self.preempted {
             (self.preempted, self.contended_until) = (preempted, now + CONTENDED_FOR);
         }
@@ -75,8 +75,8 @@ impl Pauses {
             self.resume_at = now;
             return None;
         }
-        let behind = began.saturating_duration_since(self.resume_at);
-        let resume_at = self.resume_at + behind.saturating_sub(SLACK) + (now - began) * SHARE;
+        let lag = started.saturating_duration_since(self.resume_at);
+        let resume_at = self.resume_at + lag.saturating_sub(SLACK) + (now - started) * SHARE;
         self.resume_at = resume_at.min(now + SLACK);
         Some(self.resume_at.saturating_duration_since(now)).filter(|pause| *pause >= PAUSE_MIN)
     }
@@ -132,20 +132,21 @@ mod tests {
     use crate::Cores;
     use hadal_env::Compute;
 
-    /// Simulates one second of work in 50 us steps. One step in every `nth` is preempted, and every
-    /// pause overruns by `late`. Returns the percentage of time spent working, and the longest
+    /// Simulates one second of work in 50 us steps. One step in every `preempt_period` is preempted, and every
+    /// pause overruns by `overrun`. Returns the percentage of time spent working, and the longest
     /// stretch between pauses.
-    fn work(nth: i64, late: Duration) -> (u128, Duration) {
+    fn work(preempt_period: i64, overrun: Duration) -> (u128, Duration) {
         let (start, step) = (Instant::now(), Duration::from_micros(50));
         let (mut pauses, mut now) = (Pauses::new(start, 0), start);
-        let (mut steps, mut woke, mut longest) = (0, start, Duration::ZERO);
+        let (mut steps, mut woke_at, mut longest) = (0, start, Duration::ZERO);
         while now < start + Duration::from_secs(1) {
             (now, steps) = (now + step, steps + 1);
-            let preempted = (i64::from(steps) - 1) / nth + i64::from(nth < i64::MAX);
-            longest = longest.max(now - woke);
+            let preempted =
+                (i64::from(steps) - 1) / preempt_period + i64::from(preempt_period < i64::MAX);
+            longest = longest.max(now - woke_at);
             if let Some(pause) = pauses.after_step(now - step, now, preempted) {
-                now += pause + late;
-                woke = now;
+                now += pause + overrun;
+                woke_at = now;
             }
         }
         ((step * steps).as_millis().div_ceil(10), longest)
@@ -158,8 +159,8 @@ mod tests {
 
     #[test]
     fn contended_work_uses_its_share_in_short_bursts() {
-        for nth in [1, 100] {
-            let (percent, longest) = work(nth, Duration::ZERO);
+        for preempt_period in [1, 100] {
+            let (percent, longest) = work(preempt_period, Duration::ZERO);
             assert!((24..=26).contains(&percent), "{percent} %");
             assert!(longest <= Duration::from_micros(200), "{longest:?}");
         }

@@ -20,10 +20,10 @@ pub(crate) fn open(path: &Path, flags: OFlags) -> Option<OwnedFd> {
 }
 
 /// Reads up to the first uncached byte, and returns the number of bytes read.
-pub(crate) fn read(file: BorrowedFd<'_>, into: &mut [u8], offset: u64) -> usize {
-    let into = &mut [IoSliceMut::new(into)];
+pub(crate) fn read(file: BorrowedFd<'_>, buf: &mut [u8], offset: u64) -> usize {
+    let buf = &mut [IoSliceMut::new(buf)];
     // The caller reads the rest through the ring, which also reports any real error.
-    preadv2(file, into, offset, ReadWriteFlags::NOWAIT).unwrap_or(0)
+    preadv2(file, buf, offset, ReadWriteFlags::NOWAIT).unwrap_or(0)
 }
 
 /// Returns whether every page of `range` is cached.

@@ -38,9 +38,9 @@ impl ShardMark {
     pub(crate) fn new() -> Self {
         static HOOK: Once = Once::new();
         HOOK.call_once(|| {
-            let before = std::panic::take_hook();
+            let previous_hook = std::panic::take_hook();
             std::panic::set_hook(Box::new(move |info| {
-                before(info);
+                previous_hook(info);
                 if ON_SHARD.try_with(Cell::get).unwrap_or(false) {
                     on_panic(info);
                 }
@@ -76,11 +76,11 @@ fn message(payload: &(dyn Any + Send)) -> &str {
     }
 }
 
-fn exit_after_panic(what: &str) -> ! {
+fn exit_after_panic(description: &str) -> ! {
     let task = TASK.try_with(Cell::get).unwrap_or("unknown");
     let thread = std::thread::current();
     let text = format!(
-        "shard {} task {task} {what}",
+        "shard {} task {task} {description}",
         thread.name().unwrap_or("unnamed")
     );
     // The panic may have come from the logger while it held its locks. The process must exit even
@@ -109,14 +109,14 @@ pub(crate) fn stop_process(exit_code: i32, reason: &str) -> ! {
 /// Runs a task, and includes its name in the message if it panics.
 pub(crate) async fn guard_task(name: &'static str, task: impl Future<Output = ()>) {
     let mut task = pin!(AssertUnwindSafe(task).catch_unwind());
-    let ended = std::future::poll_fn(|cx| {
+    let result = std::future::poll_fn(|cx| {
         let outer = TASK.replace(name);
         let poll = task.as_mut().poll(cx);
         TASK.set(outer);
         poll
     })
     .await;
-    if let Err(payload) = ended {
+    if let Err(payload) = result {
         TASK.set(name);
         exit_after_panic(&format!("panicked: {}", message(&*payload)));
     }

@@ -27,11 +27,11 @@ const STREAM_BYTES: usize = 1 << 20;
 
 /// Returns the pool bound, in bytes, for a node with up to `streams` open block streams. The bound
 /// is 1 MiB per stream, capped at a quarter of the machine's memory, but never less than
-/// `least_bytes`.
+/// `min_bytes`.
 #[must_use]
-pub fn pool_bytes_for(streams: usize, memory_bytes: usize, least_bytes: usize) -> usize {
-    let wanted = streams.saturating_mul(STREAM_BYTES);
-    wanted.min(memory_bytes / 4).max(least_bytes)
+pub fn pool_bytes_for(streams: usize, memory_bytes: usize, min_bytes: usize) -> usize {
+    let desired = streams.saturating_mul(STREAM_BYTES);
+    desired.min(memory_bytes / 4).max(min_bytes)
 }
 
 /// Size classes, in bytes. Larger buffers get a dedicated memory mapping.
@@ -84,10 +84,10 @@ struct Slabs {
     /// All slabs, by index. An entry is `None` if its slab was returned to the kernel.
     slabs: Vec<Option<Slab>>,
     /// Indexes of the `None` entries, which new slabs reuse.
-    gaps: Vec<usize>,
+    vacant_indexes: Vec<usize>,
     /// Indexes of the slabs that have a free buffer, by class. The slab with the lowest index is
     /// used first, so that the other slabs drain and can be freed.
-    with_room: [BTreeSet<usize>; CLASSES.len()],
+    available_slabs: [BTreeSet<usize>; CLASSES.len()],
     /// Indexes of the slabs whose buffers are all free.
     unused: BTreeSet<usize>,
     mapped_bytes: usize,
@@ -95,62 +95,62 @@ struct Slabs {
 
 impl Slabs {
     fn take(&mut self, class: usize, bound_bytes: usize) -> (usize, usize, NonNull<u8>) {
-        let number = match self.with_room[class].first() {
-            Some(number) => *number,
+        let index = match self.available_slabs[class].first() {
+            Some(index) => *index,
             None => self.add_slab(class, bound_bytes),
         };
-        let slab = self.slabs[number].as_mut().expect("a listed slab exists");
+        let slab = self.slabs[index].as_mut().expect("a listed slab exists");
         let slot = slab.free.pop().expect("a listed slab has a free buffer");
         if slab.free.is_empty() {
-            self.with_room[class].remove(&number);
+            self.available_slabs[class].remove(&index);
         }
-        self.unused.remove(&number);
-        (number, slot, slab.region.at(slot * CLASSES[class]))
+        self.unused.remove(&index);
+        (index, slot, slab.region.at(slot * CLASSES[class]))
     }
 
     /// Creates a slab for `class`. Maps new memory, or reassigns an unused slab from another class
     /// if the mapped memory has reached the bound.
     fn add_slab(&mut self, class: usize, bound_bytes: usize) -> usize {
         let full = self.mapped_bytes + HUGE_BYTES > bound_bytes;
-        let number = match self.unused.first() {
-            Some(number) if full => {
-                let number = *number;
-                let old = self.slabs[number].take().expect("an unused slab exists");
-                self.with_room[old.class].remove(&number);
-                self.slabs[number] = Some(Slab::new(old.region, class));
-                number
+        let index = match self.unused.first() {
+            Some(index) if full => {
+                let index = *index;
+                let old = self.slabs[index].take().expect("an unused slab exists");
+                self.available_slabs[old.class].remove(&index);
+                self.slabs[index] = Some(Slab::new(old.region, class));
+                index
             }
             _ => {
                 self.mapped_bytes += HUGE_BYTES;
                 let slab = Some(Slab::new(Region::map(HUGE_BYTES), class));
-                if let Some(number) = self.gaps.pop() {
-                    self.slabs[number] = slab;
-                    number
+                if let Some(index) = self.vacant_indexes.pop() {
+                    self.slabs[index] = slab;
+                    index
                 } else {
                     self.slabs.push(slab);
                     self.slabs.len() - 1
                 }
             }
         };
-        self.with_room[class].insert(number);
-        self.unused.insert(number);
-        number
+        self.available_slabs[class].insert(index);
+        self.unused.insert(index);
+        index
     }
 
-    fn release(&mut self, number: usize, slot: usize, bound_bytes: usize) {
-        let slab = self.slabs[number]
+    fn release(&mut self, index: usize, slot: usize, bound_bytes: usize) {
+        let slab = self.slabs[index]
             .as_mut()
             .expect("a slab outlives its buffers");
         slab.free.push(slot);
         let (class, unused) = (slab.class, slab.is_unused());
-        self.with_room[class].insert(number);
+        self.available_slabs[class].insert(index);
         if unused {
-            self.unused.insert(number);
+            self.unused.insert(index);
             if self.mapped_bytes > bound_bytes {
-                self.with_room[class].remove(&number);
-                self.unused.remove(&number);
-                self.slabs[number] = None;
-                self.gaps.push(number);
+                self.available_slabs[class].remove(&index);
+                self.unused.remove(&index);
+                self.slabs[index] = None;
+                self.vacant_indexes.push(index);
                 self.mapped_bytes -= HUGE_BYTES;
             }
         }
@@ -195,8 +195,8 @@ impl Pool {
         let charged = class.map_or(bytes, |class| CLASSES[class]);
         let pages = u32::try_from(charged / ALIGN).expect("a buffer is less than 16 TiB");
         let (permit, reserved) = if pages == 1 {
-            let any = pin!(self.shared.pages.acquire());
-            match select(any, pin!(self.shared.reserved.acquire())).await {
+            let regular_page = pin!(self.shared.pages.acquire());
+            match select(regular_page, pin!(self.shared.reserved.acquire())).await {
                 Either::Left((permit, _)) => (permit, false),
                 Either::Right((permit, _)) => (permit, true),
             }
@@ -211,7 +211,7 @@ impl Pool {
             }
             None => {
                 let region = Region::map(bytes);
-                (region.at(0), Backing::Own(region))
+                (region.at(0), Backing::Dedicated(region))
             }
         };
         ShardBuf {
@@ -234,8 +234,8 @@ impl Pool {
     #[must_use]
     pub fn used_bytes(&self) -> usize {
         let reserved = RESERVED_PAGES - self.shared.reserved.available_permits();
-        let others = self.shared.pages.available_permits() * ALIGN;
-        self.shared.bound_bytes - others + reserved * ALIGN
+        let free_bytes = self.shared.pages.available_permits() * ALIGN;
+        self.shared.bound_bytes - free_bytes + reserved * ALIGN
     }
 
     /// The bytes mapped for size classes, both used and free. This excludes larger buffers, which
@@ -264,7 +264,7 @@ impl fmt::Debug for Pool {
 /// The origin of a buffer's memory, which determines how it is released.
 enum Backing {
     Slab { slab: usize, slot: usize },
-    Own(Region),
+    Dedicated(Region),
     Released,
 }
 
@@ -342,7 +342,7 @@ impl Drop for ShardBuf {
             Backing::Slab { slab, slot } => {
                 self.pool.slabs().release(slab, slot, self.pool.bound_bytes)
             }
-            Backing::Own(region) => drop(region),
+            Backing::Dedicated(region) => drop(region),
             Backing::Released => {}
         }
         if self.reserved {
@@ -373,7 +373,7 @@ mod tests {
     #[test]
     fn buffers_are_aligned_and_rounded_up() {
         let pool = Pool::new(64 << 20);
-        for (requested, got) in [
+        for (requested, expected) in [
             (0, 4096),
             (1, 4096),
             (4096, 4096),
@@ -383,7 +383,7 @@ mod tests {
             (5 << 20, 5 << 20),
         ] {
             let mut buf = buf_now(&pool, requested);
-            assert_eq!(buf.as_ref().len(), got);
+            assert_eq!(buf.as_ref().len(), expected);
             assert_eq!(buf.as_ref().as_ptr().align_offset(ALIGN), 0);
             buf.as_mut().fill(0xA5);
             assert!(buf.as_ref().iter().all(|byte| *byte == 0xA5));
@@ -401,13 +401,13 @@ mod tests {
             .take(21)
             .map_while(|bytes| pool.buf(*bytes).now_or_never())
             .collect();
-        for (number, buf) in bufs.iter_mut().enumerate() {
-            buf.as_mut().fill(u8::try_from(number).unwrap());
+        for (index, buf) in bufs.iter_mut().enumerate() {
+            buf.as_mut().fill(u8::try_from(index).unwrap());
         }
-        for (number, buf) in bufs.iter().enumerate() {
+        for (index, buf) in bufs.iter().enumerate() {
             assert!(
-                buf.as_ref().iter().all(|byte| usize::from(*byte) == number),
-                "buffer {number} was overwritten"
+                buf.as_ref().iter().all(|byte| usize::from(*byte) == index),
+                "buffer {index} was overwritten"
             );
         }
     }
@@ -489,15 +489,19 @@ mod tests {
 
     #[test]
     fn bound_scales_with_stream_limit() {
-        let (least, gib) = (256 << 20, 1 << 30);
-        assert_eq!(pool_bytes_for(64, 16 * gib, least), least);
-        assert_eq!(pool_bytes_for(1024, 16 * gib, least), gib);
+        let (minimum, gib) = (256 << 20, 1 << 30);
+        assert_eq!(pool_bytes_for(64, 16 * gib, minimum), minimum);
+        assert_eq!(pool_bytes_for(1024, 16 * gib, minimum), gib);
         assert_eq!(
-            pool_bytes_for(4096, 8 * gib, least),
+            pool_bytes_for(4096, 8 * gib, minimum),
             2 * gib,
             "capped at a quarter of memory"
         );
-        assert_eq!(pool_bytes_for(4096, 0, least), least, "memory size unknown");
+        assert_eq!(
+            pool_bytes_for(4096, 0, minimum),
+            minimum,
+            "memory size unknown"
+        );
     }
 
     #[test]

@@ -190,9 +190,9 @@ impl<N: Net> Sockets for ShardEnv<N> {
                 }
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let began = Instant::now();
+                    let started = Instant::now();
                     poll_fn(|cx| stream.socket.borrow().poll_write_ready(cx)).await?;
-                    if began.elapsed() > EVICTION_TIME
+                    if started.elapsed() > EVICTION_TIME
                         && !page_cache::holds(file.fd(), cached.clone())
                     {
                         let (file, range) = (file.fd().try_clone_to_owned()?, cached.clone());
@@ -218,11 +218,11 @@ impl<N: Net> Sockets for ShardEnv<N> {
 
     async fn is_udp_port_closed(&self, address: SocketAddr) -> bool {
         let probe = async {
-            let any: IpAddr = match address {
+            let wildcard: IpAddr = match address {
                 SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
                 SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
             };
-            let socket = UdpSocket::bind((any, 0)).await?;
+            let socket = UdpSocket::bind((wildcard, 0)).await?;
             socket.connect(address).await?;
             // This is too short to be a QUIC packet, so a running node ignores it.
             socket.send(&[0]).await?;

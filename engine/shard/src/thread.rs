@@ -155,11 +155,11 @@ impl<T: Send + 'static> Shard<T> {
 
     /// Blocks until the shard's main future completes, and returns its output.
     pub fn join(self) -> T {
-        let ended = self
+        let output = self
             .thread
             .join()
             .expect("a panic on a shard terminates the process");
-        ended.expect("spawn only returns shards that started successfully")
+        output.expect("spawn only returns shards that started successfully")
     }
 }
 

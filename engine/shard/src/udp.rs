@@ -67,7 +67,7 @@ pub fn bind_lanes(
         socket.set_reuse_port(true)?;
         lanes.push(bind_socket(socket, addr, buffer_bytes)?);
     }
-    let mut program = lane_of_datagram(count);
+    let mut program = routing_program(count);
     let program = libc::sock_fprog {
         len: program.len() as u16,
         filter: program.as_mut_ptr(),
@@ -78,30 +78,30 @@ pub fn bind_lanes(
 
 /// Builds a classic BPF program, which needs no privileges. The program inspects a datagram's
 /// payload and returns a socket index.
-fn lane_of_datagram(count: NonZeroU8) -> [libc::sock_filter; 7] {
+fn routing_program(count: NonZeroU8) -> [libc::sock_filter; 7] {
     use libc::{
         BPF_A, BPF_ABS, BPF_ALU, BPF_B, BPF_JA, BPF_JMP, BPF_JSET, BPF_LD, BPF_MOD, BPF_RET,
     };
     // The long and short header forms; see RFC 8999, section 5.
     const IS_LONG: u32 = 0x80;
-    const ID_IN_LONG: u32 = 6;
-    const ID_IN_SHORT: u32 = 1;
+    const LONG_HEADER_ID_OFFSET: u32 = 6;
+    const SHORT_HEADER_ID_OFFSET: u32 = 1;
     let instruction = |code: u32, k| libc::sock_filter {
         code: code as u16,
         jt: 0,
         jf: 0,
         k,
     };
-    let load_byte = |at| instruction(BPF_LD | BPF_B | BPF_ABS, at);
+    let load_byte = |offset| instruction(BPF_LD | BPF_B | BPF_ABS, offset);
     [
         load_byte(0),
         libc::sock_filter {
             jf: 2,
             ..instruction(BPF_JMP | BPF_JSET, IS_LONG)
         },
-        load_byte(ID_IN_LONG),
+        load_byte(LONG_HEADER_ID_OFFSET),
         instruction(BPF_JMP | BPF_JA, 1),
-        load_byte(ID_IN_SHORT),
+        load_byte(SHORT_HEADER_ID_OFFSET),
         instruction(BPF_ALU | BPF_MOD, count.get().into()),
         instruction(BPF_RET | BPF_A, 0),
     ]

@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 /// The interval between a shard's heartbeats, and between checks.
-const BEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A shard that has not sent a heartbeat for this long is considered stuck. This equals the
 /// DataNode heartbeat interval.
-const STUCK: Duration = Duration::from_secs(3);
+const STUCK_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// All shards in this process.
-static SHARDS: Mutex<Vec<Weak<Watched>>> = Mutex::new(Vec::new());
+static SHARDS: Mutex<Vec<Weak<WatchedShard>>> = Mutex::new(Vec::new());
 
 /// A shard's name and its most recent heartbeat.
-struct Watched {
+struct WatchedShard {
     name: String,
     last: Mutex<Beat>,
 }
@@ -36,38 +36,38 @@ enum Report {
 impl Beat {
     /// Checks whether the shard is stuck.
     fn check(&mut self, now: Instant) -> Option<Report> {
-        let silent = now.saturating_duration_since(self.at);
-        if silent < STUCK || std::mem::replace(&mut self.is_reported, true) {
+        let silence = now.saturating_duration_since(self.at);
+        if silence < STUCK_THRESHOLD || std::mem::replace(&mut self.is_reported, true) {
             return None;
         }
-        Some(Report::Stuck(silent))
+        Some(Report::Stuck(silence))
     }
 
     /// Records a heartbeat.
     fn beat(&mut self, now: Instant) -> Option<Report> {
-        let silent = now.saturating_duration_since(self.at);
+        let silence = now.saturating_duration_since(self.at);
         self.at = now;
-        std::mem::take(&mut self.is_reported).then_some(Report::Resumed(silent))
+        std::mem::take(&mut self.is_reported).then_some(Report::Resumed(silence))
     }
 }
 
-impl Watched {
+impl WatchedShard {
     fn log(&self, report: Option<Report>) {
         let name = &self.name;
         match report {
-            Some(Report::Stuck(silent)) => tracing::error!(
+            Some(Report::Stuck(silence)) => tracing::error!(
                 "shard {name} is stuck: one of its tasks has blocked all others for {} ms",
-                silent.as_millis()
+                silence.as_millis()
             ),
-            Some(Report::Resumed(silent)) => {
-                tracing::warn!("shard {name} resumed after {} ms", silent.as_millis());
+            Some(Report::Resumed(silence)) => {
+                tracing::warn!("shard {name} resumed after {} ms", silence.as_millis());
             }
             None => {}
         }
     }
 
-    fn update(&self, act: impl FnOnce(&mut Beat) -> Option<Report>) {
-        let report = act(&mut self.last());
+    fn update(&self, action: impl FnOnce(&mut Beat) -> Option<Report>) {
+        let report = action(&mut self.last());
         self.log(report);
     }
 
@@ -78,7 +78,7 @@ impl Watched {
 
 /// Returns a snapshot of the running shards. Copying the list avoids holding its lock while
 /// logging, which would block any shard that is starting.
-fn shards() -> Vec<Arc<Watched>> {
+fn shards() -> Vec<Arc<WatchedShard>> {
     let shards = SHARDS.lock().unwrap_or_else(PoisonError::into_inner);
     shards.iter().filter_map(Weak::upgrade).collect()
 }
@@ -103,14 +103,14 @@ pub(crate) async fn beat(name: String) {
         at: Instant::now(),
         is_reported: false,
     });
-    let watched = Arc::new(Watched { name, last });
+    let watched = Arc::new(WatchedShard { name, last });
     {
         let mut shards = SHARDS.lock().unwrap_or_else(PoisonError::into_inner);
         shards.retain(|shard| shard.strong_count() > 0);
         shards.push(Arc::downgrade(&watched));
     }
     loop {
-        tokio::time::sleep(BEAT).await;
+        tokio::time::sleep(HEARTBEAT_INTERVAL).await;
         watched.update(|last| last.beat(Instant::now()));
     }
 }
@@ -119,8 +119,8 @@ fn watch_all() {
     Cores.unpin_thread();
     loop {
         let before = Instant::now();
-        std::thread::sleep(BEAT);
-        if before.elapsed() > STUCK {
+        std::thread::sleep(HEARTBEAT_INTERVAL);
+        if before.elapsed() > STUCK_THRESHOLD {
             // This thread overslept too, so the whole process or machine was paused and no shard is
             // to blame.
             continue;
@@ -181,13 +181,13 @@ mod tests {
             is_reported: false,
         });
         let name = "stuck".to_owned();
-        let watched = Arc::new(Watched { name, last });
+        let watched = Arc::new(WatchedShard { name, last });
         let mut shards = SHARDS.lock().unwrap_or_else(PoisonError::into_inner);
         shards.push(Arc::downgrade(&watched));
         drop(shards);
         let lines = Arc::new(AtomicUsize::new(0));
         let log = SlowLog(Arc::clone(&lines));
-        tracing::subscriber::with_default(log, || check_all(start + 2 * STUCK));
+        tracing::subscriber::with_default(log, || check_all(start + 2 * STUCK_THRESHOLD));
         assert!(
             lines.load(Ordering::Relaxed) > 0,
             "the stuck shard should be logged"

@@ -13,25 +13,25 @@ use std::io::ErrorKind;
 use std::os::fd::{AsRawFd, RawFd};
 use std::path::Path;
 
-async fn filled(disk: &ShardDisk, bytes: usize, byte: u8) -> ShardBuf {
+async fn filled_buf(disk: &ShardDisk, bytes: usize, byte: u8) -> ShardBuf {
     let mut buf = disk.buf(bytes).await;
     buf.as_mut().fill(byte);
     buf
 }
 
 async fn write(disk: &ShardDisk, file: &ShardFile, bytes: usize, byte: u8, offset: u64) {
-    let buf = filled(disk, bytes, byte).await;
+    let buf = filled_buf(disk, bytes, byte).await;
     file.write_at(buf, 0..bytes, offset).await.0.unwrap();
 }
 
 async fn read(disk: &ShardDisk, file: &ShardFile, bytes: usize, offset: u64) -> Vec<u8> {
-    let buf = filled(disk, bytes, 0xEE).await;
+    let buf = filled_buf(disk, bytes, 0xEE).await;
     let (count, buf) = file.read_at(buf, 0..bytes, offset).await;
     buf.as_ref()[..count.unwrap()].to_vec()
 }
 
 #[test]
-fn direct_durable_writes_read_back() {
+fn direct_durable_writes_can_be_read_back() {
     let dir = dir();
     on_shard(async |shard| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
@@ -54,7 +54,7 @@ fn direct_durable_writes_read_back() {
         assert!(
             all.chunks(ALIGN)
                 .zip(0u8..)
-                .all(|(unit, byte)| unit.iter().all(|got| *got == byte))
+                .all(|(unit, byte)| unit.iter().all(|actual| *actual == byte))
         );
     });
 }
@@ -87,7 +87,7 @@ fn only_the_given_buffer_range_is_transferred() {
             .open(&dir.path().join("data"), OpenOptions::create())
             .await
             .unwrap();
-        let mut buf = filled(disk, ALIGN, 1).await;
+        let mut buf = filled_buf(disk, ALIGN, 1).await;
         buf.as_mut()[10..20].fill(2);
         let (result, buf) = file.write_at(buf, 10..20, 3).await;
         result.unwrap();
@@ -162,7 +162,7 @@ fn full_file_system_is_detected() {
             .await
             .unwrap();
         let (result, _) = file
-            .write_at(filled(disk, ALIGN, 1).await, 0..ALIGN, 0)
+            .write_at(filled_buf(disk, ALIGN, 1).await, 0..ALIGN, 0)
             .await;
         let error = result.unwrap_err();
         assert!(error.is_full(), "{error}");
@@ -288,17 +288,17 @@ fn reserved_space_reads_as_zero_and_truncate_shrinks_file() {
 fn directories_are_created_listed_renamed_and_removed() {
     let dir = dir();
     on_shard(async |shard| {
-        let (disk, deep) = (shard.disk(), dir.path().join("a/b/c"));
-        disk.create_dir_all(&deep).await.unwrap();
-        disk.create_dir_all(&deep).await.unwrap();
+        let (disk, nested) = (shard.disk(), dir.path().join("a/b/c"));
+        disk.create_dir_all(&nested).await.unwrap();
+        disk.create_dir_all(&nested).await.unwrap();
         for (name, bytes) in [("zeta", 3), ("alpha", 5)] {
             let file = disk
-                .open(&deep.join(name), OpenOptions::create())
+                .open(&nested.join(name), OpenOptions::create())
                 .await
                 .unwrap();
             write(disk, &file, bytes, 1, 0).await;
         }
-        disk.create_dir_all(&deep.join("middle")).await.unwrap();
+        disk.create_dir_all(&nested.join("middle")).await.unwrap();
         let listed = |entries: Vec<hadal_env::DirEntry>| {
             entries
                 .into_iter()
@@ -310,36 +310,36 @@ fn directories_are_created_listed_renamed_and_removed() {
             .into_iter()
             .map(|(name, is_dir, length)| (name.to_owned(), is_dir, length))
             .collect();
-        assert_eq!(listed(disk.read_dir(&deep).await.unwrap()), expected);
+        assert_eq!(listed(disk.read_dir(&nested).await.unwrap()), expected);
 
-        disk.rename(&deep.join("alpha"), &deep.join("zeta"))
+        disk.rename(&nested.join("alpha"), &nested.join("zeta"))
             .await
             .unwrap();
         assert!(
-            disk.rename(&deep.join("alpha"), &deep.join("x"))
+            disk.rename(&nested.join("alpha"), &nested.join("x"))
                 .await
                 .unwrap_err()
                 .is_not_found()
         );
-        disk.sync_dir(&deep).await.unwrap();
+        disk.sync_dir(&nested).await.unwrap();
         assert_eq!(
-            listed(disk.read_dir(&deep).await.unwrap()),
+            listed(disk.read_dir(&nested).await.unwrap()),
             [
                 ("middle".to_owned(), true, 0),
                 ("zeta".to_owned(), false, 5)
             ]
         );
 
-        disk.remove_file(&deep.join("zeta")).await.unwrap();
+        disk.remove_file(&nested.join("zeta")).await.unwrap();
         assert!(
-            disk.remove_file(&deep.join("zeta"))
+            disk.remove_file(&nested.join("zeta"))
                 .await
                 .unwrap_err()
                 .is_not_found()
         );
         disk.remove_dir_all(&dir.path().join("a")).await.unwrap();
-        assert!(disk.read_dir(&deep).await.unwrap_err().is_not_found());
-        assert!(disk.sync_dir(&deep).await.unwrap_err().is_not_found());
+        assert!(disk.read_dir(&nested).await.unwrap_err().is_not_found());
+        assert!(disk.sync_dir(&nested).await.unwrap_err().is_not_found());
 
         let blocked = dir.path().join("file");
         disk.open(&blocked, OpenOptions::create())
@@ -364,19 +364,19 @@ fn locked_directory_cannot_be_locked_again() {
     let dir = dir();
     on_shard(async |shard| {
         let (disk, path) = (shard.disk(), dir.path().join("in_use.lock"));
-        let held = disk.lock(&path).await.unwrap();
+        let guard = disk.lock(&path).await.unwrap();
         assert!(disk.lock(&path).await.map(drop).unwrap_err().is_locked());
-        drop(held);
+        drop(guard);
         disk.lock(&path).await.map(drop).unwrap();
     });
 }
 
 #[test]
-fn request_to_exhausted_pool_waits_until_another_thread_drops_a_buffer() {
+fn dropping_buffer_on_another_thread_unblocks_exhausted_pool() {
     let options = ShardOptions::new("small").buffer_pool_bytes(2 << 20);
     run_on_this_thread(options, async |shard| {
         let (disk, pool) = (shard.disk().clone(), shard.disk().pool().clone());
-        let owner = filled(&disk, 2 << 20, 5).await;
+        let owner = filled_buf(&disk, 2 << 20, 5).await;
         let bytes = Bytes::from_owner(owner).slice(100..200);
         let mut waiting = Box::pin(disk.buf(2 * ALIGN));
         assert!((&mut waiting).now_or_never().is_none());
@@ -400,9 +400,9 @@ fn canceled_operation_releases_buffer_after_completion() {
             .open(&path, OpenOptions::create().direct())
             .await
             .unwrap();
-        let whole = 1 << 20;
+        let write_len = 1 << 20;
         let dropped = file
-            .write_at(filled(disk, whole, 3).await, 0..whole, 0)
+            .write_at(filled_buf(disk, write_len, 3).await, 0..write_len, 0)
             .now_or_never();
         assert!(
             dropped.is_none(),
@@ -410,12 +410,12 @@ fn canceled_operation_releases_buffer_after_completion() {
         );
         // The dropped write may or may not take effect. Its buffer must not be reused until the
         // kernel is done with it.
-        assert_eq!(disk.pool().used_bytes(), whole);
+        assert_eq!(disk.pool().used_bytes(), write_len);
         while disk.pool().used_bytes() > 0 {
             // Drive the ring so that it reaps completions.
             file.sync_data().await.unwrap();
         }
-        let got = read(disk, &file, whole, 0).await;
-        assert!(got.iter().all(|byte| *byte == 3));
+        let actual = read(disk, &file, write_len, 0).await;
+        assert!(actual.iter().all(|byte| *byte == 3));
     });
 }

@@ -27,7 +27,7 @@ fn child() {
             }
             "stop" => env.stop(3, "the operator said so"),
             path => {
-                let _held = env.disk().lock(&PathBuf::from(path)).await.unwrap();
+                let _guard = env.disk().lock(&PathBuf::from(path)).await.unwrap();
                 println!("locked");
                 std::io::stdout().flush().unwrap();
                 std::future::pending::<()>().await;

@@ -49,14 +49,14 @@ fn one_shard_receives_quic_data_and_writes_it_to_disk() {
         let server = endpoint(Some(server));
         let mut roots = rustls::RootCertStore::empty();
         roots.add(certificate).unwrap();
-        let mut trusting = ClientConfig::with_root_certificates(Arc::new(roots)).unwrap();
-        trusting.transport_config(transport());
+        let mut client_config = ClientConfig::with_root_certificates(Arc::new(roots)).unwrap();
+        client_config.transport_config(transport());
 
         let client = endpoint(None);
         let address = server.local_addr().unwrap();
         let sender = tokio::task::spawn_local(async move {
             let connection = client
-                .connect_with(trusting, address, "localhost")
+                .connect_with(client_config, address, "localhost")
                 .unwrap()
                 .await
                 .unwrap();

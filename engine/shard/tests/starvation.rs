@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Returns this thread's CPU time. The thread is never idle in this test, so CPU time is a good
 /// measure of how long a write takes, and it excludes time taken by other processes.
-fn own_time() -> Duration {
+fn thread_cpu_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
         .unwrap()
         .into()
@@ -25,7 +25,7 @@ const SLICE: Duration = Duration::from_micros(20);
 
 /// The time limit for a write. A write normally takes 0.06 ms, and a starved one never finishes, so
 /// the limit can be generous enough for slow disks and busy machines.
-const LONGEST_WRITE: Duration = Duration::from_secs(20);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn writes_complete_while_another_task_is_always_ready() {
@@ -36,33 +36,36 @@ fn writes_complete_while_another_task_is_always_ready() {
             .open(&dir.path().join("data"), OpenOptions::create())
             .await
             .unwrap();
-        let (turns, started) = (Rc::new(Cell::new(0u64)), Rc::new(Cell::new(own_time())));
-        let (counted, since) = (Rc::clone(&turns), Rc::clone(&started));
+        let (polls, started) = (
+            Rc::new(Cell::new(0u64)),
+            Rc::new(Cell::new(thread_cpu_time())),
+        );
+        let (task_polls, write_started) = (Rc::clone(&polls), Rc::clone(&started));
         // The busy task also enforces the time limit, because a starved write would otherwise hang
         // the test.
         let busy = tokio::task::spawn_local(poll_fn(move |cx| -> Poll<()> {
-            let end = own_time() + SLICE;
-            while own_time() < end {
+            let end = thread_cpu_time() + SLICE;
+            while thread_cpu_time() < end {
                 std::hint::spin_loop();
             }
-            let waited = own_time() - since.get();
-            assert!(waited < LONGEST_WRITE, "a write has waited {waited:?}");
-            counted.set(counted.get() + 1);
+            let waited = thread_cpu_time() - write_started.get();
+            assert!(waited < WRITE_TIMEOUT, "a write has waited {waited:?}");
+            task_polls.set(task_polls.get() + 1);
             cx.waker().wake_by_ref();
             Poll::Pending
         }));
 
         let mut buf = disk.buf(4096).await;
-        let before = turns.get();
+        let before = polls.get();
         for number in 0..1000u64 {
             buf.as_mut().fill(u8::try_from(number % 251).unwrap());
-            started.set(own_time());
+            started.set(thread_cpu_time());
             let (result, returned) = file.write_at(buf, 0..4096, number * 4096).await;
             result.unwrap();
             buf = returned;
         }
         assert!(
-            turns.get() > before + 1000,
+            polls.get() > before + 1000,
             "the busy task should have run during the writes"
         );
         busy.abort();

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// at the start must have run. The number is kept small to catch a yield that only wakes its own
 /// task: with such a yield, the task would be polled many more times before anything outside the
 /// `LocalSet` ran.
-const TIMES: usize = 4;
+const YIELDS: usize = 4;
 
 #[test]
 fn yielding_lets_quinn_tasks_and_main_future_run() {
@@ -26,17 +26,17 @@ fn yielding_lets_quinn_tasks_and_main_future_run() {
         let waker = Rc::new(Cell::new(None));
         let wake_main = Rc::clone(&waker);
         let yielder = env.clone();
-        let (done, mut ended) = tokio::sync::oneshot::channel();
+        let (result_tx, mut result_rx) = tokio::sync::oneshot::channel();
         env.spawn("yields", async move {
             // Spawn this the way quinn spawns a connection's driver.
             let driver = async move { sent.store(true, Ordering::Relaxed) };
             udp::runtime().spawn(Box::pin(driver));
             let main: Option<std::task::Waker> = wake_main.take();
             main.expect("the main future should be waiting").wake();
-            for _ in 0..TIMES {
+            for _ in 0..YIELDS {
                 yielder.yield_now().await;
             }
-            let sent = done.send((task_ran.load(Ordering::Relaxed), main_ran.get()));
+            let sent = result_tx.send((task_ran.load(Ordering::Relaxed), main_ran.get()));
             assert!(sent.is_ok(), "the main future should be waiting");
         });
         let mut first = true;
@@ -45,7 +45,7 @@ fn yielding_lets_quinn_tasks_and_main_future_run() {
                 seen.set(true);
             }
             waker.set(Some(cx.waker().clone()));
-            std::pin::Pin::new(&mut ended).poll(cx)
+            std::pin::Pin::new(&mut result_rx).poll(cx)
         });
         assert_eq!(outcome.await, Ok((true, true)));
     });

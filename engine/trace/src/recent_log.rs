@@ -32,14 +32,14 @@ pub struct LogLine {
 /// The most recent lines, oldest first.
 struct Lines {
     last: u64,
-    kept: VecDeque<LogLine>,
+    buffer: VecDeque<LogLine>,
 }
 
 impl Lines {
     const fn new() -> Self {
         Self {
             last: 0,
-            kept: VecDeque::new(),
+            buffer: VecDeque::new(),
         }
     }
 
@@ -48,11 +48,11 @@ impl Lines {
             text.truncate(text.floor_char_boundary(LINE_BYTES_MAX));
             text.push('…');
         }
-        if self.kept.len() == LINES_MAX {
-            self.kept.pop_front();
+        if self.buffer.len() == LINES_MAX {
+            self.buffer.pop_front();
         }
         self.last += 1;
-        self.kept.push_back(LogLine {
+        self.buffer.push_back(LogLine {
             number: self.last,
             at_ms,
             level,
@@ -76,18 +76,18 @@ impl<S: Subscriber> Layer<S> for RecentLog {
         if written.is_err() {
             return;
         }
-        let since = SystemTime::now().duration_since(UNIX_EPOCH);
-        let at_ms = since.map_or(0, |since| since.as_millis() as u64);
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+        let at_ms = since_epoch.map_or(0, |since_epoch| since_epoch.as_millis() as u64);
         lines().push(at_ms, *event.metadata().level(), text);
     }
 }
 
-/// Returns up to `limit` of the most recent lines that match `wanted`, newest first.
-pub fn recent_log(limit: usize, wanted: impl Fn(&LogLine) -> bool) -> Vec<LogLine> {
+/// Returns up to `limit` of the most recent lines that match `predicate`, newest first.
+pub fn recent_log(limit: usize, predicate: impl Fn(&LogLine) -> bool) -> Vec<LogLine> {
     let lines = lines();
-    let newest = lines.kept.iter().rev();
+    let newest = lines.buffer.iter().rev();
     newest
-        .filter(|line| wanted(line))
+        .filter(|line| predicate(line))
         .take(limit)
         .cloned()
         .collect()
@@ -120,8 +120,8 @@ mod tests {
         for _ in 0..=LINES_MAX {
             lines.push(0, Level::INFO, "é".repeat(LINE_BYTES_MAX));
         }
-        assert_eq!(lines.kept.len(), LINES_MAX);
-        assert_eq!(lines.kept[0].number, 2);
-        assert!(lines.kept[0].text.len() <= LINE_BYTES_MAX + '…'.len_utf8());
+        assert_eq!(lines.buffer.len(), LINES_MAX);
+        assert_eq!(lines.buffer[0].number, 2);
+        assert!(lines.buffer[0].text.len() <= LINE_BYTES_MAX + '…'.len_utf8());
     }
 }

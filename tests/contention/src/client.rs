@@ -453,11 +453,11 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                 Err(error) => {
                     // An unreachable NameNode says nothing about the state of the file.
                     let is_conclusive = !matches!(error, ClientError::Unreachable { .. });
-                    let is_gone = matches!(error, ClientError::FileGone { .. });
+                    let is_removed = matches!(error, ClientError::FileGone { .. });
                     let message = error.to_string();
                     self.note(&format!("reads {path}"), &Err::<(), _>(error));
                     if is_conclusive {
-                        self.ledger().read_failed(reading, is_gone, message);
+                        self.ledger().read_failed(reading, is_removed, message);
                     }
                     return false;
                 }

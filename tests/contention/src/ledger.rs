@@ -565,7 +565,7 @@ impl Ledger {
                 );
                 return self.broken(ViolationKind::Unreadable, path, &message);
             }
-            if !exists && !failed.is_gone {
+            if !exists && !failed.is_removed {
                 let message = format!(
                     "a reader of {path} (inode {inode}) got an error that does not say the file was removed: {message}"
                 );

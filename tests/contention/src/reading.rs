@@ -123,7 +123,7 @@ impl Ledger {
 
     /// Records a read error. The error is checked at the end of the run, once it is known whether
     /// the file still exists.
-    pub fn read_failed(&mut self, reading: Reading, is_gone: bool, message: String) {
+    pub fn read_failed(&mut self, reading: Reading, is_removed: bool, message: String) {
         if let Some(inode) = reading.inode {
             let until = self.now();
             self.failed_readings.push(FailedReading {
@@ -131,7 +131,7 @@ impl Ledger {
                 inode,
                 began: reading.began,
                 until,
-                is_gone,
+                is_removed,
                 message,
             });
         }
@@ -146,6 +146,6 @@ pub(crate) struct FailedReading {
     pub(crate) began: Moment,
     pub(crate) until: Moment,
     /// Whether the error said that the file was replaced or deleted.
-    pub(crate) is_gone: bool,
+    pub(crate) is_removed: bool,
     pub(crate) message: String,
 }

@@ -53,7 +53,7 @@ impl Refusals {
 }
 
 /// The replica that a stream is currently reading directly from its file.
-struct Opened {
+struct OpenReplica {
     datanode: DatanodeUuid,
     replica: ReplicaFile,
 }
@@ -61,7 +61,7 @@ struct Opened {
 /// The short-circuit read state of one input stream.
 #[derive(Default)]
 pub(crate) struct LocalReads {
-    open: Option<Opened>,
+    open: Option<OpenReplica>,
     /// A block that must be read over the network because its short-circuit read failed.
     failed: Option<BlockId>,
     /// The DataNode whose file could not be read. The network read tries it first.
@@ -110,7 +110,7 @@ impl LocalReads {
             }
             self.open = open(shared, pool, block).await;
         }
-        let Some(Opened { replica, .. }) = self.open.as_mut() else {
+        let Some(OpenReplica { replica, .. }) = self.open.as_mut() else {
             self.failed = Some(id);
             return None;
         };
@@ -138,12 +138,12 @@ async fn open<R: Runtime>(
     shared: &ClientInner<R>,
     pool: &BlockPoolId,
     block: &LocatedBlock,
-) -> Option<Opened> {
+) -> Option<OpenReplica> {
     for node in &block.locations {
         let Some(address) = node.address_for(block.block.id) else {
             continue;
         };
-        if !shared.runtime.is_here(address.ip())
+        if !shared.runtime.is_local_address(address.ip())
             || shared.refusals.is_refusing(shared.runtime.now(), address)
         {
             continue;
@@ -168,7 +168,7 @@ async fn open_on<R: Runtime>(
     block: &LocatedBlock,
     node: &ReplicaTarget,
     address: SocketAddr,
-) -> Result<Opened, String> {
+) -> Result<OpenReplica, String> {
     let expect = Expect::node(Role::Datanode, node.name.clone());
     let request = Request::OpenLocal {
         pool: pool.clone(),
@@ -197,7 +197,7 @@ async fn open_on<R: Runtime>(
         .open_local(&layout.socket, layout.ticket)
         .await
     {
-        Ok(file) => Ok(Opened {
+        Ok(file) => Ok(OpenReplica {
             datanode: node.datanode,
             replica: ReplicaFile::new(file, layout, block.block.length),
         }),

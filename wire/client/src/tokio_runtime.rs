@@ -76,7 +76,7 @@ impl Runtime for TokioRuntime {
         &self.net
     }
 
-    fn is_here(&self, address: IpAddr) -> bool {
+    fn is_local_address(&self, address: IpAddr) -> bool {
         let mut known = self.is_local.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(is_local) = known.get(&address) {
             return *is_local;

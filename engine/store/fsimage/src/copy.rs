@@ -45,7 +45,7 @@ impl<D: Disk> ImageCopy<D> {
     /// Returns an error if the disk fails.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), ImageError> {
         self.sink.put(&bytes);
-        self.sink.flush_most(0).await?;
+        self.sink.flush_full_blocks(0).await?;
         Ok(())
     }
 

@@ -38,11 +38,11 @@ pub(crate) fn recv_name(txid: TxId) -> String {
 }
 
 fn txid(digits: &str) -> Option<TxId> {
-    let known = digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit());
-    known.then(|| digits.parse().ok().map(TxId)).flatten()
+    let is_valid = digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit());
+    is_valid.then(|| digits.parse().ok().map(TxId)).flatten()
 }
 
-fn unfinished(name: &str) -> Option<TxId> {
+fn parse_unfinished_txid(name: &str) -> Option<TxId> {
     let rest = name.strip_prefix("fsimage.ckpt_")?;
     txid(rest.strip_suffix(".recv").unwrap_or(rest))
 }
@@ -105,11 +105,14 @@ pub async fn retain_rollback<D: Disk>(
     directory: &Path,
     open: Option<TxId>,
 ) -> Result<(), ImageError> {
-    let kept = open.map(|txid| [rollback_image_name(txid), rollback_ckpt_name(txid)]);
+    let retained_names = open.map(|txid| [rollback_image_name(txid), rollback_ckpt_name(txid)]);
     let mut removed = false;
     for entry in disk.read_dir(directory).await? {
-        let is_kept = kept.iter().flatten().any(|name| *name == entry.name);
-        if entry.name.starts_with(ROLLBACK_PREFIX) && !is_kept {
+        let is_retained = retained_names
+            .iter()
+            .flatten()
+            .any(|name| *name == entry.name);
+        if entry.name.starts_with(ROLLBACK_PREFIX) && !is_retained {
             disk.remove_file(&directory.join(entry.name)).await?;
             removed = true;
         }
@@ -198,7 +201,7 @@ pub async fn retain<D: Disk>(
         .map(|image| image_name(image.txid))
         .collect();
     for entry in disk.read_dir(directory).await? {
-        if unfinished(&entry.name).is_some_and(|txid| txid <= newest.txid) {
+        if parse_unfinished_txid(&entry.name).is_some_and(|txid| txid <= newest.txid) {
             obsolete.push(entry.name);
         }
     }

@@ -252,10 +252,10 @@ impl Footer {
         }
         let entry = |entry: &TableEntry| {
             let (offset, length) = (entry.offset.get(), entry.length.get());
-            let inside =
+            let in_bounds =
                 offset >= BLOCK_LEN as u64 && offset.checked_add(length)? <= self.table_offset;
             let flags = entry.flags.get();
-            (inside && flags <= 1).then(|| SectionInfo {
+            (in_bounds && flags <= 1).then(|| SectionInfo {
                 id: SectionId(entry.id.get()),
                 side: flags == 1,
                 length,
@@ -288,10 +288,10 @@ pub(crate) fn chunk_head(section: SectionId, ordinal: u32, content: &[u8]) -> [u
 
 /// Computes the digest of all sections except side sections.
 pub(crate) fn content_digest(sections: &[SectionInfo]) -> Digest {
-    let mut compared: Vec<_> = sections.iter().filter(|section| !section.side).collect();
-    compared.sort_by_key(|section| section.id);
+    let mut included: Vec<_> = sections.iter().filter(|section| !section.side).collect();
+    included.sort_by_key(|section| section.id);
     let mut hash = Xxh3::new();
-    for section in compared {
+    for section in included {
         hash.update(&section.id.0.to_le_bytes());
         hash.update(&section.length.to_le_bytes());
         hash.update(&section.digest);

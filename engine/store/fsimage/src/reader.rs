@@ -145,7 +145,7 @@ impl<D: Disk> Image<D> {
     /// # Errors
     /// Returns [`ImageError::Damaged`] or a disk error.
     pub async fn verify(&self) -> Result<(), ImageError> {
-        self.verify_by(READ_LEN, async |_| {}).await
+        self.verify_with(READ_LEN, async |_| {}).await
     }
 
     /// Like [`Image::verify`], but reads in small pieces. After each piece, it awaits `pace` with
@@ -154,26 +154,26 @@ impl<D: Disk> Image<D> {
     /// # Errors
     /// See [`Image::verify`].
     pub async fn verify_paced(&self, pace: impl AsyncFnMut(u64)) -> Result<(), ImageError> {
-        self.verify_by(SMALL_READ_LEN, pace).await
+        self.verify_with(SMALL_READ_LEN, pace).await
     }
 
-    async fn verify_by(
+    async fn verify_with(
         &self,
         read_len: usize,
         mut pace: impl AsyncFnMut(u64),
     ) -> Result<(), ImageError> {
         let end = self.info.length - BLOCK_LEN as u64;
         let mut digest = Xxh3::new();
-        let mut at = 0;
-        while at < end {
-            let length = usize::try_from((end - at).min(read_len as u64))
+        let mut position = 0;
+        while position < end {
+            let length = usize::try_from((end - position).min(read_len as u64))
                 .expect("the length is at most read_len, which is a usize");
-            let bytes = self.read_raw(at, length).await?;
+            let bytes = self.read_raw(position, length).await?;
             if bytes.len() < length {
-                return Err(self.damaged("length", at + bytes.len() as u64));
+                return Err(self.damaged("length", position + bytes.len() as u64));
             }
             digest.update(&bytes);
-            at += length as u64;
+            position += length as u64;
             pace(length as u64).await;
         }
         if digest.digest128().to_le_bytes() != self.info.file_digest {
@@ -240,12 +240,12 @@ async fn read_range<D: Disk>(
 ) -> Result<Bytes, hadal_env::DiskError> {
     let base = offset / ALIGN as u64 * ALIGN as u64;
     let skip = usize::try_from(offset - base).expect("an offset within a block fits in a usize");
-    let wanted = (skip + length).next_multiple_of(ALIGN);
+    let aligned_len = (skip + length).next_multiple_of(ALIGN);
     if length == 0 {
         return Ok(Bytes::new());
     }
-    let buf = disk.buf(wanted).await;
-    let (read, buf) = file.read_at(buf, 0..wanted, base).await;
+    let buf = disk.buf(aligned_len).await;
+    let (read, buf) = file.read_at(buf, 0..aligned_len, base).await;
     let end = read?.min(skip + length);
     Ok(Bytes::from_owner(buf).slice(skip.min(end)..end))
 }
@@ -255,7 +255,7 @@ pub struct SectionReader<'a, D: Disk> {
     image: &'a Image<D>,
     info: SectionInfo,
     offset: u64,
-    left: u64,
+    remaining: u64,
     ordinal: u32,
 }
 
@@ -265,7 +265,7 @@ impl<'a, D: Disk> SectionReader<'a, D> {
             image,
             info,
             offset: info.offset,
-            left: info.length,
+            remaining: info.length,
             ordinal: 0,
         }
     }
@@ -288,7 +288,7 @@ impl<'a, D: Disk> SectionReader<'a, D> {
 
     /// Like [`Self::next`], but includes the chunk's header.
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, ImageError> {
-        let length = usize::try_from(self.left.min(CHUNK_LEN as u64))
+        let length = usize::try_from(self.remaining.min(CHUNK_LEN as u64))
             .expect("the length is at most CHUNK_LEN");
         if length == 0 {
             return Ok(None);
@@ -297,15 +297,15 @@ impl<'a, D: Disk> SectionReader<'a, D> {
             .image
             .read_raw(self.offset, CHUNK_HEAD_LEN + length)
             .await?;
-        let whole = chunk.len() == CHUNK_HEAD_LEN + length;
-        let verifies = whole
+        let is_complete = chunk.len() == CHUNK_HEAD_LEN + length;
+        let is_valid = is_complete
             && chunk[..CHUNK_HEAD_LEN]
                 == chunk_head(self.info.id, self.ordinal, &chunk[CHUNK_HEAD_LEN..]);
-        if !verifies {
+        if !is_valid {
             return Err(self.image.damaged("chunk", self.offset));
         }
         self.offset += chunk.len() as u64;
-        self.left -= length as u64;
+        self.remaining -= length as u64;
         self.ordinal += 1;
         Ok(Some(chunk))
     }

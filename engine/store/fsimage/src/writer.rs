@@ -62,7 +62,7 @@ impl<D: Disk> Sink<D> {
 
     /// Writes out the staged bytes that form whole blocks, holding back the last `keep` bytes. Does
     /// nothing until enough bytes have accumulated.
-    pub(crate) async fn flush_most(&mut self, keep: usize) -> Result<(), DiskError> {
+    pub(crate) async fn flush_full_blocks(&mut self, keep: usize) -> Result<(), DiskError> {
         let bytes = self.stage.len().saturating_sub(keep) / ALIGN * ALIGN;
         if bytes >= STAGE_LEN {
             self.flush(bytes).await
@@ -246,7 +246,7 @@ impl<D: Disk> ImageWriter<D> {
             rest = remainder;
             if current.chunk.len() == CHUNK_LEN {
                 self.seal_chunk();
-                self.sink.flush_most(0).await?;
+                self.sink.flush_full_blocks(0).await?;
             }
         }
         Ok(())

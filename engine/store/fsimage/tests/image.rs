@@ -162,7 +162,7 @@ async fn check_content(image: &Image<MemDisk>, txid: u64, size: usize) {
 }
 
 #[test]
-fn a_published_image_is_read_back() {
+fn published_image_round_trips() {
     for size in [0, 1, 500, 4096 - 16, CHUNK_LEN, CHUNK_LEN * 3 + 77] {
         let disk = new_disk();
         let info = run(&disk, write(&disk, 42, size)).unwrap();
@@ -244,9 +244,9 @@ fn content_digest_depends_only_on_content() {
 fn image_from_another_namespace_is_rejected() {
     let disk = new_disk();
     run(&disk, write(&disk, 1, 10)).unwrap();
-    let refused = run(&disk, newest(&disk, directory(), 8)).err();
+    let rejected = run(&disk, newest(&disk, directory(), 8)).err();
     assert!(matches!(
-        refused,
+        rejected,
         Some(ImageError::OtherNamespace {
             found: NAMESPACE,
             expected: 8,
@@ -301,7 +301,7 @@ fn unreadable_image_is_skipped_and_reported() {
 /// Retention keeps the newest two images, removes older unfinished files, and leaves a running
 /// checkpoint alone.
 #[test]
-fn the_newest_images_are_kept_and_leftovers_removed() {
+fn retain_keeps_newest_images_and_removes_leftovers() {
     let disk = new_disk();
     assert_eq!(run(&disk, retain(&disk, directory(), 2)).unwrap(), None);
     for txid in [10, 20, 30] {
@@ -384,7 +384,7 @@ fn abandoned_image_is_ignored_and_does_not_block_next_checkpoint() {
 fn a_received_image_is_verified_before_it_is_published() {
     let source = new_disk();
     let info = run(&source, write(&source, 9, CHUNK_LEN + 5)).unwrap();
-    let whole = source.content(published(9));
+    let original = source.content(published(9));
     let image = run(
         &source,
         Image::open(&source, directory(), TxId(9), NAMESPACE),
@@ -399,7 +399,7 @@ fn a_received_image_is_verified_before_it_is_published() {
                     .read_raw(copy.offset(), 70_001.min(length - offset))
                     .await?
                     .to_vec();
-                assert_eq!(piece, whole[offset..offset + piece.len()]);
+                assert_eq!(piece, original[offset..offset + piece.len()]);
                 if let Some(at) = flipped.filter(|at| (offset..offset + piece.len()).contains(at)) {
                     piece[at - offset] ^= 64;
                 }
@@ -410,23 +410,23 @@ fn a_received_image_is_verified_before_it_is_published() {
     };
     let disk = new_disk();
     assert_eq!(
-        receive(&disk, None, whole.len(), info.file_digest).unwrap(),
+        receive(&disk, None, original.len(), info.file_digest).unwrap(),
         info
     );
-    assert_eq!(disk.content(published(9)), whole);
+    assert_eq!(disk.content(published(9)), original);
     for (flipped, length) in [
-        (Some(100_000), whole.len()),
-        (Some(40), whole.len()),
-        (Some(whole.len() - 10), whole.len()),
-        (None, whole.len() - 4096),
+        (Some(100_000), original.len()),
+        (Some(40), original.len()),
+        (Some(original.len() - 10), original.len()),
+        (None, original.len() - 4096),
         (None, 4096),
         (None, 1000),
     ] {
         let disk = new_disk();
-        let refused = receive(&disk, flipped, length, info.file_digest);
+        let rejected = receive(&disk, flipped, length, info.file_digest);
         assert!(
-            matches!(refused, Err(ImageError::Damaged { .. })),
-            "{refused:?}"
+            matches!(rejected, Err(ImageError::Damaged { .. })),
+            "{rejected:?}"
         );
         assert!(
             disk.names(DIRECTORY).is_empty(),
@@ -435,7 +435,7 @@ fn a_received_image_is_verified_before_it_is_published() {
     }
     let disk = new_disk();
     assert!(matches!(
-        receive(&disk, None, whole.len(), [1; 16]),
+        receive(&disk, None, original.len(), [1; 16]),
         Err(ImageError::OtherImage { .. })
     ));
 }
@@ -447,14 +447,14 @@ fn a_received_image_is_verified_before_it_is_published() {
 fn corruption_anywhere_in_an_image_is_detected() {
     let disk = new_disk();
     run(&disk, write(&disk, 3, 300)).unwrap();
-    let whole = disk.content(published(3));
+    let original = disk.content(published(3));
     let older = {
         let disk = new_disk();
         run(&disk, write(&disk, 2, 300)).unwrap();
         disk.content(published(2))
     };
-    let tried = std::cell::Cell::new(0u32);
-    let refused = |content: Vec<u8>, context: &dyn Fn() -> String| {
+    let cases = std::cell::Cell::new(0u32);
+    let rejected = |content: Vec<u8>, context: &dyn Fn() -> String| {
         let corrupt_disk = new_disk();
         corrupt_disk.set_content(published(3), content);
         run(&corrupt_disk, async {
@@ -466,8 +466,8 @@ fn corruption_anywhere_in_an_image_is_detected() {
                 "{} went unnoticed",
                 context()
             );
-            tried.set(tried.get() + 1);
-            if tried.get().is_multiple_of(5) {
+            cases.set(cases.get() + 1);
+            if cases.get().is_multiple_of(5) {
                 let single_pass =
                     async |image: Image<MemDisk>| read_single_pass(&image).await.map(drop);
                 assert!(
@@ -481,34 +481,36 @@ fn corruption_anywhere_in_an_image_is_detected() {
             }
             if let Ok(image) = Image::open(&corrupt_disk, directory(), TxId(3), NAMESPACE).await {
                 for (id, _, content) in sections(3, 300) {
-                    if let Ok(served) = read(&image, id).await {
-                        assert_eq!(served, content, "{}: wrong content in {id:?}", context());
+                    if let Ok(actual) = read(&image, id).await {
+                        assert_eq!(actual, content, "{}: wrong content in {id:?}", context());
                     }
                 }
             }
         });
     };
-    for bit in 0..whole.len() * 8 {
-        let mut content = whole.clone();
+    for bit in 0..original.len() * 8 {
+        let mut content = original.clone();
         content[bit / 8] ^= 1 << (bit % 8);
-        refused(content, &|| format!("flipping bit {bit}"));
+        rejected(content, &|| format!("flipping bit {bit}"));
     }
-    for length in (0..whole.len()).step_by(7).chain([whole.len() - 1]) {
-        refused(whole[..length].to_vec(), &|| {
+    for length in (0..original.len()).step_by(7).chain([original.len() - 1]) {
+        rejected(original[..length].to_vec(), &|| {
             format!("truncation at {length}")
         });
     }
-    refused([&whole[..], &[0; 4096]].concat(), &|| "longer".to_owned());
-    for at in (0..whole.len()).step_by(512) {
-        for source in [&vec![0; whole.len()], &older] {
-            let mut content = whole.clone();
+    rejected([&original[..], &[0; 4096]].concat(), &|| {
+        "longer".to_owned()
+    });
+    for at in (0..original.len()).step_by(512) {
+        for source in [&vec![0; original.len()], &older] {
+            let mut content = original.clone();
             content[at..at + 512].copy_from_slice(&source[at..at + 512]);
-            if content != whole {
-                refused(content, &|| format!("overwriting the sector at {at}"));
+            if content != original {
+                rejected(content, &|| format!("overwriting the sector at {at}"));
             }
         }
     }
-    refused(older.clone(), &|| {
+    rejected(older.clone(), &|| {
         "an older image under a newer name".to_owned()
     });
 }
@@ -573,7 +575,7 @@ fn crash_while_publishing_leaves_a_complete_image() {
         let disk = before.fork();
         disk.crash_in(k);
         let mut reported = false;
-        let ended = disk.run(async {
+        let completed = disk.run(async {
             write(&disk, 20, size).await.unwrap();
             reported = true;
             retain(&disk, directory(), 1).await.unwrap();
@@ -587,7 +589,7 @@ fn crash_while_publishing_leaves_a_complete_image() {
             crashes += 1;
             check(&disk, reported, &format!("crash in operation {k}"));
         });
-        if ended.is_some() {
+        if completed.is_some() {
             break;
         }
     }

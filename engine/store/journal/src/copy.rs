@@ -37,7 +37,7 @@ pub struct SegmentCopy<D: Disk> {
     finished: bool,
     /// A liveness token. The journal holds a weak reference to it, to detect whether this copy is
     /// still in use.
-    _held: Rc<()>,
+    _liveness_token: Rc<()>,
 }
 
 impl<D: Disk> SegmentCopy<D> {
@@ -77,9 +77,9 @@ impl<D: Disk> SegmentCopy<D> {
         }
         (self.next, self.digest, self.epoch) = (batch.last().next(), batch.digest(), high);
         self.stage.extend_from_slice(batch.bytes());
-        let whole = self.stage.len() / ALIGN * ALIGN;
+        let aligned_len = self.stage.len() / ALIGN * ALIGN;
         if self.stage.len() >= STAGE_LEN {
-            self.flush(whole).await?;
+            self.flush(aligned_len).await?;
         }
         Ok(())
     }
@@ -186,10 +186,10 @@ impl<D: Disk> Journal<D> {
             .disk
             .open(&path, OpenOptions::create_new().direct())
             .await?;
-        let held = Rc::new(());
+        let liveness_token = Rc::new(());
         let copying = &mut self.inner.borrow_mut().copying;
         copying.retain(|_, copy| copy.strong_count() > 0);
-        copying.insert(first, Rc::downgrade(&held));
+        copying.insert(first, Rc::downgrade(&liveness_token));
         Ok(SegmentCopy {
             disk: self.disk.clone(),
             file,
@@ -205,7 +205,7 @@ impl<D: Disk> Journal<D> {
             stage: Vec::new(),
             offset: HEADER_LEN as u64,
             finished: false,
-            _held: held,
+            _liveness_token: liveness_token,
         })
     }
 

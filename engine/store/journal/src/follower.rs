@@ -48,9 +48,9 @@ pub async fn list<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<Listed>, Di
         // If both names exist, the finalized one takes precedence.
         match segments
             .iter_mut()
-            .find(|known| known.first == listed.first)
+            .find(|existing| existing.first == listed.first)
         {
-            Some(known) => known.last = known.last.or(listed.last),
+            Some(existing) => existing.last = existing.last.or(listed.last),
             None => segments.push(listed),
         }
     }
@@ -78,22 +78,22 @@ impl<D: Disk> Follower<D> {
         }
     }
 
-    /// Reads records from a single segment, starting at `from` and going no further than `upto`.
+    /// Reads records from a single segment, starting at `from` and going no further than `up_to`.
     /// Returns `None` if the records are not visible yet. The files do not record what is
-    /// committed, so the caller must ensure that the log is committed up to `upto`.
+    /// committed, so the caller must ensure that the log is committed up to `up_to`.
     ///
     /// # Errors
     /// Returns [`JournalError::TxidUnavailable`] if the records were purged,
     /// [`JournalError::Unreadable`] if a finalized segment is corrupt,
     /// [`JournalError::OtherNamespace`], or a disk error.
-    pub async fn read(&mut self, from: TxId, upto: TxId) -> Result<Option<Batch>, JournalError> {
-        if upto < from {
+    pub async fn read(&mut self, from: TxId, up_to: TxId) -> Result<Option<Batch>, JournalError> {
+        if up_to < from {
             return Ok(None);
         }
         if let Some((listed, position)) = self.position.take()
             && position.txid == from
             && listed.last.is_none_or(|last| from <= last)
-            && let Some(batch) = self.read_at(listed, position, from, upto).await?
+            && let Some(batch) = self.read_at(listed, position, from, up_to).await?
         {
             return Ok(Some(batch));
         }
@@ -129,7 +129,7 @@ impl<D: Disk> Follower<D> {
             offset: HEADER_LEN as u64,
             digest: header.digest_before,
         };
-        self.read_at(*listed, position, from, upto).await
+        self.read_at(*listed, position, from, up_to).await
     }
 
     /// Opens a segment's file, or returns `None` if it no longer exists.
@@ -153,23 +153,23 @@ impl<D: Disk> Follower<D> {
         listed: Listed,
         mut position: Entry,
         from: TxId,
-        upto: TxId,
+        up_to: TxId,
     ) -> Result<Option<Batch>, JournalError> {
         let Some(file) = self.open(listed).await? else {
             return Ok(None);
         };
-        let upto = listed.last.map_or(upto, |last| upto.min(last));
+        let up_to = listed.last.map_or(up_to, |last| up_to.min(last));
         let mut stream = Stream::at(&self.disk, &file, position.offset).await?;
-        let mut taken = BytesMut::new();
+        let mut collected = BytesMut::new();
         let mut begin = position;
-        while position.txid <= upto && taken.len() < READ_BYTES_MAX {
+        while position.txid <= up_to && collected.len() < READ_BYTES_MAX {
             let Some(length) = next_record(&mut stream, position.txid).await? else {
                 break;
             };
             let record = &stream.rest()[..length];
             let digest = chain_framed(&position.digest, record);
             if position.txid >= from {
-                taken.extend_from_slice(record);
+                collected.extend_from_slice(record);
             }
             stream.consume(length);
             position = Entry {
@@ -181,12 +181,12 @@ impl<D: Disk> Follower<D> {
                 begin = position;
             }
         }
-        if taken.is_empty() {
+        if collected.is_empty() {
             return self.unreadable(listed, position.txid);
         }
         self.position = Some((listed, position));
         let last = TxId(position.txid.0 - 1);
-        let records = Bytes::from(taken);
+        let records = Bytes::from(collected);
         Ok(Some(Batch::verified(
             records,
             begin.txid,

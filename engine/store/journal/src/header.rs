@@ -86,22 +86,30 @@ pub(crate) enum Name {
 impl Name {
     pub(crate) fn parse(name: &str) -> Self {
         let txid = |digits: &str| {
-            let known = digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit());
-            known
+            let is_valid = digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit());
+            is_valid
                 .then(|| digits.parse().ok().map(TxId))
                 .flatten()
                 .filter(|txid| txid.0 > 0)
         };
         if name.ends_with(".tmp") {
             // Other components may keep their own files in this directory.
-            let ours = ["edits_", SPARE_NAME]
+            let is_journal_file = ["edits_", SPARE_NAME]
                 .iter()
                 .any(|prefix| name.starts_with(prefix));
-            return if ours { Self::Temporary } else { Self::Other };
+            return if is_journal_file {
+                Self::Temporary
+            } else {
+                Self::Other
+            };
         }
         if let Some(number) = name.strip_prefix(RETIRED_PREFIX) {
-            let ours = number.len() == 20 && number.bytes().all(|b| b.is_ascii_digit());
-            return if ours { Self::Retired } else { Self::Other };
+            let is_journal_file = number.len() == 20 && number.bytes().all(|b| b.is_ascii_digit());
+            return if is_journal_file {
+                Self::Retired
+            } else {
+                Self::Other
+            };
         }
         if let Some(first) = name.strip_prefix("edits_inprogress_") {
             return txid(first).map_or(Self::Other, Self::InProgress);
@@ -185,7 +193,7 @@ mod tests {
             Name::Temporary
         );
         assert_eq!(Name::parse(&retired_name(7)), Name::Retired);
-        for odd in [
+        for unrecognized in [
             "promised.tmp",
             "retired_7",
             "edits_1-2",
@@ -194,7 +202,7 @@ mod tests {
             "edits_00000000000000000003-00000000000000000002",
             "edits_inprogress_+0000000000000000003",
         ] {
-            assert_eq!(Name::parse(odd), Name::Other, "{odd}");
+            assert_eq!(Name::parse(unrecognized), Name::Other, "{unrecognized}");
         }
     }
 }

@@ -71,7 +71,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Returns whether a live `SegmentCopy` exists for this segment.
-    pub(crate) fn is_copied(&self, first: TxId) -> bool {
+    pub(crate) fn has_live_copy(&self, first: TxId) -> bool {
         let copy = self.copying.get(&first);
         copy.is_some_and(|copy| copy.strong_count() > 0)
     }
@@ -392,7 +392,7 @@ impl<D: Disk> Journal<D> {
             return Ok(position);
         }
         let mut stream = Stream::at(&self.disk, &file, position.offset).await?;
-        let mut passed = Vec::new();
+        let mut visited = Vec::new();
         while position.txid < txid {
             let length = crate::read::next_record(&mut stream, position.txid)
                 .await?
@@ -407,11 +407,11 @@ impl<D: Disk> Journal<D> {
                 offset: stream.offset(),
                 digest,
             };
-            passed.push(position);
+            visited.push(position);
         }
         let mut inner = self.inner.borrow_mut();
         if let Ok(segment) = inner.segment_mut(first) {
-            passed
+            visited
                 .into_iter()
                 .for_each(|position| segment.index.note(position));
         }
@@ -426,16 +426,16 @@ impl<D: Disk> Journal<D> {
     pub async fn digest_at(&self, txid: TxId) -> Result<Digest, JournalError> {
         let first = {
             let inner = self.inner.borrow();
-            let holds = inner
+            let containing = inner
                 .segments
                 .range(..=txid)
                 .next_back()
                 .filter(|(_, segment)| txid <= segment.last());
-            let follows = inner.segments.get(&txid.next());
+            let following = inner.segments.get(&txid.next());
             let oldest = inner.segments.keys().next().copied();
-            let segment = holds
+            let segment = containing
                 .map(|(_, segment)| segment)
-                .or(follows)
+                .or(following)
                 .ok_or(JournalError::TxidUnavailable { txid, oldest })?;
             segment.info.first
         };

@@ -14,8 +14,8 @@ pub(crate) struct Guard<'a, D: Disk> {
 }
 
 impl<D: Disk> Guard<'_, D> {
-    pub(crate) fn arm(&mut self, what: &'static str) {
-        self.armed = Some(what);
+    pub(crate) fn arm(&mut self, operation: &'static str) {
+        self.armed = Some(operation);
     }
 
     pub(crate) fn disarm(&mut self) {
@@ -27,10 +27,10 @@ impl<D: Disk> Drop for Guard<'_, D> {
     fn drop(&mut self) {
         let mut inner = self.journal.inner.borrow_mut();
         inner.busy = false;
-        if let Some(what) = self.armed {
+        if let Some(operation) = self.armed {
             let directory = self.journal.directory.display();
             inner.poisoned.get_or_insert_with(|| {
-                format!("{what} in {directory} failed or was canceled partway through")
+                format!("{operation} in {directory} failed or was canceled partway through")
             });
         }
         let waiting = std::mem::take(&mut inner.waiting);

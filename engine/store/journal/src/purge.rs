@@ -17,7 +17,7 @@ pub(crate) struct Leftovers<D: Disk> {
     /// segment was finalized.
     retired: VecDeque<(PathBuf, bool)>,
     /// Finalized segments with unused space at the end, and the length to truncate each one to.
-    pub(crate) long: VecDeque<(Rc<D::File>, u64)>,
+    pub(crate) oversized: VecDeque<(Rc<D::File>, u64)>,
     /// The number of temporary names used so far.
     names: u64,
     /// Whether a sweep is in progress.
@@ -31,7 +31,7 @@ impl<D: Disk> Default for Leftovers<D> {
     fn default() -> Self {
         Self {
             retired: VecDeque::new(),
-            long: VecDeque::new(),
+            oversized: VecDeque::new(),
             names: 0,
             busy: false,
             out_of_space: false,
@@ -41,14 +41,14 @@ impl<D: Disk> Default for Leftovers<D> {
 
 /// One unit of work for a sweep.
 enum Leftover<D: Disk> {
-    Long(Rc<D::File>, u64),
+    Oversized(Rc<D::File>, u64),
     Retired(PathBuf, bool),
 }
 
 /// Marks the sweep as finished when dropped.
-struct Sweeping<'a, D: Disk>(&'a Journal<D>);
+struct SweepGuard<'a, D: Disk>(&'a Journal<D>);
 
-impl<D: Disk> Drop for Sweeping<'_, D> {
+impl<D: Disk> Drop for SweepGuard<'_, D> {
     fn drop(&mut self) {
         self.0.inner.borrow_mut().leftovers.busy = false;
     }
@@ -91,7 +91,7 @@ impl<D: Disk> Journal<D> {
             let stale = match Name::parse(&entry.name) {
                 // Keep a copy that is still being fetched. A later purge will remove it.
                 Name::Copy(first) => {
-                    let copied = self.inner.borrow().is_copied(first);
+                    let copied = self.inner.borrow().has_live_copy(first);
                     first < below && self.is_decided(first) && !copied
                 }
                 // No other operation is running, so any temporary file was left by an interrupted
@@ -125,13 +125,13 @@ impl<D: Disk> Journal<D> {
         if std::mem::replace(&mut self.inner.borrow_mut().leftovers.busy, true) {
             return Ok(());
         }
-        let _sweeping = Sweeping(self);
+        let _guard = SweepGuard(self);
         let mut removed = false;
         loop {
             self.inner.borrow().check_poison()?;
             let leftover = self.next_leftover();
             match leftover {
-                Some(Leftover::Long(file, length)) => file.truncate(length).await?,
+                Some(Leftover::Oversized(file, length)) => file.truncate(length).await?,
                 Some(Leftover::Retired(path, true)) if !self.inner.borrow().spare => {
                     self.make_spare(&path).await?;
                 }
@@ -158,7 +158,7 @@ impl<D: Disk> Journal<D> {
     pub fn has_leftovers(&self) -> bool {
         let inner = self.inner.borrow();
         let leftovers = &inner.leftovers;
-        let queues_empty = leftovers.long.is_empty() && leftovers.retired.is_empty();
+        let queues_empty = leftovers.oversized.is_empty() && leftovers.retired.is_empty();
         !leftovers.busy && (!queues_empty || (self.wants_spare() && !leftovers.out_of_space))
     }
 
@@ -191,9 +191,9 @@ impl<D: Disk> Journal<D> {
 
     fn next_leftover(&self) -> Option<Leftover<D>> {
         let leftovers = &mut self.inner.borrow_mut().leftovers;
-        if let Some((file, length)) = leftovers.long.pop_front() {
+        if let Some((file, length)) = leftovers.oversized.pop_front() {
             leftovers.out_of_space = false;
-            return Some(Leftover::Long(file, length));
+            return Some(Leftover::Oversized(file, length));
         }
         let (path, finalized) = leftovers.retired.pop_front()?;
         leftovers.out_of_space = false;

@@ -51,7 +51,7 @@ impl<D: Disk> Journal<D> {
         if up_to < from {
             return Ok(None);
         }
-        let Some((first, limit, end_of_segment)) = self.holder(from)? else {
+        let Some((first, limit, end_of_segment)) = self.find_segment(from)? else {
             return Ok(None);
         };
         let limit = limit.min(up_to);
@@ -77,19 +77,19 @@ impl<D: Disk> Journal<D> {
                 .max(1)
                 .min(self.bytes_after(first, position.offset)?);
         loop {
-            let wanted = window.next_multiple_of(ALIGN);
-            let buf = self.disk.buf(wanted).await;
-            let (read, buf) = file.read_at(buf, 0..wanted, base).await;
+            let aligned_len = window.next_multiple_of(ALIGN);
+            let buf = self.disk.buf(aligned_len).await;
+            let (read, buf) = file.read_at(buf, 0..aligned_len, base).await;
             let read = read?;
-            let mut batch = Walk {
+            let mut batch = RecordCursor {
                 position,
                 at: skip,
                 bytes: 0,
             };
-            let short = batch.walk(&buf.as_ref()[..read], limit, max_bytes);
+            let bytes_needed = batch.walk(&buf.as_ref()[..read], limit, max_bytes);
             if batch.bytes == 0 {
-                match short {
-                    Some(needed) if read == wanted => {
+                match bytes_needed {
+                    Some(needed) if read == aligned_len => {
                         window = skip + needed;
                         continue;
                     }
@@ -126,19 +126,19 @@ impl<D: Disk> Journal<D> {
 
     /// Finds the segment that holds `txid`. Returns the segment's first txid, the last txid that
     /// may be read from it, and its final txid if it is finalized.
-    fn holder(&self, txid: TxId) -> Result<Option<(TxId, TxId, Option<TxId>)>, JournalError> {
+    fn find_segment(&self, txid: TxId) -> Result<Option<(TxId, TxId, Option<TxId>)>, JournalError> {
         let inner = self.inner.borrow();
         let oldest = inner.segments.keys().next().copied();
-        let not_here = JournalError::TxidUnavailable { txid, oldest };
+        let unavailable = JournalError::TxidUnavailable { txid, oldest };
         let Some((&first, segment)) = inner.segments.range(..=txid).next_back() else {
-            return Err(not_here);
+            return Err(unavailable);
         };
         let following = inner.segments.range(txid.next()..).next();
         if txid > segment.last() || segment.unreadable_from().is_some_and(|from| txid >= from) {
             return match (segment.unreadable_from(), following) {
                 (Some(from), _) if txid >= from => Err(JournalError::Unreadable { first, from }),
                 (_, None) if txid == segment.last().next() => Ok(None),
-                _ => Err(not_here),
+                _ => Err(unavailable),
             };
         }
         let mut limit = segment.last();
@@ -157,7 +157,7 @@ impl<D: Disk> Journal<D> {
 }
 
 /// A cursor over the records in a buffer.
-struct Walk {
+struct RecordCursor {
     /// The file position after the records consumed so far.
     position: Entry,
     /// The same position, as an offset into the buffer.
@@ -166,7 +166,7 @@ struct Walk {
     bytes: usize,
 }
 
-impl Walk {
+impl RecordCursor {
     /// Consumes whole records, up to `limit` and `max_bytes`. If the buffer ends in the middle of a
     /// record, returns the number of bytes that record needs.
     fn walk(&mut self, buffer: &[u8], limit: TxId, max_bytes: usize) -> Option<usize> {

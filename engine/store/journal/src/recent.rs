@@ -39,8 +39,8 @@ impl Recent {
             .binary_search_by_key(&first, Batch::first)
             .ok()?;
         let to = self.batches.binary_search_by_key(&last, Batch::last).ok()?;
-        let wanted = self.batches.range(from..=to);
-        let parts: Vec<&[u8]> = wanted.map(|batch| &batch.bytes()[..]).collect();
+        let selected = self.batches.range(from..=to);
+        let parts: Vec<&[u8]> = selected.map(|batch| &batch.bytes()[..]).collect();
         if parts.iter().map(|part| part.len()).sum::<usize>() > max_bytes {
             return None;
         }

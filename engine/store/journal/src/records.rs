@@ -21,7 +21,7 @@ struct RecordHead {
 }
 
 impl RecordHead {
-    fn at_start_of(bytes: &[u8]) -> Option<&Self> {
+    fn from_prefix(bytes: &[u8]) -> Option<&Self> {
         Self::ref_from_prefix(bytes).ok().map(|(head, _)| head)
     }
 }
@@ -30,7 +30,7 @@ impl RecordHead {
 pub const RECORD_HEAD_LEN: usize = size_of::<RecordHead>();
 /// The offset of a record's content (epoch, txid and payload). Both the checksum and the digest
 /// cover the content.
-const CONTENT_AT: usize = std::mem::offset_of!(RecordHead, epoch);
+const CONTENT_OFFSET: usize = std::mem::offset_of!(RecordHead, epoch);
 /// The maximum payload size of a record, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 /// The maximum size of a batch, in bytes.
@@ -52,7 +52,7 @@ pub const EMPTY_DIGEST: Digest = [0; 16];
 fn chain(before: &Digest, framed: &[u8]) -> Digest {
     let mut link = [0; 32];
     link[..16].copy_from_slice(before);
-    link[16..].copy_from_slice(&xxh3_128(&framed[CONTENT_AT..]).to_le_bytes());
+    link[16..].copy_from_slice(&xxh3_128(&framed[CONTENT_OFFSET..]).to_le_bytes());
     xxh3_128(&link).to_le_bytes()
 }
 
@@ -98,7 +98,7 @@ pub fn frame(out: &mut Vec<u8>, epoch: Epoch, txid: TxId, payload: &[u8]) {
 fn record_crc(head: &RecordHead, framed: &[u8]) -> u32 {
     crc32c_append(
         crc32c(head.payload_length.as_bytes()),
-        &framed[CONTENT_AT..],
+        &framed[CONTENT_OFFSET..],
     )
 }
 
@@ -128,7 +128,7 @@ pub(crate) enum Parsed {
 
 /// Parses the record at the start of `bytes`.
 pub(crate) fn parse(bytes: &[u8]) -> Parsed {
-    let Some(head) = RecordHead::at_start_of(bytes) else {
+    let Some(head) = RecordHead::from_prefix(bytes) else {
         return Parsed::Short(RECORD_HEAD_LEN);
     };
     if head.as_bytes() == [0; RECORD_HEAD_LEN] {
@@ -211,9 +211,9 @@ impl Batch {
             after: before,
             bytes,
         };
-        let mut at = 0;
-        while at < batch.bytes.len() {
-            let rest = &batch.bytes[at..];
+        let mut offset = 0;
+        while offset < batch.bytes.len() {
+            let rest = &batch.bytes[offset..];
             let record = match parse(rest) {
                 Parsed::Record(record) => record,
                 Parsed::Short(_) => return Err(BatchError::Cut(batch.last)),
@@ -238,13 +238,13 @@ impl Batch {
                     found: record.epoch,
                 });
             }
-            if at == 0 {
+            if offset == 0 {
                 batch.epoch_low = record.epoch;
             }
             batch.epoch_high = record.epoch;
             batch.after = chain(&batch.after, &rest[..record.length]);
             batch.last = record.txid;
-            at += record.length;
+            offset += record.length;
         }
         Ok(batch)
     }
@@ -353,15 +353,15 @@ impl Batch {
 
     /// Iterates over the records. Their payloads are slices of the batch.
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
-        let mut at = 0;
+        let mut offset = 0;
         core::iter::from_fn(move || {
-            let head = RecordHead::at_start_of(&self.bytes[at..])?;
-            let start = at + RECORD_HEAD_LEN;
-            at = start + head.payload_length.get() as usize;
+            let head = RecordHead::from_prefix(&self.bytes[offset..])?;
+            let start = offset + RECORD_HEAD_LEN;
+            offset = start + head.payload_length.get() as usize;
             Some(Record {
                 epoch: Epoch(head.epoch.get()),
                 txid: TxId(head.txid.get()),
-                payload: self.bytes.slice(start..at),
+                payload: self.bytes.slice(start..offset),
             })
         })
     }
@@ -381,20 +381,21 @@ mod tests {
             "05000000ac32ea67070000000000000001000000000000006d6b64697200000000686041fb07000000000000000200000000000000"
         );
         assert_eq!(hex(&batch.digest()), "00f4b37c208a153347db1331b23805a1");
-        let by_hand = digest_after(
+        let expected_digest = digest_after(
             &digest_after(&EMPTY_DIGEST, Epoch(7), TxId(1), b"mkdir"),
             Epoch(7),
             TxId(2),
             b"",
         );
-        assert_eq!(by_hand, batch.digest());
+        assert_eq!(expected_digest, batch.digest());
     }
 
     #[test]
     fn batches_round_trip_and_digest_covers_order_epoch_and_content() {
-        let whole = Batch::frame(Epoch(3), TxId(5), [9; 16], [&b"a"[..], b"", &[1; 5000]]).unwrap();
-        let decoded = Batch::verify(whole.bytes().clone(), TxId(5), [9; 16]).unwrap();
-        assert_eq!(decoded, whole);
+        let original =
+            Batch::frame(Epoch(3), TxId(5), [9; 16], [&b"a"[..], b"", &[1; 5000]]).unwrap();
+        let decoded = Batch::verify(original.bytes().clone(), TxId(5), [9; 16]).unwrap();
+        assert_eq!(decoded, original);
         assert_eq!(
             (decoded.first(), decoded.last(), decoded.epochs()),
             (TxId(5), TxId(7), (Epoch(3), Epoch(3)))
@@ -420,20 +421,20 @@ mod tests {
 
     #[test]
     fn invalid_batches_return_specific_errors() {
-        let good = Batch::frame(Epoch(3), TxId(5), EMPTY_DIGEST, ["a", "b"]).unwrap();
+        let valid = Batch::frame(Epoch(3), TxId(5), EMPTY_DIGEST, ["a", "b"]).unwrap();
         let verify = |bytes: &[u8], first| {
             Batch::verify(Bytes::copy_from_slice(bytes), TxId(first), EMPTY_DIGEST).unwrap_err()
         };
         assert_eq!(verify(&[], 1), BatchError::Empty);
         assert_eq!(
-            verify(good.bytes(), 6),
+            verify(valid.bytes(), 6),
             BatchError::Gap {
                 expected: TxId(6),
                 found: TxId(5)
             }
         );
         assert_eq!(
-            verify(&good.bytes()[..good.bytes().len() - 1], 5),
+            verify(&valid.bytes()[..valid.bytes().len() - 1], 5),
             BatchError::Cut(TxId(5))
         );
         assert_eq!(
@@ -447,7 +448,7 @@ mod tests {
                 length: u32::MAX as usize
             }
         );
-        let mut two = good.bytes().to_vec();
+        let mut two = valid.bytes().to_vec();
         frame(&mut two, Epoch(2), TxId(7), b"c");
         assert_eq!(
             verify(&two, 5),
@@ -456,13 +457,13 @@ mod tests {
                 found: Epoch(2)
             }
         );
-        let long = vec![0; PAYLOAD_BYTES_MAX + 1];
+        let oversized = vec![0; PAYLOAD_BYTES_MAX + 1];
         assert!(matches!(
-            Batch::frame(Epoch(1), TxId(1), EMPTY_DIGEST, [long]),
+            Batch::frame(Epoch(1), TxId(1), EMPTY_DIGEST, [oversized]),
             Err(BatchError::RecordTooLong { .. })
         ));
-        for bit in 0..good.bytes().len() * 8 {
-            let mut bytes = good.bytes().to_vec();
+        for bit in 0..valid.bytes().len() * 8 {
+            let mut bytes = valid.bytes().to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert!(
                 Batch::verify(bytes.into(), TxId(5), EMPTY_DIGEST).is_err(),

@@ -87,7 +87,7 @@ pub struct Row {
 }
 
 const ANY: &[Stop] = &Stop::ALL;
-const ORDERLY: &[Stop] = &[Stop::Zeros, Stop::Hole, Stop::OutOfSequence];
+const NOT_BAD: &[Stop] = &[Stop::Zeros, Stop::Hole, Stop::OutOfSequence];
 const GAP: &[Stop] = &[Stop::Hole, Stop::OutOfSequence];
 
 const FINALIZED: Row = Row {
@@ -200,14 +200,14 @@ pub const RECOVERY: [Row; 15] = [
     },
     Row {
         label: "@J",
-        stop: ORDERLY,
+        stop: NOT_BAD,
         length_legal: Some(false),
         committed: Some(true),
         ..IN_PROGRESS
     },
     Row {
         label: "@K",
-        stop: ORDERLY,
+        stop: NOT_BAD,
         length_legal: Some(false),
         committed: Some(false),
         verdict: Verdict::Doubtful,
@@ -248,7 +248,7 @@ impl Row {
     #[must_use]
     pub fn matches(&self, facts: &Facts) -> bool {
         let field_matches =
-            |wanted: Option<bool>, found: bool| wanted.is_none_or(|wanted| wanted == found);
+            |expected: Option<bool>, found: bool| expected.is_none_or(|expected| expected == found);
         self.finalized == facts.finalized
             && field_matches(self.header_good, facts.header_good)
             && field_matches(self.empty, facts.empty)

@@ -110,7 +110,7 @@ pub(crate) struct Stream<'a, D: Disk> {
     at: usize,
     /// File offset of the next read.
     next: u64,
-    ended: bool,
+    at_eof: bool,
 }
 
 impl<'a, D: Disk> Stream<'a, D> {
@@ -123,7 +123,7 @@ impl<'a, D: Disk> Stream<'a, D> {
             window: Vec::new(),
             at: 0,
             next,
-            ended: false,
+            at_eof: false,
         };
         let skip =
             usize::try_from(offset - next).expect("an offset within a block fits in a usize");
@@ -152,7 +152,7 @@ impl<'a, D: Disk> Stream<'a, D> {
 
     /// Reads until at least `bytes` bytes are buffered. Returns false if the file ends first.
     pub(crate) async fn fill(&mut self, bytes: usize) -> Result<bool, DiskError> {
-        while self.rest().len() < bytes && !self.ended {
+        while self.rest().len() < bytes && !self.at_eof {
             self.window.drain(..self.at);
             self.at = 0;
             let buf = self.disk.buf(READ_LEN).await;
@@ -160,14 +160,14 @@ impl<'a, D: Disk> Stream<'a, D> {
             let read = read?;
             self.window.extend_from_slice(&buf.as_ref()[..read]);
             self.next += read as u64;
-            self.ended = read < READ_LEN;
+            self.at_eof = read < READ_LEN;
         }
         Ok(self.rest().len() >= bytes)
     }
 
     /// Reads to the end of the file. Returns the offset of the first nonzero byte and the offset
     /// just past the last one.
-    async fn non_zero(&mut self) -> Result<Option<(u64, u64)>, DiskError> {
+    async fn find_non_zero_range(&mut self) -> Result<Option<(u64, u64)>, DiskError> {
         let mut found: Option<(u64, u64)> = None;
         loop {
             let (base, rest) = (self.offset(), self.rest());
@@ -211,13 +211,13 @@ fn length_legal(length: u64, initial: u64) -> bool {
         return false;
     }
     while step < length {
-        step = grown(step);
+        step = next_growth_length(step);
     }
     step == length
 }
 
 /// Returns the file length after the next growth step.
-pub(crate) fn grown(length: u64) -> u64 {
+pub(crate) fn next_growth_length(length: u64) -> u64 {
     length + (length - HEADER).min(GROWTH_MAX)
 }
 
@@ -309,7 +309,7 @@ pub(crate) async fn scan<D: Disk>(
             }
         }
     };
-    let after = stream.non_zero().await?;
+    let after = stream.find_non_zero_range().await?;
     if zero_head {
         stop = match after {
             None => Stop::Zeros,
@@ -403,9 +403,9 @@ mod tests {
         for _ in 0..20 {
             assert!(length_legal(length, initial));
             assert!(!length_legal(length - BLOCK, initial) && !length_legal(length + 1, initial));
-            length = grown(length);
+            length = next_growth_length(length);
         }
-        assert_eq!(grown(initial), HEADER + (2 << 20));
+        assert_eq!(next_growth_length(initial), HEADER + (2 << 20));
         assert!(!length_legal(0, 0) && !length_legal(HEADER + 1, HEADER));
     }
 }

@@ -164,19 +164,21 @@ impl<D: Disk> Journal<D> {
                 segment.info.epochs.map_or(Epoch(0), |(_, high)| high),
             )
         };
-        let kept = usize::try_from(end.offset % ALIGN as u64)
+        let partial_len = usize::try_from(end.offset % ALIGN as u64)
             .expect("an offset within a block fits in a usize");
         let mut block = Vec::new();
-        if kept > 0 {
+        if partial_len > 0 {
             let buf = self.disk.buf(ALIGN).await;
-            let (read, buf) = file.read_at(buf, 0..ALIGN, end.offset - kept as u64).await;
-            if read? < kept {
+            let (read, buf) = file
+                .read_at(buf, 0..ALIGN, end.offset - partial_len as u64)
+                .await;
+            if read? < partial_len {
                 return Err(JournalError::Unreadable {
                     first,
                     from: TxId(end.txid.0 - 1),
                 });
             }
-            block.extend_from_slice(&buf.as_ref()[..kept]);
+            block.extend_from_slice(&buf.as_ref()[..partial_len]);
         }
         let length = file.length().await?;
         let open = Open::new(first, writer_epoch, file, end, epoch, block, length);
@@ -203,7 +205,7 @@ impl<D: Disk> Journal<D> {
         let mut guard = self.exclusive().await?;
         let info = self.inner.borrow().segment(first)?.info.clone();
         if info.finalized {
-            return self.finalized_before(info, last, digest).await;
+            return self.check_already_finalized(info, last, digest).await;
         }
         self.check_end(first, last, digest)?;
         let file = self.file(first).await?;
@@ -228,13 +230,13 @@ impl<D: Disk> Journal<D> {
         // Truncating only releases space, so leave it to a sweep. A finalized segment's last record
         // is determined by its file name, so the file length does not matter.
         let end = end.next_multiple_of(ALIGN as u64);
-        inner.leftovers.long.push_back((file, end));
+        inner.leftovers.oversized.push_back((file, end));
         drop(inner);
         guard.disarm();
         Ok(info)
     }
 
-    async fn finalized_before(
+    async fn check_already_finalized(
         &self,
         info: SegmentInfo,
         last: TxId,
@@ -363,7 +365,7 @@ impl<D: Disk> Journal<D> {
         let length = file.length().await?;
         let mut step = header.initial_length;
         while step < length {
-            step = crate::scan::grown(step);
+            step = crate::scan::next_growth_length(step);
         }
         if step > length {
             file.allocate(length, step - length).await?;

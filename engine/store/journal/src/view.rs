@@ -14,14 +14,14 @@ pub enum ViewError {
     #[error("not an edit log segment: the first {HEADER_LEN} bytes are not a valid header")]
     NotASegment,
     /// The next bytes are not a valid record.
-    #[error("the record after txid {after}, at byte {offset}, {what}")]
+    #[error("the record after txid {after}, at byte {offset}, {reason}")]
     Damaged {
         /// The txid of the last valid record.
         after: TxId,
         /// The byte offset of the invalid record in the file.
         offset: usize,
         /// A description of the problem.
-        what: &'static str,
+        reason: &'static str,
     },
 }
 
@@ -31,9 +31,9 @@ pub enum ViewError {
 pub struct SegmentView {
     header: SegmentHeader,
     bytes: Bytes,
-    at: usize,
+    position: usize,
     last: TxId,
-    ended: bool,
+    finished: bool,
 }
 
 impl SegmentView {
@@ -47,8 +47,8 @@ impl SegmentView {
             last: TxId(header.first.0.saturating_sub(1)),
             header,
             bytes,
-            at: HEADER_LEN,
-            ended: false,
+            position: HEADER_LEN,
+            finished: false,
         })
     }
 
@@ -58,12 +58,12 @@ impl SegmentView {
         &self.header
     }
 
-    fn damaged(&mut self, what: &'static str) -> Option<Result<Record, ViewError>> {
-        self.ended = true;
+    fn damaged(&mut self, reason: &'static str) -> Option<Result<Record, ViewError>> {
+        self.finished = true;
         Some(Err(ViewError::Damaged {
             after: self.last,
-            offset: self.at,
-            what,
+            offset: self.position,
+            reason,
         }))
     }
 }
@@ -72,14 +72,14 @@ impl Iterator for SegmentView {
     type Item = Result<Record, ViewError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let rest = self.bytes.get(self.at..).filter(|_| !self.ended)?;
+        let rest = self.bytes.get(self.position..).filter(|_| !self.finished)?;
         match parse(rest) {
             Parsed::Record(framed) if framed.txid != self.last.next() => {
                 self.damaged("has an unexpected txid")
             }
             Parsed::Record(framed) => {
-                let payload = self.at + RECORD_HEAD_LEN..self.at + framed.length;
-                self.at += framed.length;
+                let payload = self.position + RECORD_HEAD_LEN..self.position + framed.length;
+                self.position += framed.length;
                 self.last = framed.txid;
                 Some(Ok(Record {
                     epoch: framed.epoch,

@@ -4,7 +4,7 @@ use crate::header::HEADER_LEN;
 use crate::journal::Journal;
 use crate::lock::Guard;
 use crate::recent::Recent;
-use crate::scan::{Entry, grown};
+use crate::scan::{Entry, next_growth_length};
 use crate::{Appended, Batch, BatchError, Digest, JournalError, Tail};
 use futures_util::future::join;
 use hadal_env::{ALIGN, Disk, DiskError, File};
@@ -226,11 +226,11 @@ impl<D: Disk> Journal<D> {
         let mut batches = Vec::new();
         let mut bytes = 0;
         while let Some(batch) = inner.queue.front() {
-            let more = batch.bytes().len();
-            if bytes > 0 && bytes + more > GROUP_BYTES_MAX {
+            let batch_len = batch.bytes().len();
+            if bytes > 0 && bytes + batch_len > GROUP_BYTES_MAX {
                 break;
             }
-            bytes += more;
+            bytes += batch_len;
             batches.push(inner.queue.pop_front()?);
         }
         inner.queued_bytes -= bytes;
@@ -268,7 +268,7 @@ impl<D: Disk> Journal<D> {
         }
         if blocks_end + self.options.zero_ahead_bytes > length {
             match grow(&**file, length).await {
-                Ok(longer) => length = longer,
+                Ok(new_length) => length = new_length,
                 // The disk is full, but this group still fits in the file. The first group that
                 // does not fit will report the error.
                 Err(error) if error.is_full() => {}
@@ -298,7 +298,7 @@ impl<D: Disk> Journal<D> {
         };
         let from = zeroed.max(blocks_end);
         let runway = self.options.zero_ahead_bytes;
-        let wanted = if from - blocks_end > runway / 2 {
+        let desired_zeros = if from - blocks_end > runway / 2 {
             0
         } else {
             (2 * bytes as u64)
@@ -306,7 +306,7 @@ impl<D: Disk> Journal<D> {
                 .next_multiple_of(BLOCK)
         };
         let ahead = blocks_end.saturating_add(runway).min(length);
-        let zeros = usize::try_from(wanted.min(ahead.saturating_sub(from)))
+        let zeros = usize::try_from(desired_zeros.min(ahead.saturating_sub(from)))
             .expect("the zero run is at most ZEROS_MAX bytes");
         let ahead = async {
             if zeros > 0 {
@@ -327,12 +327,12 @@ impl<D: Disk> Journal<D> {
 }
 
 async fn grow<F: File>(file: &F, length: u64) -> Result<u64, DiskError> {
-    let longer = grown(length);
-    file.allocate(length, longer - length).await?;
+    let new_length = next_growth_length(length);
+    file.allocate(length, new_length - length).await?;
     // Make the new length durable before writing into the new space, so that a crash always leaves
     // a length that is one of the growth steps.
     file.sync_data().await?;
-    Ok(longer)
+    Ok(new_length)
 }
 
 const _: () = assert!(

@@ -39,9 +39,9 @@ fn copy_replaces_divergent_records() {
             Err(JournalError::ExtraRecords { .. })
         ));
         copy.finish(TxId(4), source.digest()).await.unwrap();
-        let kept = journal.segment(TxId(1)).unwrap();
+        let original = journal.segment(TxId(1)).unwrap();
         assert_eq!(
-            kept.digest,
+            original.digest,
             Some(digest(1, 4)),
             "the copy is not installed yet"
         );
@@ -61,7 +61,7 @@ fn copy_replaces_divergent_records() {
 
 /// A copy that was not installed is never mistaken for a segment.
 #[test]
-fn a_copy_that_was_not_installed_is_dropped() {
+fn uninstalled_copy_is_removed_on_open() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;

@@ -53,7 +53,7 @@ async fn workload(disk: &MemDisk, progress: &Cell<Progress>) -> Result<(), Journ
 }
 
 async fn write(journal: &MemJournal, progress: &Cell<Progress>) -> Result<(), JournalError> {
-    let note = |change: &dyn Fn(&mut Progress)| {
+    let update_progress = |change: &dyn Fn(&mut Progress)| {
         let mut now = progress.get();
         change(&mut now);
         progress.set(now);
@@ -64,23 +64,25 @@ async fn write(journal: &MemJournal, progress: &Cell<Progress>) -> Result<(), Jo
         (71, &[(71, 71)]),
     ] {
         start(journal, 1, first).await?;
-        note(&|progress| progress.started = first);
+        update_progress(&|progress| progress.started = first);
         for &(from, to) in batches {
-            note(&|progress| progress.submitted = to);
+            update_progress(&|progress| progress.submitted = to);
             append(journal, 1, from, to).await?;
-            note(&|progress| progress.appended = to);
+            update_progress(&|progress| progress.appended = to);
         }
         if first == 71 {
-            note(&|progress| progress.submitted = 76);
+            update_progress(&|progress| progress.submitted = 76);
             let mut digest = tail(journal).digest;
             let mut pipelined = Vec::new();
             for txid in 72..=76 {
                 let batch = batch(1, txid, txid, digest);
                 digest = batch.digest();
-                let note = &note;
+                let update_progress = &update_progress;
                 pipelined.push(async move {
                     let appended = journal.append(batch).await?;
-                    note(&|progress| progress.appended = progress.appended.max(appended.last.0));
+                    update_progress(&|progress| {
+                        progress.appended = progress.appended.max(appended.last.0)
+                    });
                     Ok::<_, JournalError>(())
                 });
             }
@@ -93,7 +95,7 @@ async fn write(journal: &MemJournal, progress: &Cell<Progress>) -> Result<(), Jo
         }
         let last = batches[batches.len() - 1].1;
         journal.finalize(TxId(first), TxId(last), None).await?;
-        note(&|progress| progress.finalized = last);
+        update_progress(&|progress| progress.finalized = last);
         if first == 61 {
             journal.purge(TxId(61)).await?;
             journal.sweep().await?;
@@ -104,7 +106,7 @@ async fn write(journal: &MemJournal, progress: &Cell<Progress>) -> Result<(), Jo
 }
 
 /// Returns the total size of a segment's records.
-fn bytes_of(first: u64, last: u64) -> u64 {
+fn records_len(first: u64, last: u64) -> u64 {
     if last < first {
         return 0;
     }
@@ -132,7 +134,7 @@ fn check(disk: &MemDisk, progress: Progress, context: &str) {
                     !info.finalized && from.0 > progress.appended && from.0 <= progress.submitted,
                     "{context}: an acknowledged record is unreadable, or a record that was never submitted is doubtful: {progress:?}, {info:?}"
                 );
-                let bytes = |last| bytes_of(info.first.0, last);
+                let bytes = |last| records_len(info.first.0, last);
                 let bound = info
                     .doubtful_bytes
                     .expect("a crash should leave a legal length");
@@ -205,7 +207,7 @@ fn check(disk: &MemDisk, progress: Progress, context: &str) {
 /// Injects a failure (a full disk or an I/O error) into each disk operation in turn, while
 /// appending, rolling, finalizing and purging. Then kills the process or cuts the power.
 #[test]
-fn no_failed_operation_loses_an_edit() {
+fn edits_survive_any_failed_operation() {
     for kind in [ErrorKind::Other, ErrorKind::StorageFull] {
         let mut failures = 0;
         for k in 0.. {
@@ -241,13 +243,13 @@ fn no_failed_operation_loses_an_edit() {
 /// Crashes during each operation in turn. For each crash, checks every subset of the unsynced
 /// changes, as well as writes torn at 512-byte boundaries.
 #[test]
-fn no_crash_loses_an_edit() {
+fn edits_survive_any_crash() {
     let mut crashes = 0;
     for k in 0.. {
         let disk = new_disk();
         let progress = Cell::default();
         disk.crash_in(k);
-        let ended = disk.run(workload(&disk, &progress));
+        let completed = disk.run(workload(&disk, &progress));
         let progress = progress.get();
         check(
             &disk.killed(),
@@ -266,7 +268,7 @@ fn no_crash_loses_an_edit() {
             let now = open(&disk).segments();
             assert_eq!(now, seen, "killed in operation {k}, opened, power lost");
         });
-        if ended.is_some() {
+        if completed.is_some() {
             break;
         }
     }
@@ -298,7 +300,7 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
     for k in 0.. {
         let disk = disk.fork();
         disk.crash_in(k);
-        let ended = disk.run(try_open(&disk, 0));
+        let completed = disk.run(try_open(&disk, 0));
         disk.each_crash(16, |disk| {
             crashes += 1;
             assert_eq!(
@@ -307,7 +309,7 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
             );
             check(&disk, progress, &format!("crash in operation {k}"));
         });
-        if ended.is_some() {
+        if completed.is_some() {
             break;
         }
     }
@@ -324,8 +326,8 @@ fn crash_during_cut_leaves_records_doubtful_or_removed() {
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 100).await.unwrap();
     });
-    let tenth = 4096 + batch(1, 1, 9, EMPTY_DIGEST).bytes().len();
-    flip(&disk, &in_progress(1), (tenth + 30) * 8);
+    let tenth_record_offset = 4096 + batch(1, 1, 9, EMPTY_DIGEST).bytes().len();
+    flip(&disk, &in_progress(1), (tenth_record_offset + 30) * 8);
     for k in 0.. {
         let disk = disk.fork();
         let journal = open(&disk);
@@ -334,7 +336,7 @@ fn crash_during_cut_leaves_records_doubtful_or_removed() {
             Some(End::Doubtful(TxId(10)))
         );
         disk.crash_in(k);
-        let ended = disk.run(journal.cut(TxId(1), TxId(9)));
+        let completed = disk.run(journal.cut(TxId(1), TxId(9)));
         disk.each_crash(16, |disk| {
             let info = open(&disk.fork()).segment(TxId(1)).unwrap();
             assert_eq!(info.last, Some(TxId(9)));
@@ -353,7 +355,7 @@ fn crash_during_cut_leaves_records_doubtful_or_removed() {
                 &format!("crash in operation {k}"),
             );
         });
-        if let Some(info) = ended {
+        if let Some(info) = completed {
             assert_eq!(info.unwrap().end, Some(End::Clean));
             break;
         }
@@ -381,7 +383,7 @@ fn crash_during_replacement_leaves_old_or_new_segment() {
             let disk = base.fork();
             let done = Cell::new(false);
             disk.crash_in(k);
-            let ended = disk.run(async {
+            let completed = disk.run(async {
                 let journal = try_open(&disk, 0).await.unwrap();
                 if let Some(install_as) = install_mode {
                     let mut copy = journal
@@ -424,7 +426,7 @@ fn crash_during_replacement_leaves_old_or_new_segment() {
                     );
                 }
             });
-            if ended.is_some() {
+            if completed.is_some() {
                 break;
             }
         }

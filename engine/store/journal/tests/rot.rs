@@ -13,7 +13,7 @@ const LAST: u64 = 30;
 
 /// Returns a disk with one segment, and the path of that segment's file. The segment is written in
 /// two batches, `1..=20` and `21..=30`.
-fn written(finalize: bool) -> (MemDisk, PathBuf) {
+fn disk_with_segment(finalize: bool) -> (MemDisk, PathBuf) {
     let disk = new_disk();
     run(&disk, async {
         let journal = try_open(&disk, 0).await.unwrap();
@@ -60,7 +60,7 @@ fn inspect(disk: &MemDisk, committed: u64) -> SegmentInfo {
     info
 }
 
-fn unchanged(info: &SegmentInfo) -> bool {
+fn is_unchanged(info: &SegmentInfo) -> bool {
     info.end == Some(End::Clean)
         && info.last == Some(TxId(LAST))
         && info.digest == Some(digest(1, LAST))
@@ -71,19 +71,19 @@ fn unchanged(info: &SegmentInfo) -> bool {
 #[test]
 fn every_flipped_bit_is_detected() {
     for finalize in [false, true] {
-        let (disk, path) = written(finalize);
-        let whole = disk.content(&path);
+        let (disk, path) = disk_with_segment(finalize);
+        let original = disk.content(&path);
         let used = 4096 + batch(1, 1, LAST, EMPTY_DIGEST).bytes().len();
         assert!(
-            used > 4096 + 2000 && whole.len() > used,
+            used > 4096 + 2000 && original.len() > used,
             "the file should contain records followed by zeros"
         );
-        let mut seen = 0;
-        for bit in 0..whole.len() * 8 {
+        let mut detected = 0;
+        for bit in 0..original.len() * 8 {
             let corrupted = disk.fork();
             flip(&corrupted, &path, bit);
             let info = inspect(&corrupted, 0);
-            if unchanged(&info) {
+            if is_unchanged(&info) {
                 let sector = if finalize {
                     used
                 } else {
@@ -95,7 +95,7 @@ fn every_flipped_bit_is_detected() {
                 );
                 continue;
             }
-            seen += 1;
+            detected += 1;
             let expected = |from: TxId| {
                 if finalize {
                     End::Damaged(from)
@@ -123,7 +123,7 @@ fn every_flipped_bit_is_detected() {
                 );
             }
         }
-        assert!(seen >= used * 8, "only {seen} flips were detected");
+        assert!(detected >= used * 8, "only {detected} flips were detected");
     }
 }
 
@@ -131,7 +131,7 @@ fn every_flipped_bit_is_detected() {
 /// and as doubtful otherwise.
 #[test]
 fn committed_txid_distinguishes_damaged_from_doubtful() {
-    let (disk, path) = written(false);
+    let (disk, path) = disk_with_segment(false);
     let first_half = 4096 + batch(1, 1, 15, EMPTY_DIGEST).bytes().len();
     flip(&disk, &path, (first_half + 40) * 8);
     assert_eq!(inspect(&disk.fork(), 15).end, Some(End::Doubtful(TxId(16))));
@@ -143,14 +143,14 @@ fn committed_txid_distinguishes_damaged_from_doubtful() {
 #[test]
 fn every_truncation_is_detected() {
     for finalize in [false, true] {
-        let (disk, path) = written(finalize);
-        let whole = disk.content(&path);
+        let (disk, path) = disk_with_segment(finalize);
+        let original = disk.content(&path);
         let used = 4096 + batch(1, 1, LAST, EMPTY_DIGEST).bytes().len();
-        for length in 0..whole.len() {
+        for length in 0..original.len() {
             let cut = disk.fork();
-            cut.set_content(&path, whole[..length].to_vec());
+            cut.set_content(&path, original[..length].to_vec());
             let info = inspect(&cut, 0);
-            if unchanged(&info) {
+            if is_unchanged(&info) {
                 assert!(length >= used, "truncation at {length} went unnoticed");
             } else {
                 assert!(
@@ -173,8 +173,8 @@ fn every_truncation_is_detected() {
 /// an earlier state. Detecting that requires the running digests and committed txids of the peers.
 #[test]
 fn every_misplaced_sector_is_detected() {
-    let (disk, path) = written(false);
-    let whole = disk.content(&path);
+    let (disk, path) = disk_with_segment(false);
+    let original = disk.content(&path);
     let before = {
         let disk = new_disk();
         run(&disk, async {
@@ -183,7 +183,7 @@ fn every_misplaced_sector_is_detected() {
             append(&journal, 1, 1, 20).await.unwrap();
         });
         let mut bytes = disk.content(in_progress(1));
-        bytes.resize(whole.len(), 0);
+        bytes.resize(original.len(), 0);
         bytes
     };
     let other = {
@@ -198,26 +198,26 @@ fn every_misplaced_sector_is_detected() {
         });
         disk.content(in_progress(9))
     };
-    for (what, source) in [
-        ("zeros", vec![0; whole.len()]),
+    for (description, source) in [
+        ("zeros", vec![0; original.len()]),
         ("before", before),
         ("other", other.clone()),
     ] {
-        for at in (0..whole.len()).step_by(512) {
-            for to in [at, (at + 2048) % whole.len()] {
-                if what != "other" && to != at {
+        for at in (0..original.len()).step_by(512) {
+            for to in [at, (at + 2048) % original.len()] {
+                if description != "other" && to != at {
                     continue;
                 }
-                let mut bytes = whole.clone();
+                let mut bytes = original.clone();
                 bytes[to..to + 512].copy_from_slice(&source[at..at + 512]);
                 let overwritten = disk.fork();
                 overwritten.set_content(&path, bytes.clone());
                 let info = inspect(&overwritten, 0);
                 let reported = matches!(info.end, Some(End::Doubtful(_) | End::Damaged(_)))
                     || info.closed_gap.is_some();
-                if !unchanged(&info) && !reported {
+                if !is_unchanged(&info) && !reported {
                     let last = info.last.map_or(0, |last| last.0);
-                    let mut shorter = whole.clone();
+                    let mut shorter = original.clone();
                     let end = 4096
                         + if last == 0 {
                             0
@@ -227,7 +227,7 @@ fn every_misplaced_sector_is_detected() {
                     shorter[end..].fill(0);
                     assert_eq!(
                         bytes, shorter,
-                        "{what} sector at {to} went unnoticed: {info:?}"
+                        "{description} sector at {to} went unnoticed: {info:?}"
                     );
                 }
             }
@@ -253,7 +253,7 @@ fn records_out_of_sequence_end_the_log() {
         store_journal::frame(&mut stray, Epoch(epoch), TxId(txid), &payload(epoch, txid));
         bytes[end..end + stray.len()].copy_from_slice(&stray);
         disk.set_content(in_progress(1), bytes.clone());
-        let marked = disk.fork();
+        let committed_disk = disk.fork();
         let info = open(&disk).segment(TxId(1)).unwrap();
         assert_eq!(
             (info.last, info.end, info.closed_gap),
@@ -261,13 +261,13 @@ fn records_out_of_sequence_end_the_log() {
             "epoch {epoch}, txid {txid}"
         );
         assert!(disk.content(in_progress(1))[end..].iter().all(|&b| b == 0));
-        let info = open_committed(&marked, 6).segment(TxId(1)).unwrap();
+        let info = open_committed(&committed_disk, 6).segment(TxId(1)).unwrap();
         assert_eq!(
             (info.last, info.end),
             (Some(TxId(5)), Some(End::Damaged(TxId(6))))
         );
         assert_eq!(
-            marked.content(in_progress(1)),
+            committed_disk.content(in_progress(1)),
             bytes,
             "a damaged record must not be zeroed"
         );
@@ -330,7 +330,7 @@ fn zeros_are_not_parsed_as_records() {
 /// A newer format version is rejected with a specific error, not mistaken for corruption.
 #[test]
 fn unknown_version_is_reported() {
-    let (disk, path) = written(false);
+    let (disk, path) = disk_with_segment(false);
     let mut bytes = disk.content(&path);
     bytes[8] = 9;
     let crc = store_record::checksum::crc32c_append(
@@ -339,14 +339,11 @@ fn unknown_version_is_reported() {
     );
     bytes[12..16].copy_from_slice(&crc.to_le_bytes());
     disk.set_content(&path, bytes);
-    let refused = run(
+    let error = run(
         &disk,
         Journal::open(&disk, Path::new(DIRECTORY), OPTIONS, TxId(0)),
     )
     .err()
     .expect("the unknown version should be rejected");
-    assert!(
-        refused.to_string().contains("format version 9"),
-        "{refused}"
-    );
+    assert!(error.to_string().contains("format version 9"), "{error}");
 }

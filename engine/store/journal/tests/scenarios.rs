@@ -12,7 +12,7 @@ use std::pin::pin;
 use store_journal::{BatchError, EMPTY_DIGEST, End, Journal, JournalError, Start};
 
 #[test]
-fn appends_survive_a_reopen_and_read_back() {
+fn appended_records_are_readable_after_reopen() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -126,7 +126,7 @@ fn out_of_sequence_batches_are_rejected() {
         ));
         start(&journal, 2, 1).await.unwrap();
         append(&journal, 2, 1, 3).await.unwrap();
-        let whole = disk.content(in_progress(1));
+        let original = disk.content(in_progress(1));
         let before = tail(&journal).digest;
         let gap = journal.append(batch(2, 5, 6, before)).await;
         assert!(matches!(
@@ -148,7 +148,7 @@ fn out_of_sequence_batches_are_rejected() {
         ));
         assert_eq!(
             disk.content(in_progress(1)),
-            whole,
+            original,
             "nothing should have been written"
         );
         append(&journal, 2, 4, 4).await.unwrap();
@@ -201,9 +201,9 @@ fn segment_is_finalized_only_at_its_last_txid() {
             .finalize(TxId(1), TxId(3), Some(digest(1, 3)))
             .await
             .expect("finalizing should be idempotent");
-        let elsewhere = journal.finalize(TxId(1), TxId(4), None).await;
+        let different_txid = journal.finalize(TxId(1), TxId(4), None).await;
         assert!(matches!(
-            elsewhere,
+            different_txid,
             Err(JournalError::AlreadyFinalized { last: TxId(3), .. })
         ));
     });
@@ -309,11 +309,11 @@ fn segment_with_one_record_may_be_started_again() {
         );
         journal.finalize(TxId(1), TxId(2), None).await.unwrap();
         for start in [Start::Fresh, Start::Restart] {
-            let again = journal
+            let restarted = journal
                 .start_segment(TxId(1), Epoch(1), EMPTY_DIGEST, start)
                 .await;
             assert!(matches!(
-                again,
+                restarted,
                 Err(JournalError::SegmentExists {
                     finalized: true,
                     ..
@@ -498,7 +498,7 @@ fn appends_continue_during_a_sweep() {
 
 /// Having no room for a spare is not an error, and appends continue.
 #[test]
-fn no_room_for_a_spare_does_not_block_appends() {
+fn appends_continue_when_disk_has_no_room_for_a_spare() {
     let mut rejected = 0;
     for k in 0..4 {
         let disk = new_disk();
@@ -568,7 +568,7 @@ fn data_after_a_gap_is_zeroed_on_open() {
     let mut bytes = disk.content(in_progress(1));
     bytes[end..end.next_multiple_of(512) + 512].fill(0);
     disk.set_content(in_progress(1), bytes);
-    let rotten = disk.fork();
+    let corrupted = disk.fork();
     let journal = open(&disk);
     let info = journal.segment(TxId(1)).unwrap();
     assert_eq!(
@@ -581,13 +581,13 @@ fn data_after_a_gap_is_zeroed_on_open() {
     );
     // If the gap is at or below the committed txid, the same bytes are treated as corruption and
     // left untouched.
-    let before = rotten.content(in_progress(1));
-    let journal = open_committed(&rotten, 11);
+    let before = corrupted.content(in_progress(1));
+    let journal = open_committed(&corrupted, 11);
     assert_eq!(
         journal.segment(TxId(1)).unwrap().end,
         Some(End::Damaged(TxId(11)))
     );
-    assert_eq!(rotten.content(in_progress(1)), before);
+    assert_eq!(corrupted.content(in_progress(1)), before);
 }
 
 /// `finalize` and `start_segment` wait for all submitted batches. If a write fails, every waiting

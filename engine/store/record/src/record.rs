@@ -138,7 +138,7 @@ impl<D: Disk> Record<D> {
             .await?;
         let name_crc = name_crc(path);
         let mut slots = [None, None];
-        let mut failed = None;
+        let mut first_error = None;
         for (index, slot) in slots.iter_mut().enumerate() {
             let buf = disk.buf(SLOT_LEN).await;
             let (read, buf) = file
@@ -150,16 +150,16 @@ impl<D: Disk> Record<D> {
                 }
                 // Treat one unreadable slot as corrupt. If both reads fail, the device itself has
                 // failed.
-                Err(error) if failed.is_none() => failed = Some(error),
+                Err(error) if first_error.is_none() => first_error = Some(error),
                 Err(error) => return Err(error.into()),
             }
         }
         let decision = Pair::of(slots[0].as_ref(), slots[1].as_ref()).decide();
-        if let (SlotChoice::Nothing, Some(error)) = (decision.take, failed) {
+        if let (SlotChoice::Nothing, Some(error)) = (decision.take, first_error) {
             return Err(error.into());
         }
         let [a, b] = slots;
-        let (good, other) = match decision.take {
+        let (chosen, other) = match decision.take {
             SlotChoice::A => (a, 1),
             SlotChoice::B => (b, 0),
             SlotChoice::Nothing => (None, 0),
@@ -173,7 +173,7 @@ impl<D: Disk> Record<D> {
             condition: decision.condition,
             state: RecordState::Ready,
         };
-        let Some(slot) = good else {
+        let Some(slot) = chosen else {
             record.state = RecordState::Unreadable;
             return Ok((record, Contents::Unreadable));
         };

@@ -73,9 +73,9 @@ impl Slot {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pair {
     /// Slot A is valid.
-    pub a_good: bool,
+    pub a_valid: bool,
     /// Slot B is valid.
-    pub b_good: bool,
+    pub b_valid: bool,
     /// How A's sequence number compares with B's. Meaningful only if both slots are valid.
     pub order: core::cmp::Ordering,
     /// The payloads are equal. Meaningful only if both slots are valid.
@@ -134,8 +134,8 @@ pub struct Decision {
 /// One row of the table. A `None` field matches anything.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    a_good: bool,
-    b_good: bool,
+    a_valid: bool,
+    b_valid: bool,
     order: Option<core::cmp::Ordering>,
     same: Option<bool>,
     decision: Decision,
@@ -145,16 +145,16 @@ impl Row {
     /// Returns whether `pair` matches this row.
     #[must_use]
     pub fn matches(&self, pair: &Pair) -> bool {
-        self.a_good == pair.a_good
-            && self.b_good == pair.b_good
+        self.a_valid == pair.a_valid
+            && self.b_valid == pair.b_valid
             && self.order.is_none_or(|order| order == pair.order)
             && self.same.is_none_or(|same| same == pair.same)
     }
 }
 
 const fn row(
-    a_good: bool,
-    b_good: bool,
+    a_valid: bool,
+    b_valid: bool,
     order: Option<core::cmp::Ordering>,
     same: Option<bool>,
     take: SlotChoice,
@@ -162,8 +162,8 @@ const fn row(
     condition: SlotCondition,
 ) -> Row {
     Row {
-        a_good,
-        b_good,
+        a_valid,
+        b_valid,
         order,
         same,
         decision: Decision {
@@ -257,8 +257,8 @@ impl Pair {
         };
         let same = matches!((a, b), (Some(a), Some(b)) if a.payload == b.payload);
         Self {
-            a_good: a.is_some(),
-            b_good: b.is_some(),
+            a_valid: a.is_some(),
+            b_valid: b.is_some(),
             order,
             same,
         }
@@ -290,8 +290,8 @@ mod tests {
         for bits in 0..24u32 {
             let order = [Ordering::Less, Ordering::Equal, Ordering::Greater][bits as usize / 8];
             let pair = Pair {
-                a_good: bits & 1 != 0,
-                b_good: bits & 2 != 0,
+                a_valid: bits & 1 != 0,
+                b_valid: bits & 2 != 0,
                 order,
                 same: bits & 4 != 0,
             };
@@ -304,9 +304,9 @@ mod tests {
             reached[rows[0].0] = true;
             let decision = pair.decide();
             match decision.take {
-                SlotChoice::A => assert!(pair.a_good),
-                SlotChoice::B => assert!(pair.b_good),
-                SlotChoice::Nothing => assert!(!decision.heal && (pair.a_good == pair.b_good)),
+                SlotChoice::A => assert!(pair.a_valid),
+                SlotChoice::B => assert!(pair.b_valid),
+                SlotChoice::Nothing => assert!(!decision.heal && (pair.a_valid == pair.b_valid)),
             }
         }
         assert!(reached.iter().all(|r| *r), "unreachable row: {reached:?}");

@@ -293,13 +293,13 @@ impl MemDisk {
 
     /// Runs `check` on each state that a crash at this point could leave behind. This covers every
     /// subset of the unsynced changes, or only some subsets if there are more than eight changes.
-    /// It also generates `torn` additional states in which writes are torn at random.
-    pub fn each_crash(&self, torn: u64, mut check: impl FnMut(Self)) {
+    /// It also generates `torn_samples` additional states in which writes are torn at random.
+    pub fn each_crash(&self, torn_samples: u64, mut check: impl FnMut(Self)) {
         let count = self.unsynced().min(8);
         for mask in 0..1u64 << count {
             check(self.crashed_keeping(mask));
         }
-        for seed in 0..torn {
+        for seed in 0..torn_samples {
             check(self.crashed_torn(seed));
         }
     }
@@ -414,23 +414,23 @@ impl MemDisk {
         }
     }
 
-    /// Runs `act` as the next operation. If the disk crashes here, the operation still takes effect
+    /// Runs `action` as the next operation. If the disk crashes here, the operation still takes effect
     /// but is not synced.
     async fn operate<T>(
         &self,
         op: DiskOp,
         path: &Path,
-        act: impl FnOnce(&mut DiskState) -> io::Result<T>,
+        action: impl FnOnce(&mut DiskState) -> io::Result<T>,
     ) -> Result<T, DiskError> {
         match self.next_outcome().await {
             Outcome::Proceed => {
-                act(&mut self.0.borrow_mut()).map_err(|error| DiskError::new(op, path, error))
+                action(&mut self.0.borrow_mut()).map_err(|error| DiskError::new(op, path, error))
             }
             Outcome::Crash => {
                 // An interrupted sync guarantees nothing, so skip it. Any other operation may
                 // already have taken effect.
                 if op != DiskOp::Sync {
-                    let _ = act(&mut self.0.borrow_mut());
+                    let _ = action(&mut self.0.borrow_mut());
                 }
                 pending().await
             }

@@ -8,7 +8,7 @@ use store_record::{Contents, PAYLOAD_MAX, Record, RecordError, SLOT_LEN};
 
 const PATH: &str = "/jn/promised";
 
-fn fresh() -> MemDisk {
+fn new_disk() -> MemDisk {
     let disk = MemDisk::new();
     disk.run(disk.create_dir_all(Path::new("/jn")))
         .unwrap()
@@ -35,8 +35,8 @@ fn present(payload: &[u8], sequence: u64) -> Contents {
 }
 
 /// Returns a disk on which the given payloads have been stored in order.
-fn stored(payloads: &[&[u8]]) -> MemDisk {
-    let disk = fresh();
+fn disk_with_payloads(payloads: &[&[u8]]) -> MemDisk {
+    let disk = new_disk();
     disk.run(async {
         let mut record = open(&disk).await.unwrap().0;
         for payload in payloads {
@@ -48,15 +48,15 @@ fn stored(payloads: &[&[u8]]) -> MemDisk {
 }
 
 #[test]
-fn stores_and_reads_back() {
-    let disk = fresh();
+fn stored_payload_is_readable_after_reopen() {
+    let disk = new_disk();
     assert_eq!(read(&disk), Contents::Empty);
     assert_eq!(
         read(&disk),
         Contents::Empty,
         "a newly created record should be empty"
     );
-    let disk = stored(&[b"1", b"", &[7; PAYLOAD_MAX]]);
+    let disk = disk_with_payloads(&[b"1", b"", &[7; PAYLOAD_MAX]]);
     assert_eq!(read(&disk), present(&[7; PAYLOAD_MAX], 3));
     disk.run(async {
         let (mut record, _) = open(&disk).await.unwrap();
@@ -74,18 +74,18 @@ fn stores_and_reads_back() {
 /// repaired.
 #[test]
 fn every_flipped_bit_is_repaired() {
-    let disk = stored(&[b"epoch 41", b"epoch 42"]);
-    let whole = disk.content(PATH);
-    assert_eq!(whole.len(), 2 * SLOT_LEN);
-    for bit in 0..whole.len() * 8 {
+    let disk = disk_with_payloads(&[b"epoch 41", b"epoch 42"]);
+    let original = disk.content(PATH);
+    assert_eq!(original.len(), 2 * SLOT_LEN);
+    for bit in 0..original.len() * 8 {
         let corrupted = disk.fork();
-        let mut bytes = whole.clone();
+        let mut bytes = original.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
         corrupted.set_content(PATH, bytes);
         assert_eq!(read(&corrupted), present(b"epoch 42", 2), "bit {bit}");
         assert_eq!(
             corrupted.content(PATH),
-            whole,
+            original,
             "bit {bit} should be repaired"
         );
     }
@@ -95,10 +95,10 @@ fn every_flipped_bit_is_repaired() {
 #[test]
 fn corruption_of_both_slots_is_not_mistaken_for_empty() {
     for payloads in [&[][..], &[b"epoch 42".as_slice()][..]] {
-        let disk = stored(payloads);
-        let whole = disk.content(PATH);
+        let disk = disk_with_payloads(payloads);
+        let original = disk.content(PATH);
         for (a, b) in [(0, 0), (13, 100), (4095, 4095), (40, 16)] {
-            let mut bytes = whole.clone();
+            let mut bytes = original.clone();
             bytes[a] ^= 1;
             bytes[SLOT_LEN + b] ^= 128;
             let corrupted = disk.fork();
@@ -135,11 +135,11 @@ fn corruption_of_both_slots_is_not_mistaken_for_empty() {
 /// content, and with another record's content.
 #[test]
 fn truncations_and_misplaced_sectors_are_detected() {
-    let disk = stored(&[b"epoch 42"]);
-    let whole = disk.content(PATH);
-    for length in 0..whole.len() {
+    let disk = disk_with_payloads(&[b"epoch 42"]);
+    let original = disk.content(PATH);
+    for length in 0..original.len() {
         let cut = disk.fork();
-        cut.set_content(PATH, whole[..length].to_vec());
+        cut.set_content(PATH, original[..length].to_vec());
         let expected = if length >= SLOT_LEN {
             present(b"epoch 42", 1)
         } else {
@@ -147,8 +147,8 @@ fn truncations_and_misplaced_sectors_are_detected() {
         };
         assert_eq!(read(&cut), expected, "truncation at {length}");
     }
-    let older = stored(&[]).content(PATH);
-    let other = fresh();
+    let older = disk_with_payloads(&[]).content(PATH);
+    let other = new_disk();
     other
         .run(async {
             Record::open(&other, Path::new("/jn/other"))
@@ -164,11 +164,11 @@ fn truncations_and_misplaced_sectors_are_detected() {
         vec![0; 2 * SLOT_LEN],
         older,
         other.content("/jn/other"),
-        [&whole[SLOT_LEN..], &whole[..SLOT_LEN]].concat(),
+        [&original[SLOT_LEN..], &original[..SLOT_LEN]].concat(),
     ] {
         for size in [512, SLOT_LEN] {
-            for start in (0..whole.len()).step_by(size) {
-                let mut bytes = whole.clone();
+            for start in (0..original.len()).step_by(size) {
+                let mut bytes = original.clone();
                 bytes[start..start + size].copy_from_slice(&source[start..start + size]);
                 let overwritten = disk.fork();
                 overwritten.set_content(PATH, bytes);
@@ -185,11 +185,11 @@ fn truncations_and_misplaced_sectors_are_detected() {
 /// Injects a failure into each disk operation in turn, while creating, updating and reopening a
 /// record. Every acknowledged update must survive, and a failed update must poison the record.
 #[test]
-fn no_failed_operation_loses_a_store() {
+fn stored_values_survive_any_failed_operation() {
     for kind in [ErrorKind::Other, ErrorKind::StorageFull] {
         let mut k = 0;
         loop {
-            let disk = fresh();
+            let disk = new_disk();
             disk.fail_in(k, kind);
             let mut acknowledged = 0;
             disk.run(async {
@@ -237,13 +237,13 @@ fn no_failed_operation_loses_a_store() {
 /// torn writes. Acknowledged stores must survive. Once a value has been read, it must also survive
 /// a second crash, or corruption of either slot.
 #[test]
-fn no_crash_loses_a_store() {
+fn stored_values_survive_any_crash() {
     let mut crashes = 0;
     for k in 0.. {
-        let disk = fresh();
+        let disk = new_disk();
         disk.crash_in(k);
         let acknowledged = std::cell::Cell::new(0);
-        let ended = disk.run(async {
+        let completed = disk.run(async {
             let mut record = open(&disk).await.unwrap().0;
             for value in 1..=3u8 {
                 record.store(&[value]).await.unwrap();
@@ -292,7 +292,7 @@ fn no_crash_loses_a_store() {
                 }
             }
         });
-        if ended.is_some() {
+        if completed.is_some() {
             break;
         }
     }
@@ -302,7 +302,7 @@ fn no_crash_loses_a_store() {
 /// Canceling a store partway through poisons the record and leaves either version on disk.
 #[test]
 fn canceled_store_poisons_the_record() {
-    let disk = stored(&[b"1"]);
+    let disk = disk_with_payloads(&[b"1"]);
     disk.run(async {
         let (mut record, _) = open(&disk).await.unwrap();
         {

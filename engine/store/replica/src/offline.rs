@@ -2,7 +2,7 @@
 //! and `computeMeta`. Never modifies the directory.
 
 use crate::layout::format::{
-    FILE_HEADER, FileHeader, Found, SlotHeader, SlotPlace, StoredState, TailRecord,
+    FILE_HEADER, FileHeader, Found, SlotHeader, SlotLocation, StoredState, TailRecord,
     decode_checksums, encode_checksums, verified,
 };
 use crate::layout::geometry::{Geometry, PAGE, SlotClass, TAIL_SLOTS};
@@ -47,13 +47,13 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
             outcome: VerifyOutcome::Corrupt { chunk: 0 },
         }]);
     };
-    let good = scan_replica(disk, &replica, None).await?;
+    let verified_len = scan_replica(disk, &replica, None).await?;
     let header = replica.header;
     Ok(vec![StoredReplica {
         block: Some(block_of(&header)),
         offset: 0,
         bytes_per_checksum: header.bytes_per_checksum,
-        outcome: outcome(good, header.length, header.bytes_per_checksum),
+        outcome: outcome(verified_len, header.length, header.bytes_per_checksum),
     }])
 }
 
@@ -88,12 +88,12 @@ fn block_of(header: &FileHeader) -> Block {
     }
 }
 
-fn outcome(good: u64, length: u64, bytes_per_checksum: u32) -> VerifyOutcome {
-    if good == length {
+fn outcome(verified_len: u64, length: u64, bytes_per_checksum: u32) -> VerifyOutcome {
+    if verified_len == length {
         VerifyOutcome::Ok { bytes: length }
     } else {
         VerifyOutcome::Corrupt {
-            chunk: good / u64::from(bytes_per_checksum),
+            chunk: verified_len / u64::from(bytes_per_checksum),
         }
     }
 }
@@ -123,7 +123,7 @@ async fn write<D: Disk>(
 }
 
 /// An opened replica that has its own files.
-struct Opened<D: Disk> {
+struct OpenReplica<D: Disk> {
     data: D::File,
     meta: D::File,
     header: FileHeader,
@@ -132,7 +132,7 @@ struct Opened<D: Disk> {
 
 /// Opens a replica, given the path of its data file or meta file. Returns `None` if neither header
 /// is readable.
-async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<Opened<D>>, StoreError> {
+async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<OpenReplica<D>>, StoreError> {
     let data_path = path
         .to_str()
         .and_then(|path| path.strip_suffix(META_SUFFIX));
@@ -163,7 +163,7 @@ async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<Opened<D>>, Store
     }
     let geometry = Geometry::new(header.bytes_per_checksum, header.group_bytes)?;
     if geometry.group == header.group_bytes as usize {
-        Ok(Some(Opened {
+        Ok(Some(OpenReplica {
             data,
             meta,
             header,
@@ -181,10 +181,10 @@ async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<Opened<D>>, Store
 /// is given, continues past any mismatch and writes new checksums to `out`.
 async fn scan_replica<D: Disk>(
     disk: &D,
-    replica: &Opened<D>,
+    replica: &OpenReplica<D>,
     out: Option<&D::File>,
 ) -> Result<u64, StoreError> {
-    let Opened {
+    let OpenReplica {
         meta,
         header,
         geometry,
@@ -192,33 +192,33 @@ async fn scan_replica<D: Disk>(
     } = replica;
     let (id, chunk) = (header.id, geometry.bytes_per_checksum);
     let whole = geometry.whole(header.length);
-    // `good` stops advancing at the first mismatch.
-    let (mut at, mut good) = (0, 0);
-    while at < whole {
-        let group = at / geometry.group as u64;
-        let bytes = (whole - at).min(geometry.group as u64) as usize;
+    // `verified_len` stops advancing at the first mismatch.
+    let (mut position, mut verified_len) = (0, 0);
+    while position < whole {
+        let group = position / geometry.group as u64;
+        let bytes = (whole - position).min(geometry.group as u64) as usize;
         let offset = geometry.head_offset(group);
         let mut head = read(disk, meta, offset, geometry.head).await?;
-        let buf = read(disk, &replica.data, at, bytes).await?;
-        let first = at / chunk as u64;
+        let buf = read(disk, &replica.data, position, bytes).await?;
+        let first = position / chunk as u64;
         let count = geometry.chunks(bytes);
         let checksums = decode_checksums(id, first, count, head.as_ref());
         let data = &buf.as_ref()[..bytes];
-        if good == at {
-            good += verified(chunk, data, &checksums) as u64;
+        if verified_len == position {
+            verified_len += verified(chunk, data, &checksums) as u64;
         }
-        at += bytes as u64;
+        position += bytes as u64;
         if let Some(out) = out {
             let checksums: Vec<u32> = data.chunks(chunk).map(crc32c).collect();
             encode_checksums(id, first, &checksums, head.as_mut());
             write::<D>(out, head, geometry.head, offset).await?;
-        } else if good < at {
-            return Ok(good);
+        } else if verified_len < position {
+            return Ok(verified_len);
         }
     }
     let partial = (header.length - whole) as usize;
     if partial == 0 {
-        return Ok(good);
+        return Ok(verified_len);
     }
     let bytes = PAGE + geometry.unit;
     for slot in 0..TAIL_SLOTS as u8 {
@@ -231,18 +231,18 @@ async fn scan_replica<D: Disk>(
         });
         let Some(mut record) = record else { continue };
         let data = &buf.as_ref()[PAGE..PAGE + record.bytes as usize];
-        if good == whole {
-            good += verified(chunk, data, &record.checksums).min(partial) as u64;
+        if verified_len == whole {
+            verified_len += verified(chunk, data, &record.checksums).min(partial) as u64;
         }
         if let Some(out) = out {
             record.checksums = data.chunks(chunk).map(crc32c).collect();
             record.encode(geometry, &mut buf.as_mut()[..PAGE]);
             write::<D>(out, buf, bytes, offset).await?;
         }
-        return Ok(good);
+        return Ok(verified_len);
     }
     match out {
-        None => Ok(good),
+        None => Ok(verified_len),
         Some(_) => Err(StoreError::Corrupt {
             id,
             what: "invalid tail record",
@@ -263,13 +263,13 @@ async fn verify_extent<D: Disk>(
         let buf = read(disk, file, offset, class.slot() as usize).await?;
         let (header, data) = buf.as_ref()[..class.slot() as usize].split_at(class.header());
         let storage = header[88..104].try_into().expect("slice is 16 bytes long");
-        let place = SlotPlace {
+        let slot_location = SlotLocation {
             storage: StorageUuid(u128::from_le_bytes(storage)),
             class: class.0,
             extent: number,
             slot,
         };
-        found.push(match SlotHeader::decode(place, header) {
+        found.push(match SlotHeader::decode(slot_location, header) {
             Found::Empty => continue,
             Found::Damaged(block) => StoredReplica {
                 block: block.map(|(block, _)| block),
@@ -279,7 +279,8 @@ async fn verify_extent<D: Disk>(
             },
             Found::Valid(it) => {
                 let data = &data[..data.len().min(it.length as usize)];
-                let good = verified(it.bytes_per_checksum as usize, data, &it.checksums) as u64;
+                let verified_len =
+                    verified(it.bytes_per_checksum as usize, data, &it.checksums) as u64;
                 StoredReplica {
                     block: Some(Block {
                         id: it.id,
@@ -288,7 +289,7 @@ async fn verify_extent<D: Disk>(
                     }),
                     offset,
                     bytes_per_checksum: it.bytes_per_checksum,
-                    outcome: outcome(good, it.length, it.bytes_per_checksum),
+                    outcome: outcome(verified_len, it.length, it.bytes_per_checksum),
                 }
             }
         });

@@ -15,7 +15,7 @@ struct Account {
     capacity: AtomicU64,
     available: AtomicU64,
     /// Bytes allocated since `available` was last read from the file system.
-    taken: AtomicU64,
+    allocated: AtomicU64,
     used: AtomicU64,
     reserved: AtomicU64,
 }
@@ -25,7 +25,7 @@ impl DiskSpace {
     pub(crate) fn set(&self, space: Space) {
         self.0.capacity.store(space.capacity, Relaxed);
         self.0.available.store(space.available, Relaxed);
-        self.0.taken.store(0, Relaxed);
+        self.0.allocated.store(0, Relaxed);
     }
 
     pub(crate) fn capacity(&self) -> u64 {
@@ -34,19 +34,19 @@ impl DiskSpace {
 
     /// Returns the number of bytes that replicas can still reserve.
     ///
-    /// * `kept`: the number of bytes that must stay free on the disk.
-    /// * `allowed`: the maximum number of bytes that replicas may use.
+    /// * `min_free`: the number of bytes that must stay free on the disk.
+    /// * `limit`: the maximum number of bytes that replicas may use.
     /// * `free`: the number of bytes that are already allocated but unused.
-    pub(crate) fn remaining(&self, kept: u64, allowed: u64, free: u64) -> u64 {
-        let claimed = kept + self.0.taken.load(Relaxed) + self.reserved();
+    pub(crate) fn remaining(&self, min_free: u64, limit: u64, free: u64) -> u64 {
+        let claimed = min_free + self.0.allocated.load(Relaxed) + self.reserved();
         let unclaimed = self.0.available.load(Relaxed).saturating_sub(claimed);
-        let allowed = allowed.saturating_sub(self.used() + self.reserved());
-        (unclaimed + free).min(allowed)
+        let limit = limit.saturating_sub(self.used() + self.reserved());
+        (unclaimed + free).min(limit)
     }
 
     /// Records that `bytes` bytes were allocated from the file system.
     pub(crate) fn took(&self, bytes: u64) {
-        self.0.taken.fetch_add(bytes, Relaxed);
+        self.0.allocated.fetch_add(bytes, Relaxed);
     }
 
     pub(crate) fn reserved(&self) -> u64 {
@@ -77,9 +77,9 @@ impl DiskSpace {
 
 /// Subtracts `bytes`, saturating at zero.
 pub(crate) fn subtract(from: &AtomicU64, bytes: u64) {
-    let less = |value: u64| Some(value.saturating_sub(bytes));
-    // This cannot fail, because `less` always returns `Some`.
-    let _ = from.fetch_update(Relaxed, Relaxed, less);
+    let decrement = |value: u64| Some(value.saturating_sub(bytes));
+    // This cannot fail, because `decrement` always returns `Some`.
+    let _ = from.fetch_update(Relaxed, Relaxed, decrement);
 }
 
 #[cfg(test)]

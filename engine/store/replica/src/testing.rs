@@ -16,9 +16,9 @@ use std::task::{Context, Poll, Wake, Waker};
 
 const SECTOR: usize = 512;
 
-struct Flag(AtomicBool);
+struct WakeFlag(AtomicBool);
 
-impl Wake for Flag {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -26,7 +26,7 @@ impl Wake for Flag {
 
 /// Runs a future to completion. Panics if the future is pending and nothing will wake it.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
-    let flag = Arc::new(Flag(AtomicBool::new(true)));
+    let flag = Arc::new(WakeFlag(AtomicBool::new(true)));
     let waker = Waker::from(flag.clone());
     let mut future = pin!(future);
     loop {
@@ -42,7 +42,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 /// Polls a future up to `polls` times, then drops it.
 pub(crate) fn poll_and_drop<T>(future: impl Future<Output = T>, polls: usize) -> Option<T> {
-    let waker = Waker::from(Arc::new(Flag(AtomicBool::new(true))));
+    let waker = Waker::from(Arc::new(WakeFlag(AtomicBool::new(true))));
     let mut future = pin!(future);
     for _ in 0..polls {
         if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -91,7 +91,7 @@ enum Change {
 
 #[derive(Clone, Default)]
 struct Inode {
-    now: Vec<u8>,
+    current: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<Change>,
     /// The pages written since the last sync, and whether each was written with direct I/O.
@@ -106,7 +106,7 @@ enum NameChange {
 }
 
 #[derive(Clone, Default)]
-struct World {
+struct FileSystem {
     inodes: BTreeMap<u64, Inode>,
     names: BTreeMap<PathBuf, u64>,
     durable_names: BTreeMap<PathBuf, u64>,
@@ -115,7 +115,7 @@ struct World {
     last_inode: u64,
 }
 
-impl World {
+impl FileSystem {
     /// Adds an inode and returns its number.
     fn add_inode(&mut self, inode: Inode) -> u64 {
         self.last_inode += 1;
@@ -126,7 +126,7 @@ impl World {
 
 #[derive(Default)]
 struct TestDiskState {
-    world: RefCell<World>,
+    fs: RefCell<FileSystem>,
     locks: RefCell<BTreeSet<PathBuf>>,
     operations: Cell<u64>,
     direct_reads: Cell<u64>,
@@ -208,8 +208,8 @@ impl TestDisk {
 
     /// Returns the contents of a file.
     pub(crate) fn content(&self, path: &Path) -> Vec<u8> {
-        let world = self.0.world.borrow();
-        world.inodes[&world.names[path]].now.clone()
+        let fs = self.0.fs.borrow();
+        fs.inodes[&fs.names[path]].current.clone()
     }
 
     /// Lets `after` more operations succeed, then injects `fault` into the next one.
@@ -236,27 +236,26 @@ impl TestDisk {
 
     /// Number of unsynced changes to files and directories.
     pub(crate) fn unsynced(&self) -> usize {
-        let world = self.0.world.borrow();
-        world
-            .inodes
+        let fs = self.0.fs.borrow();
+        fs.inodes
             .values()
             .map(|inode| inode.pending.len())
             .sum::<usize>()
-            + world.pending_names.len()
+            + fs.pending_names.len()
     }
 
     /// Returns the disk as it would be after a crash at this point. Does not modify `self`.
     pub(crate) fn after_crash(&self, keep: Keep) -> Self {
-        let mut world = self.0.world.borrow().clone();
+        let mut fs = self.0.fs.borrow().clone();
         if matches!(keep, Keep::Cached) {
-            return Self::found(world);
+            return Self::from_fs(fs);
         }
         let mut index = 0;
         let mut rng = Rng(match keep {
             Keep::Torn(seed) => seed,
             _ => 0,
         });
-        let mut kept = |rng: &mut Rng| {
+        let mut survives = |rng: &mut Rng| {
             let bit = index;
             index += 1;
             match keep {
@@ -265,9 +264,9 @@ impl TestDisk {
                 Keep::Torn(_) => rng.below(4) > 0,
             }
         };
-        for inode in world.inodes.values_mut() {
+        for inode in fs.inodes.values_mut() {
             for change in std::mem::take(&mut inode.pending) {
-                if !kept(&mut rng) {
+                if !survives(&mut rng) {
                     continue;
                 }
                 match (&change, keep) {
@@ -281,37 +280,37 @@ impl TestDisk {
                     _ => apply(&mut inode.durable, &change),
                 }
             }
-            inode.now = inode.durable.clone();
+            inode.current = inode.durable.clone();
             inode.written.clear();
         }
         // Directory changes are journaled in order, so only a prefix of them survives.
-        for change in std::mem::take(&mut world.pending_names) {
-            if !kept(&mut rng) {
+        for change in std::mem::take(&mut fs.pending_names) {
+            if !survives(&mut rng) {
                 break;
             }
-            apply_name(&mut world.durable_names, &change);
+            apply_name(&mut fs.durable_names, &change);
         }
-        world.names = world.durable_names.clone();
-        Self::found(world)
+        fs.names = fs.durable_names.clone();
+        Self::from_fs(fs)
     }
 
-    fn found(world: World) -> Self {
+    fn from_fs(fs: FileSystem) -> Self {
         Self(Rc::new(TestDiskState {
-            world: RefCell::new(world),
+            fs: RefCell::new(fs),
             ..TestDiskState::default()
         }))
     }
 
     /// Returns the paths of all files.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
-        self.0.world.borrow().names.keys().cloned().collect()
+        self.0.fs.borrow().names.keys().cloned().collect()
     }
 
     /// Modifies a file behind the store's back.
     pub(crate) fn edit<T>(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>) -> T) -> T {
-        let mut world = self.0.world.borrow_mut();
-        let inode = world.names[path];
-        let inode = world
+        let mut fs = self.0.fs.borrow_mut();
+        let inode = fs.names[path];
+        let inode = fs
             .inodes
             .get_mut(&inode)
             .expect("every directory entry has an inode");
@@ -320,39 +319,38 @@ impl TestDisk {
             "cannot edit a file with unsynced changes; crash or sync first"
         );
         let result = change(&mut inode.durable);
-        inode.now = inode.durable.clone();
+        inode.current = inode.durable.clone();
         result
     }
 
     /// Removes a file behind the store's back. Open handles can still read it.
     pub(crate) fn remove(&self, path: &Path) {
-        let mut world = self.0.world.borrow_mut();
-        world.names.remove(path).expect("the file exists");
-        world.durable_names.remove(path);
+        let mut fs = self.0.fs.borrow_mut();
+        fs.names.remove(path).expect("the file exists");
+        fs.durable_names.remove(path);
     }
 
     /// Adds a file behind the store's back.
     pub(crate) fn put(&self, path: &Path, content: Vec<u8>) {
-        let mut world = self.0.world.borrow_mut();
-        let number = world.add_inode(Inode {
-            now: content.clone(),
+        let mut fs = self.0.fs.borrow_mut();
+        let number = fs.add_inode(Inode {
+            current: content.clone(),
             durable: content,
             ..Inode::default()
         });
-        world.names.insert(path.to_owned(), number);
-        world.durable_names.insert(path.to_owned(), number);
+        fs.names.insert(path.to_owned(), number);
+        fs.durable_names.insert(path.to_owned(), number);
     }
 
     /// Flips the bits of `mask` in one byte of a file, as seen by readers. Unlike `edit`, this does
     /// not copy the file.
     pub(crate) fn flip(&self, path: &Path, byte: usize, mask: u8) {
-        let mut world = self.0.world.borrow_mut();
-        let inode = world.names[path];
-        world
-            .inodes
+        let mut fs = self.0.fs.borrow_mut();
+        let inode = fs.names[path];
+        fs.inodes
             .get_mut(&inode)
             .expect("every directory entry has an inode")
-            .now[byte] ^= mask;
+            .current[byte] ^= mask;
     }
 
     fn error(&self, op: DiskOp, path: &Path, kind: io::ErrorKind) -> DiskError {
@@ -360,15 +358,15 @@ impl TestDisk {
     }
 
     /// Yields to other tasks a few times, then counts the operation and returns any injected error.
-    async fn operate(&self, op: DiskOp, path: &Path) -> Result<(), DiskError> {
+    async fn begin_operation(&self, op: DiskOp, path: &Path) -> Result<(), DiskError> {
         let mut rng = Rng(self.0.rng.get());
-        let mut turns = rng.below(4);
+        let mut yields = rng.below(4);
         self.0.rng.set(rng.0);
         poll_fn(|cx| {
-            if turns == 0 {
+            if yields == 0 {
                 return Poll::Ready(());
             }
-            turns -= 1;
+            yields -= 1;
             cx.waker().wake_by_ref();
             Poll::Pending
         })
@@ -405,17 +403,16 @@ impl TestDisk {
     }
 
     fn name_change(&self, change: NameChange) {
-        let mut world = self.0.world.borrow_mut();
-        apply_name(&mut world.names, &change);
-        world.pending_names.push(change);
+        let mut fs = self.0.fs.borrow_mut();
+        apply_name(&mut fs.names, &change);
+        fs.pending_names.push(change);
     }
 
     fn used(&self) -> u64 {
-        let world = self.0.world.borrow();
-        world
-            .names
+        let fs = self.0.fs.borrow();
+        fs.names
             .values()
-            .map(|inode| world.inodes[inode].now.len() as u64)
+            .map(|inode| fs.inodes[inode].current.len() as u64)
             .sum()
     }
 }
@@ -462,9 +459,9 @@ impl Disk for TestDisk {
     }
 
     async fn open(&self, path: &Path, options: OpenOptions) -> Result<TestFile, DiskError> {
-        self.operate(DiskOp::Open, path).await?;
-        let known = self.0.world.borrow().names.get(path).copied();
-        let inode = match (known, options.create) {
+        self.begin_operation(DiskOp::Open, path).await?;
+        let existing = self.0.fs.borrow().names.get(path).copied();
+        let inode = match (existing, options.create) {
             (Some(_), Create::New) => {
                 return Err(self.error(DiskOp::Open, path, io::ErrorKind::AlreadyExists));
             }
@@ -473,7 +470,7 @@ impl Disk for TestDisk {
                 return Err(self.error(DiskOp::Open, path, io::ErrorKind::NotFound));
             }
             (None, _) => {
-                let inode = self.0.world.borrow_mut().add_inode(Inode::default());
+                let inode = self.0.fs.borrow_mut().add_inode(Inode::default());
                 self.name_change(NameChange::Link(path.to_owned(), inode));
                 inode
             }
@@ -487,15 +484,15 @@ impl Disk for TestDisk {
     }
 
     async fn create_dir_all(&self, path: &Path) -> Result<(), DiskError> {
-        self.operate(DiskOp::Directory, path).await?;
-        self.0.world.borrow_mut().dirs.insert(path.to_owned());
+        self.begin_operation(DiskOp::Directory, path).await?;
+        self.0.fs.borrow_mut().dirs.insert(path.to_owned());
         Ok(())
     }
 
     async fn read_dir(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError> {
-        self.operate(DiskOp::Directory, path).await?;
-        let world = self.0.world.borrow();
-        let files = world
+        self.begin_operation(DiskOp::Directory, path).await?;
+        let fs = self.0.fs.borrow();
+        let files = fs
             .names
             .iter()
             .filter(|(name, _)| name.parent() == Some(path));
@@ -503,14 +500,14 @@ impl Disk for TestDisk {
             .map(|(name, inode)| DirEntry {
                 name: name.file_name().unwrap().to_str().unwrap().to_owned(),
                 is_dir: false,
-                length: world.inodes[inode].now.len() as u64,
+                length: fs.inodes[inode].current.len() as u64,
             })
             .collect())
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
-        self.operate(DiskOp::Rename, from).await?;
-        if !self.0.world.borrow().names.contains_key(from) {
+        self.begin_operation(DiskOp::Rename, from).await?;
+        if !self.0.fs.borrow().names.contains_key(from) {
             return Err(self.error(DiskOp::Rename, from, io::ErrorKind::NotFound));
         }
         self.name_change(NameChange::Rename(from.to_owned(), to.to_owned()));
@@ -518,8 +515,8 @@ impl Disk for TestDisk {
     }
 
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
-        self.operate(DiskOp::Remove, path).await?;
-        if !self.0.world.borrow().names.contains_key(path) {
+        self.begin_operation(DiskOp::Remove, path).await?;
+        if !self.0.fs.borrow().names.contains_key(path) {
             return Err(self.error(DiskOp::Remove, path, io::ErrorKind::NotFound));
         }
         self.name_change(NameChange::Unlink(path.to_owned()));
@@ -527,29 +524,29 @@ impl Disk for TestDisk {
     }
 
     async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError> {
-        self.operate(DiskOp::Remove, path).await
+        self.begin_operation(DiskOp::Remove, path).await
     }
 
     async fn sync_dir(&self, path: &Path) -> Result<(), DiskError> {
-        self.operate(DiskOp::Sync, path).await?;
-        let mut world = self.0.world.borrow_mut();
-        let (done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut world.pending_names)
+        self.begin_operation(DiskOp::Sync, path).await?;
+        let mut fs = self.0.fs.borrow_mut();
+        let (done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut fs.pending_names)
             .into_iter()
             .partition(|change| directory_of(change) == path);
-        world.pending_names = rest;
+        fs.pending_names = rest;
         for change in done {
-            apply_name(&mut world.durable_names, &change);
+            apply_name(&mut fs.durable_names, &change);
         }
         Ok(())
     }
 
     async fn exists(&self, path: &Path) -> Result<bool, DiskError> {
-        self.operate(DiskOp::Directory, path).await?;
-        Ok(self.0.world.borrow().names.contains_key(path))
+        self.begin_operation(DiskOp::Directory, path).await?;
+        Ok(self.0.fs.borrow().names.contains_key(path))
     }
 
     async fn space(&self, path: &Path) -> Result<Space, DiskError> {
-        self.operate(DiskOp::Directory, path).await?;
+        self.begin_operation(DiskOp::Directory, path).await?;
         let capacity = self.0.room.get().unwrap_or(1 << 40);
         Ok(Space {
             capacity,
@@ -558,7 +555,7 @@ impl Disk for TestDisk {
     }
 
     async fn lock(&self, path: &Path) -> Result<TestLock, DiskError> {
-        self.operate(DiskOp::Lock, path).await?;
+        self.begin_operation(DiskOp::Lock, path).await?;
         if !self.0.locks.borrow_mut().insert(path.to_owned()) {
             return Err(self.error(DiskOp::Lock, path, io::ErrorKind::WouldBlock));
         }
@@ -582,8 +579,8 @@ impl TestFile {
 
     /// Asserts that direct and cached I/O are never mixed on an unsynced page.
     fn access(&self, range: &Range<usize>, offset: u64, op: DiskOp) {
-        let mut world = self.disk.0.world.borrow_mut();
-        let inode = world
+        let mut fs = self.disk.0.fs.borrow_mut();
+        let inode = fs
             .inodes
             .get_mut(&self.inode)
             .expect("every open file has an inode");
@@ -606,12 +603,12 @@ impl TestFile {
     }
 
     fn change(&self, change: Change) {
-        let mut world = self.disk.0.world.borrow_mut();
-        let inode = world
+        let mut fs = self.disk.0.fs.borrow_mut();
+        let inode = fs
             .inodes
             .get_mut(&self.inode)
             .expect("every open file has an inode");
-        apply(&mut inode.now, &change);
+        apply(&mut inode.current, &change);
         inode.pending.push(change);
     }
 }
@@ -627,7 +624,7 @@ impl File for TestFile {
     ) -> (Result<usize, DiskError>, TestBuf) {
         self.check_aligned(&range, offset);
         self.access(&range, offset, DiskOp::Read);
-        if let Err(error) = self.disk.operate(DiskOp::Read, &self.path).await {
+        if let Err(error) = self.disk.begin_operation(DiskOp::Read, &self.path).await {
             return (Err(error), buf);
         }
         let end = offset + range.len() as u64;
@@ -642,8 +639,8 @@ impl File for TestFile {
             let source = io::Error::from_raw_os_error(5);
             return (Err(DiskError::new(DiskOp::Read, &self.path, source)), buf);
         }
-        let world = self.disk.0.world.borrow();
-        let content = &world.inodes[&self.inode].now;
+        let fs = self.disk.0.fs.borrow();
+        let content = &fs.inodes[&self.inode].current;
         let start = (offset as usize).min(content.len());
         let count = range.len().min(content.len() - start);
         buf.0[range.start..range.start + count].copy_from_slice(&content[start..start + count]);
@@ -659,7 +656,7 @@ impl File for TestFile {
         self.check_aligned(&range, offset);
         self.access(&range, offset, DiskOp::Write);
         let data = buf.0[range].to_vec();
-        let outcome = self.disk.operate(DiskOp::Write, &self.path).await;
+        let outcome = self.disk.begin_operation(DiskOp::Write, &self.path).await;
         match &outcome {
             Ok(()) => self.change(Change::Write(offset as usize, data)),
             Err(_) => {
@@ -680,20 +677,22 @@ impl File for TestFile {
     }
 
     async fn sync_data(&self) -> Result<(), DiskError> {
-        self.disk.operate(DiskOp::Sync, &self.path).await?;
-        let mut world = self.disk.0.world.borrow_mut();
-        let inode = world
+        self.disk.begin_operation(DiskOp::Sync, &self.path).await?;
+        let mut fs = self.disk.0.fs.borrow_mut();
+        let inode = fs
             .inodes
             .get_mut(&self.inode)
             .expect("every open file has an inode");
-        inode.durable = inode.now.clone();
+        inode.durable = inode.current.clone();
         inode.pending.clear();
         inode.written.clear();
         Ok(())
     }
 
     async fn reserve(&self, offset: u64, length: u64) -> Result<(), DiskError> {
-        self.disk.operate(DiskOp::Allocate, &self.path).await?;
+        self.disk
+            .begin_operation(DiskOp::Allocate, &self.path)
+            .await?;
         let room = self.disk.0.room.get().unwrap_or(1 << 40);
         if self.disk.used() + length > room {
             return Err(self
@@ -705,13 +704,17 @@ impl File for TestFile {
     }
 
     async fn truncate(&self, length: u64) -> Result<(), DiskError> {
-        self.disk.operate(DiskOp::Truncate, &self.path).await?;
+        self.disk
+            .begin_operation(DiskOp::Truncate, &self.path)
+            .await?;
         self.change(Change::Truncate(length as usize));
         Ok(())
     }
 
     async fn length(&self) -> Result<u64, DiskError> {
-        self.disk.operate(DiskOp::Directory, &self.path).await?;
-        Ok(self.disk.0.world.borrow().inodes[&self.inode].now.len() as u64)
+        self.disk
+            .begin_operation(DiskOp::Directory, &self.path)
+            .await?;
+        Ok(self.disk.0.fs.borrow().inodes[&self.inode].current.len() as u64)
     }
 }

@@ -68,9 +68,9 @@ pub struct Directory<D: Disk> {
 }
 
 /// Resets [`Directory::sweeping`] on drop, which also covers a canceled sweep.
-struct Sweeping<'a, D: Disk>(&'a Directory<D>);
+struct SweepGuard<'a, D: Disk>(&'a Directory<D>);
 
-impl<D: Disk> Drop for Sweeping<'_, D> {
+impl<D: Disk> Drop for SweepGuard<'_, D> {
     fn drop(&mut self) {
         self.0.sweeping.set(false);
         self.0.swept.notify();
@@ -231,7 +231,7 @@ impl<D: Disk> Directory<D> {
         if self.sweeping.replace(true) {
             return Ok(());
         }
-        let _sweeping = Sweeping(self);
+        let _sweeping = SweepGuard(self);
         journal.sweep().await.map_err(text)
     }
 

@@ -121,7 +121,7 @@ struct SlotLayout {
 }
 
 /// Computes the value of `crc`, the last field of each layout.
-fn crc_of(layout: &(impl IntoBytes + Immutable)) -> U32 {
+fn layout_crc(layout: &(impl IntoBytes + Immutable)) -> U32 {
     let (fields, _) = layout
         .as_bytes()
         .split_last_chunk::<4>()
@@ -130,16 +130,16 @@ fn crc_of(layout: &(impl IntoBytes + Immutable)) -> U32 {
 }
 
 /// Encodes the checksum type and chunk size, or zeros if the writer did not choose any.
-fn encode_writer_crc(chosen: Option<WriterCrc>) -> (u8, U32) {
-    let Some(chosen) = chosen else {
+fn encode_writer_crc(settings: Option<WriterCrc>) -> (u8, U32) {
+    let Some(settings) = settings else {
         return (0, U32::ZERO);
     };
-    let crc_type = match chosen.crc_type {
+    let crc_type = match settings.crc_type {
         CrcType::Crc32 => 1,
         CrcType::Crc32c => 2,
         CrcType::Null => 3,
     };
-    (crc_type, chosen.bytes_per_crc.into())
+    (crc_type, settings.bytes_per_crc.into())
 }
 
 /// Decodes the writer's checksum settings. An unknown type is treated as if the writer had not
@@ -218,7 +218,7 @@ impl FileHeader {
             writer_crc_chunk,
             ..FileLayout::new_zeroed()
         };
-        layout.crc = crc_of(&layout);
+        layout.crc = layout_crc(&layout);
         layout
             .write_to_prefix(sector)
             .expect("the buffer holds a whole sector");
@@ -230,8 +230,9 @@ impl FileHeader {
         if layout.as_bytes() == [0; FILE_HEADER] {
             return Found::Empty;
         }
-        let is_valid =
-            layout.crc == crc_of(layout) && layout.magic == FILE_MAGIC && layout.version == VERSION;
+        let is_valid = layout.crc == layout_crc(layout)
+            && layout.magic == FILE_MAGIC
+            && layout.version == VERSION;
         let (Some(state), true) = (StoredState::parse(layout.state), is_valid) else {
             return Found::Damaged(None);
         };
@@ -286,14 +287,17 @@ impl TailRecord {
             checksums_crc: crc32c(&checksums[..self.checksums.len() * 4]).into(),
             ..TailLayout::new_zeroed()
         };
-        layout.crc = crc_of(&layout);
+        layout.crc = layout_crc(&layout);
         fixed.copy_from_slice(layout.as_bytes());
     }
 
     /// Decodes the page. The caller must verify the data that follows it.
     pub(crate) fn decode(geometry: &Geometry, page: &[u8]) -> Option<Self> {
         let (layout, checksums) = TailLayout::ref_from_prefix(page).ok()?;
-        if layout.crc != crc_of(layout) || layout.magic != TAIL_MAGIC || layout.version != VERSION {
+        if layout.crc != layout_crc(layout)
+            || layout.magic != TAIL_MAGIC
+            || layout.version != VERSION
+        {
             return None;
         }
         let (bytes, id, unit) = (
@@ -346,14 +350,14 @@ pub(crate) struct SlotHeader {
     pub(crate) bytes_per_checksum: u32,
     pub(crate) writer_crc: Option<WriterCrc>,
     pub(crate) upgrade: Option<TxId>,
-    pub(crate) place: SlotPlace,
+    pub(crate) slot_location: SlotLocation,
     /// CRC32C per chunk, without the salt.
     pub(crate) checksums: Vec<u32>,
 }
 
 /// A slot's location.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct SlotPlace {
+pub(crate) struct SlotLocation {
     pub(crate) storage: StorageUuid,
     pub(crate) class: u8,
     pub(crate) extent: u32,
@@ -379,10 +383,10 @@ impl SlotHeader {
             synced_sequence: self.synced_sequence.into(),
             bytes_per_checksum: self.bytes_per_checksum.into(),
             checksums_crc: crc32c(&checksums[..self.checksums.len() * 4]).into(),
-            extent: self.place.extent.into(),
-            class: u32::from(self.place.class).into(),
-            slot: self.place.slot.into(),
-            storage: self.place.storage.0.into(),
+            extent: self.slot_location.extent.into(),
+            class: u32::from(self.slot_location.class).into(),
+            slot: self.slot_location.slot.into(),
+            storage: self.slot_location.storage.0.into(),
             writer_crc_chunk,
             ..SlotLayout::new_zeroed()
         };
@@ -392,7 +396,7 @@ impl SlotHeader {
 
     fn seal(layout: &mut SlotLayout, upgrade: Option<TxId>) {
         layout.upgrade = upgrade.map_or(0, |upgrade| upgrade.0).into();
-        layout.crc = crc_of(layout);
+        layout.crc = layout_crc(layout);
     }
 
     /// Marks the slot as being in the trash for `upgrade`, or clears the mark if `upgrade` is
@@ -400,30 +404,30 @@ impl SlotHeader {
     pub(crate) fn set_upgrade(header: &mut [u8], upgrade: Option<TxId>) -> bool {
         let (layout, _) =
             SlotLayout::mut_from_prefix(header).expect("the buffer holds a whole slot header");
-        let is_valid = layout.crc == crc_of(layout);
+        let is_valid = layout.crc == layout_crc(layout);
         if is_valid {
             Self::seal(layout, upgrade);
         }
         is_valid
     }
 
-    /// Decodes the header of the slot at `place`. `header` must contain the entire header.
-    pub(crate) fn decode(place: SlotPlace, header: &[u8]) -> Found<Self> {
+    /// Decodes the header of the slot at `slot_location`. `header` must contain the entire header.
+    pub(crate) fn decode(slot_location: SlotLocation, header: &[u8]) -> Found<Self> {
         let (layout, checksums) =
             SlotLayout::ref_from_prefix(header).expect("the buffer holds a whole slot header");
         if layout.as_bytes() == [0; SLOT_FIXED] {
             return Found::Empty;
         }
-        let found_place = SlotPlace {
+        let stored_location = SlotLocation {
             storage: StorageUuid(layout.storage.get()),
             class: u8::try_from(layout.class.get()).unwrap_or(u8::MAX),
             extent: layout.extent.get(),
             slot: layout.slot.get(),
         };
-        let is_valid = layout.crc == crc_of(layout)
+        let is_valid = layout.crc == layout_crc(layout)
             && layout.magic == SLOT_MAGIC
             && layout.version == VERSION
-            && found_place == place;
+            && stored_location == slot_location;
         let (Some(state), true) = (StoredState::parse(layout.state), is_valid) else {
             return Found::Damaged(None);
         };
@@ -452,7 +456,7 @@ impl SlotHeader {
             bytes_per_checksum: chunk,
             writer_crc: decode_writer_crc(layout.writer_crc_type, layout.writer_crc_chunk),
             upgrade: Some(TxId(layout.upgrade.get())).filter(|upgrade| upgrade.0 > 0),
-            place,
+            slot_location,
             checksums: decode_checksums(block.id, 0, count, checksums),
         })
     }
@@ -488,13 +492,13 @@ pub(crate) fn verified(chunk: usize, data: &[u8], checksums: &[u32]) -> usize {
     done
 }
 
-/// Returns a chunk's CRC32C after appending `more`. `crc` is the checksum of the chunk's first
-/// `so_far` bytes.
-pub(crate) fn extend(crc: u32, so_far: usize, more: &[u8]) -> u32 {
-    if so_far == 0 {
-        crc32c(more)
+/// Returns a chunk's CRC32C after appending `appended`. `crc` is the checksum of the chunk's first
+/// `prefix_len` bytes.
+pub(crate) fn extend(crc: u32, prefix_len: usize, appended: &[u8]) -> u32 {
+    if prefix_len == 0 {
+        crc32c(appended)
     } else {
-        crc32c_append(crc, more)
+        crc32c_append(crc, appended)
     }
 }
 
@@ -520,7 +524,7 @@ mod tests {
         }
     }
 
-    const PLACE: SlotPlace = SlotPlace {
+    const PLACE: SlotLocation = SlotLocation {
         storage: StorageUuid(1),
         class: 2,
         extent: 4,
@@ -540,7 +544,7 @@ mod tests {
             bytes_per_checksum,
             writer_crc: None,
             upgrade: None,
-            place: PLACE,
+            slot_location: PLACE,
             checksums: checksums.to_vec(),
         }
     }
@@ -636,7 +640,7 @@ mod tests {
         slot.encode(&mut bytes);
         assert_eq!(SlotHeader::decode(PLACE, &bytes), Found::Valid(slot));
         assert_eq!(
-            SlotHeader::decode(SlotPlace { slot: 6, ..PLACE }, &bytes),
+            SlotHeader::decode(SlotLocation { slot: 6, ..PLACE }, &bytes),
             Found::Damaged(None)
         );
         bytes[SLOT_FIXED] ^= 1;

@@ -11,8 +11,8 @@ pub(crate) const TAIL_SLOTS: usize = 3;
 const UNIT_MAX: usize = 128 << 10;
 const CHUNKS_PER_UNIT_MAX: usize = 512;
 
-pub(crate) const fn round_up(value: u64, to: u64) -> u64 {
-    value.div_ceil(to) * to
+pub(crate) const fn round_up(value: u64, multiple: u64) -> u64 {
+    value.div_ceil(multiple) * multiple
 }
 
 /// Layout of a replica that has its own files. Byte `n` of the block is byte `n` of the data file.
@@ -208,13 +208,13 @@ mod tests {
             assert_eq!(g.meta_end(g.unit as u64 * 3 + 5), g.head_offset(1));
             assert_eq!(g.meta_end(g.group as u64 + 5), g.head_offset(1));
         }
-        for bad in [0, 63, 68, 513, 65537, 1 << 30] {
+        for invalid in [0, 63, 68, 513, 65537, 1 << 30] {
             assert!(
                 matches!(
-                    Geometry::new(bad, 1 << 20),
+                    Geometry::new(invalid, 1 << 20),
                     Err(StoreError::BadChunkSize(_))
                 ),
-                "{bad}"
+                "{invalid}"
             );
         }
     }

@@ -145,12 +145,12 @@ pub async fn read<D: Disk>(disk: &D, dir: &Path) -> Result<Option<VolumeIdentity
         .read_at(disk.buf(BYTES_MAX).await, 0..BYTES_MAX, 0)
         .await;
     let bytes = &buf.as_ref()[..result?];
-    let bad = |what| StoreError::BadIdentity {
+    let bad_identity = |what| StoreError::BadIdentity {
         path: path.clone(),
         what,
     };
-    let text = std::str::from_utf8(bytes).map_err(|_| bad("not valid UTF-8"))?;
-    VolumeIdentity::decode(text).map(Some).map_err(bad)
+    let text = std::str::from_utf8(bytes).map_err(|_| bad_identity("not valid UTF-8"))?;
+    VolumeIdentity::decode(text).map(Some).map_err(bad_identity)
 }
 
 /// Writes the identity of a new data directory.
@@ -214,10 +214,10 @@ mod tests {
         };
         let text = identity.encode();
         assert_eq!(VolumeIdentity::decode(&text), Ok(identity.clone()));
-        for cut in 0..text.len() {
+        for truncated_len in 0..text.len() {
             assert!(
-                VolumeIdentity::decode(&text[..cut]).is_err(),
-                "an identity truncated at {cut} was accepted"
+                VolumeIdentity::decode(&text[..truncated_len]).is_err(),
+                "an identity truncated at {truncated_len} was accepted"
             );
         }
         for bit in 0..text.len() * 8 {

@@ -1,7 +1,7 @@
 //! A version of a block that was found on a volume at startup, together with the recovery decision
 //! for it.
 
-use super::inspect::FileFound;
+use super::inspect::InspectedFile;
 use super::table::{Data, Decision, Header, decide};
 use crate::layout::geometry::Geometry;
 use crate::volume::extent::Extent;
@@ -21,15 +21,15 @@ pub(crate) struct Candidate<D: Disk> {
     /// Set for a slot whose header says FINALIZED but whose data does not fully pass verification.
     pub(crate) overstated: bool,
     pub(crate) durable: u64,
-    pub(crate) home: CandidateLocation<D>,
+    pub(crate) location: CandidateLocation<D>,
 }
 
 pub(crate) enum CandidateLocation<D: Disk> {
     Slot(Rc<Extent<D>>, u32),
-    File(Box<FileFound>),
+    File(Box<InspectedFile>),
 }
 
-pub(crate) fn classify_file<D: Disk>(found: FileFound) -> Candidate<D> {
+pub(crate) fn classify_file<D: Disk>(found: InspectedFile) -> Candidate<D> {
     let (decision, row) = decide(&found.evidence);
     let header = found.header;
     let block = Block {
@@ -49,6 +49,6 @@ pub(crate) fn classify_file<D: Disk>(found: FileFound) -> Candidate<D> {
         intact: found.evidence.data == Data::All,
         overstated: false,
         durable: found.durable,
-        home: CandidateLocation::File(Box::new(found)),
+        location: CandidateLocation::File(Box::new(found)),
     }
 }

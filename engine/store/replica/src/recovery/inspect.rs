@@ -1,7 +1,7 @@
 //! Inspects a replica's files at startup and collects the evidence for the decision table in
 //! [`super::table`].
 
-use super::table::{Data, Evidence, Header, Home};
+use super::table::{Data, Evidence, Header, LocationKind};
 use crate::StoreError;
 use crate::layout::format::{
     FILE_HEADER, FileHeader, Found, StoredState, TailRecord, decode_checksums, verified,
@@ -21,7 +21,7 @@ const LENGTH_MAX: u64 = 1 << 46;
 const HEADER_BYTES: usize = 2 * PAGE;
 
 /// The result of inspecting a replica file.
-pub(crate) struct FileFound {
+pub(crate) struct InspectedFile {
     pub(crate) id: BlockId,
     pub(crate) path: PathBuf,
     data_length: u64,
@@ -39,7 +39,7 @@ pub(crate) struct FileFound {
     pub(crate) last_sequence: u64,
 }
 
-impl FileFound {
+impl InspectedFile {
     /// Describes a replica that has no usable header. `header` gives the reason.
     pub(crate) fn without_header(id: BlockId, path: PathBuf, header: Header) -> Self {
         Self {
@@ -51,7 +51,7 @@ impl FileFound {
             next_page: 0,
             geometry: None,
             evidence: Evidence {
-                home: Home::File,
+                location: LocationKind::File,
                 header,
                 // Do not treat a replica with a missing file as settled. A crash can preserve one
                 // of the two new directory entries and lose the other, in which case a slot may
@@ -78,7 +78,7 @@ impl FileFound {
         file.tail.set(self.tail);
         file.durable_tail.set(self.tail.map(|tail| tail.slot));
         file.next_page.set(self.next_page);
-        file.stale_beyond.set(true);
+        file.has_stale_trailing_data.set(true);
         file
     }
 }
@@ -90,7 +90,7 @@ pub(crate) async fn inspect<D: Disk>(
     id: BlockId,
     path: PathBuf,
     data_length: u64,
-) -> Result<FileFound, StoreError> {
+) -> Result<InspectedFile, StoreError> {
     // Bypass `Volume::check`, because the caller decides whether this error fails the whole volume
     // or only this replica.
     let file = &match volume
@@ -104,7 +104,7 @@ pub(crate) async fn inspect<D: Disk>(
             } else {
                 Header::Missing
             };
-            return Ok(FileFound::without_header(id, path, header));
+            return Ok(InspectedFile::without_header(id, path, header));
         }
         other => other?,
     };
@@ -131,12 +131,13 @@ pub(crate) async fn inspect<D: Disk>(
         let geometry = Geometry::new(header.bytes_per_checksum, header.group_bytes)
             .ok()?
             .with_writer_crc(header.writer_crc);
-        let ours = header.id == id && header.storage == volume.storage;
-        let sane = geometry.group == header.group_bytes as usize && header.length <= LENGTH_MAX;
-        (ours && sane).then_some(geometry)
+        let belongs_here = header.id == id && header.storage == volume.storage;
+        let is_plausible =
+            geometry.group == header.group_bytes as usize && header.length <= LENGTH_MAX;
+        (belongs_here && is_plausible).then_some(geometry)
     });
     let header = newest.filter(|_| geometry.is_some());
-    let mut found = FileFound {
+    let mut found = InspectedFile {
         id,
         path,
         data_length,
@@ -145,7 +146,7 @@ pub(crate) async fn inspect<D: Disk>(
         next_page,
         geometry,
         evidence: Evidence {
-            home: Home::File,
+            location: LocationKind::File,
             header: if empty {
                 Header::Empty
             } else {
@@ -176,7 +177,7 @@ pub(crate) async fn inspect<D: Disk>(
 }
 
 /// A tail record's location, and how many of its bytes pass verification.
-struct TailFound {
+struct InspectedTail {
     tail: TailRef,
     synced_length: u64,
     verified: usize,
@@ -186,9 +187,9 @@ struct TailFound {
 async fn read_tails<D: Disk>(
     volume: &Rc<Volume<D>>,
     file: &D::File,
-    found: &mut FileFound,
+    found: &mut InspectedFile,
     geometry: &Geometry,
-) -> Result<Vec<TailFound>, StoreError> {
+) -> Result<Vec<InspectedTail>, StoreError> {
     let mut tails = Vec::new();
     let bytes = PAGE + geometry.unit;
     for slot in 0..TAIL_SLOTS as u8 {
@@ -206,7 +207,7 @@ async fn read_tails<D: Disk>(
         }
         found.last_sequence = found.last_sequence.max(record.sequence);
         let data = &buf.as_ref()[PAGE..PAGE + record.bytes as usize];
-        tails.push(TailFound {
+        tails.push(InspectedTail {
             tail: TailRef {
                 slot,
                 sequence: record.sequence,
@@ -225,7 +226,7 @@ async fn read_tails<D: Disk>(
 async fn inspect_settled<D: Disk>(
     volume: &Rc<Volume<D>>,
     file: &D::File,
-    found: &mut FileFound,
+    found: &mut InspectedFile,
     header: &FileHeader,
     geometry: &Geometry,
 ) -> Result<(), StoreError> {
@@ -253,7 +254,7 @@ async fn inspect_settled<D: Disk>(
 async fn inspect_data<D: Disk>(
     volume: &Rc<Volume<D>>,
     file: &D::File,
-    found: &mut FileFound,
+    found: &mut InspectedFile,
     header: &FileHeader,
     geometry: &Geometry,
 ) -> Result<(), StoreError> {
@@ -298,7 +299,7 @@ async fn inspect_data<D: Disk>(
 async fn verify_units<D: Disk>(
     volume: &Rc<Volume<D>>,
     meta: &D::File,
-    found: &FileFound,
+    found: &InspectedFile,
     geometry: &Geometry,
     limit: u64,
 ) -> Result<u64, StoreError> {
@@ -309,8 +310,8 @@ async fn verify_units<D: Disk>(
     volume.check(data.sync_data().await)?;
     let mut done = 0;
     for group in 0.. {
-        let left = found.data_length.min(limit) - done;
-        let bytes = geometry.whole(left.min(geometry.group as u64)) as usize;
+        let remaining = found.data_length.min(limit) - done;
+        let bytes = geometry.whole(remaining.min(geometry.group as u64)) as usize;
         if bytes == 0 {
             break;
         }
@@ -325,13 +326,13 @@ async fn verify_units<D: Disk>(
         volume.check(result)?;
         let first = done / geometry.bytes_per_checksum as u64;
         let checksums = decode_checksums(found.id, first, geometry.chunks(bytes), buf.as_ref());
-        let good = verified(
+        let verified_len = verified(
             geometry.bytes_per_checksum,
             &buf.as_ref()[head..end],
             &checksums,
         );
-        done += geometry.whole(good as u64);
-        if good < geometry.group {
+        done += geometry.whole(verified_len as u64);
+        if verified_len < geometry.group {
             break;
         }
     }

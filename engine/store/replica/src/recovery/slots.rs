@@ -1,7 +1,7 @@
 //! Scans and classifies extent slots at startup.
 
 use super::candidate::{Candidate, CandidateLocation};
-use super::table::{Data, Decision, Evidence, Header, Home, decide};
+use super::table::{Data, Decision, Evidence, Header, LocationKind, decide};
 use super::unreadable::Unreadable;
 use crate::layout::format::{Found, SlotHeader, StoredState, verified};
 use crate::layout::geometry::{Geometry, PAGE};
@@ -18,19 +18,19 @@ use std::rc::Rc;
 const SCAN_BYTES: u64 = 1 << 20;
 /// Slots up to this size are read sequentially and in full. Reading only the headers would save
 /// little, because they make up much of the extent.
-const SCAN_WHOLE: u64 = 32 << 10;
+const FULL_READ_MAX_BYTES: u64 = 32 << 10;
 /// Maximum number of reads in flight during the scan.
 const SCAN_READS: usize = 8;
 
 /// A slot's header, kept between the two passes. The first pass finds the highest synced sequence
 /// number, and the second uses it to classify the slots.
-pub(crate) struct SlotFound<D: Disk> {
+pub(crate) struct ScannedSlot<D: Disk> {
     pub(crate) extent: Rc<Extent<D>>,
     pub(crate) slot: u32,
     pub(crate) found: Found<SlotHeader>,
 }
 
-impl<D: Disk> SlotFound<D> {
+impl<D: Disk> ScannedSlot<D> {
     /// If the slot is in the trash, returns the upgrade that it is being retained for, along with
     /// the slot's block ID.
     pub(crate) fn set_aside(&self) -> Option<(TxId, BlockId)> {
@@ -46,7 +46,7 @@ pub(crate) async fn scan_extents<D: Disk>(
     volume: &Rc<Volume<D>>,
     unreadable: &Unreadable,
     report: &mut StartupReport,
-) -> Result<Vec<SlotFound<D>>, StoreError> {
+) -> Result<Vec<ScannedSlot<D>>, StoreError> {
     let dir = volume.dir.join(EXTENTS);
     // A killed process may have created an extent without syncing the directory. Sync it now,
     // before any of its slots are written.
@@ -58,21 +58,21 @@ pub(crate) async fn scan_extents<D: Disk>(
             continue;
         };
         let extent = volume.extent(class, number).await?;
-        let per_read = if class.slot() <= SCAN_WHOLE {
+        let per_read = if class.slot() <= FULL_READ_MAX_BYTES {
             (SCAN_BYTES / class.slot()) as u32
         } else {
             1
         };
-        let firsts = (0..extent.slots).step_by(per_read as usize);
-        let reads = firsts.map(|first| {
+        let batch_starts = (0..extent.slots).step_by(per_read as usize);
+        let reads = batch_starts.map(|first| {
             let count = per_read.min(extent.slots - first);
-            read_each(volume, &extent, first, count, unreadable)
+            read_headers_with_fallback(volume, &extent, first, count, unreadable)
         });
         let mut reads = stream::iter(reads).buffered(SCAN_READS);
         while let Some(found) = reads.next().await {
             for (slot, found) in found? {
                 match found {
-                    Some(found) => slots.push(SlotFound {
+                    Some(found) => slots.push(ScannedSlot {
                         extent: extent.clone(),
                         slot,
                         found,
@@ -95,7 +95,7 @@ pub(crate) async fn scan_extents<D: Disk>(
 
 /// Reads the headers of `count` slots, with `None` for each unreadable one. If the combined read
 /// fails, falls back to reading them one at a time.
-async fn read_each<D: Disk>(
+async fn read_headers_with_fallback<D: Disk>(
     volume: &Rc<Volume<D>>,
     extent: &Rc<Extent<D>>,
     first: u32,
@@ -105,17 +105,17 @@ async fn read_each<D: Disk>(
     match read_headers(volume, extent, first, count).await {
         Err(error) if Unreadable::is_local(&error) => {}
         all => {
-            let some = |(slot, found)| (slot, Some(found));
-            return Ok(all?.into_iter().map(some).collect());
+            let wrap_some = |(slot, found)| (slot, Some(found));
+            return Ok(all?.into_iter().map(wrap_some).collect());
         }
     }
-    let mut each = Vec::new();
+    let mut headers = Vec::new();
     for slot in first..first + count {
         let found = unreadable.retry(|| read_headers(volume, extent, slot, 1));
         let header = found.await?.and_then(|mut found| found.pop());
-        each.push((slot, header.map(|(_, header)| header)));
+        headers.push((slot, header.map(|(_, header)| header)));
     }
-    Ok(each)
+    Ok(headers)
 }
 
 /// Reads the headers of `count` slots in a single read. The chunk checksums are discarded to save
@@ -140,8 +140,8 @@ pub(crate) async fn read_headers<D: Disk>(
         .await?;
     let found = |index: u32| {
         let at = index as usize * slot;
-        let place = extent.place(volume, first + index);
-        let mut found = SlotHeader::decode(place, &buf.as_ref()[at..at + header]);
+        let slot_location = extent.slot_location(volume, first + index);
+        let mut found = SlotHeader::decode(slot_location, &buf.as_ref()[at..at + header]);
         if let Found::Valid(header) = &mut found {
             header.checksums = Vec::new();
         }
@@ -163,17 +163,17 @@ pub(crate) enum SlotVerdict<D: Disk> {
 pub(crate) async fn classify_slot<D: Disk>(
     volume: &Rc<Volume<D>>,
     unreadable: &Unreadable,
-    slot: SlotFound<D>,
+    slot: ScannedSlot<D>,
     synced: u64,
 ) -> Result<SlotVerdict<D>, StoreError> {
-    let SlotFound {
+    let ScannedSlot {
         extent,
         slot,
         found,
     } = slot;
     let group_bytes = volume.options.group_bytes;
     let mut evidence = Evidence {
-        home: Home::Slot,
+        location: LocationKind::Slot,
         header: Header::Empty,
         settled: false,
         whole: true,
@@ -226,7 +226,7 @@ pub(crate) async fn classify_slot<D: Disk>(
     }
     let (settled, intact) = (evidence.settled, evidence.data == Data::All);
     let overstated = matches!(evidence.header, Header::Valid(StoredState::Finalized)) && !intact;
-    let home = CandidateLocation::Slot(extent, slot);
+    let location = CandidateLocation::Slot(extent, slot);
     Ok(SlotVerdict::Candidate(Candidate {
         block,
         geometry,
@@ -237,7 +237,7 @@ pub(crate) async fn classify_slot<D: Disk>(
         intact,
         overstated,
         durable,
-        home,
+        location,
     }))
 }
 
@@ -254,8 +254,8 @@ async fn verify_slot<D: Disk>(
     let buf = volume
         .read(block.id, &extent.file, buf, 0..bytes, extent.offset(slot))
         .await?;
-    let place = extent.place(volume, slot);
-    let Found::Valid(found) = SlotHeader::decode(place, &buf.as_ref()[..header]) else {
+    let slot_location = extent.slot_location(volume, slot);
+    let Found::Valid(found) = SlotHeader::decode(slot_location, &buf.as_ref()[..header]) else {
         return Ok(0);
     };
     let data = &buf.as_ref()[header..header + block.length as usize];

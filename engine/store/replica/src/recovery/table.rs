@@ -6,7 +6,7 @@ use hadal_types::GenerationStamp;
 
 /// Where a replica was found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Home {
+pub(crate) enum LocationKind {
     Slot,
     File,
 }
@@ -44,7 +44,7 @@ pub(crate) enum Data {
 /// The inputs to the decision table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Evidence {
-    pub(crate) home: Home,
+    pub(crate) location: LocationKind,
     pub(crate) header: Header,
     /// Whether the replica is known to have been durable in this state. A file records this with a
     /// *settled* mark. A slot is settled if its sequence number does not exceed the highest *synced
@@ -89,12 +89,12 @@ fn valid(evidence: &Evidence, state: StoredState) -> bool {
 const TABLE: [Row; 14] = [
     Row {
         name: "free slot",
-        applies: |e| e.header == Header::Empty && e.home == Home::Slot,
+        applies: |e| e.header == Header::Empty && e.location == LocationKind::Slot,
         decision: Decision::Free,
     },
     Row {
         name: "file has no durable contents and was never acknowledged",
-        applies: |e| e.header == Header::Empty && e.home == Home::File,
+        applies: |e| e.header == Header::Empty && e.location == LocationKind::File,
         decision: Decision::Remove,
     },
     Row {
@@ -199,7 +199,7 @@ pub(crate) struct Version {
 pub(crate) fn choose(versions: &[Version]) -> Result<Option<usize>, usize> {
     let mut order: Vec<usize> = (0..versions.len()).collect();
     order.sort_by_key(|index| std::cmp::Reverse(versions[*index].sequence));
-    let sound = |index: &usize| {
+    let is_valid = |index: &usize| {
         matches!(
             versions[*index].decision,
             Decision::Finalized | Decision::Waiting
@@ -224,10 +224,10 @@ pub(crate) fn choose(versions: &[Version]) -> Result<Option<usize>, usize> {
     let Some(chosen) = chosen.or(torn) else {
         return damaged.map_or(Ok(None), Err);
     };
-    let same = (0..versions.len())
-        .filter(sound)
+    let same_stamp = (0..versions.len())
+        .filter(is_valid)
         .filter(|index| versions[*index].stamp == versions[chosen].stamp);
-    Ok(same.max_by_key(|index| (versions[*index].length, versions[*index].sequence)))
+    Ok(same_stamp.max_by_key(|index| (versions[*index].length, versions[*index].sequence)))
 }
 
 #[cfg(test)]
@@ -248,12 +248,12 @@ mod tests {
             Header::Valid(StoredState::Temporary),
             Header::Valid(StoredState::Finalized),
         ];
-        for home in [Home::Slot, Home::File] {
+        for location in [LocationKind::Slot, LocationKind::File] {
             for header in headers {
                 for bits in 0..4 {
                     for data in [Data::All, Data::Prefix, Data::Short] {
                         let evidence = Evidence {
-                            home,
+                            location,
                             header,
                             settled: bits & 1 != 0,
                             whole: bits & 2 != 0,

@@ -56,7 +56,7 @@ pub(crate) struct FileSnapshot {
     durable_tail: Option<u8>,
     next_page: u8,
     name_durable: bool,
-    stale_beyond: bool,
+    has_stale_trailing_data: bool,
     tail_floor: u64,
 }
 
@@ -93,7 +93,7 @@ pub(crate) struct ReplicaFile<D: Disk> {
     pub(crate) name_durable: Cell<bool>,
     /// Whether the files may still contain units and checksums past the replica's length, left over
     /// from a truncation.
-    pub(crate) stale_beyond: Cell<bool>,
+    pub(crate) has_stale_trailing_data: Cell<bool>,
     /// The lowest sequence number that a valid tail record can have while the replica is open.
     /// Records with lower numbers were written before a truncation.
     pub(crate) tail_floor: Cell<u64>,
@@ -158,7 +158,7 @@ impl<D: Disk> ReplicaFile<D> {
             durable_tail: Cell::new(None),
             next_page: Cell::new(0),
             name_durable: Cell::new(false),
-            stale_beyond: Cell::new(false),
+            has_stale_trailing_data: Cell::new(false),
             tail_floor: Cell::new(0),
         }
     }
@@ -172,7 +172,7 @@ impl<D: Disk> ReplicaFile<D> {
             durable_tail: self.durable_tail.get(),
             next_page: self.next_page.get(),
             name_durable: self.name_durable.get(),
-            stale_beyond: self.stale_beyond.get(),
+            has_stale_trailing_data: self.has_stale_trailing_data.get(),
             tail_floor: self.tail_floor.get(),
         }
     }
@@ -185,7 +185,8 @@ impl<D: Disk> ReplicaFile<D> {
         self.durable_tail.set(snapshot.durable_tail);
         self.next_page.set(snapshot.next_page);
         self.name_durable.set(snapshot.name_durable);
-        self.stale_beyond.set(snapshot.stale_beyond);
+        self.has_stale_trailing_data
+            .set(snapshot.has_stale_trailing_data);
         self.tail_floor.set(snapshot.tail_floor);
     }
 
@@ -202,11 +203,12 @@ impl<D: Disk> ReplicaFile<D> {
 
     /// Opens the data file, or returns the existing handle.
     pub(crate) async fn open_data(&self, access: Access) -> Result<Rc<D::File>, StoreError> {
-        let (known, options) = match access {
+        let (cached_handle, options) = match access {
             Access::Cached => (&self.data, OpenOptions::write()),
             Access::Direct => (&self.direct, OpenOptions::write().direct()),
         };
-        self.open_once(known, |path| path.to_owned(), options).await
+        self.open_once(cached_handle, |path| path.to_owned(), options)
+            .await
     }
 
     /// Opens both files for cached I/O.
@@ -220,11 +222,11 @@ impl<D: Disk> ReplicaFile<D> {
 
     async fn open_once(
         &self,
-        known: &RefCell<Weak<D::File>>,
+        cached_handle: &RefCell<Weak<D::File>>,
         path_of: fn(&std::path::Path) -> PathBuf,
         options: OpenOptions,
     ) -> Result<Rc<D::File>, StoreError> {
-        if let Some(open) = known.borrow().upgrade() {
+        if let Some(open) = cached_handle.borrow().upgrade() {
             return Ok(open);
         }
         self.volume.alive()?;
@@ -237,7 +239,7 @@ impl<D: Disk> ReplicaFile<D> {
             }
             other => Rc::new(self.volume.check(other)?),
         };
-        *known.borrow_mut() = Rc::downgrade(&handle);
+        *cached_handle.borrow_mut() = Rc::downgrade(&handle);
         Ok(handle)
     }
 
@@ -268,13 +270,13 @@ impl<D: Disk> ReplicaFile<D> {
     /// Updates the space accounting for a file that is now at least `end` bytes long. Returns the
     /// number of bytes it grew by.
     fn grow(&self, length: &Cell<u64>, end: u64) -> u64 {
-        let more = end.saturating_sub(length.get());
-        if more > 0 {
+        let growth = end.saturating_sub(length.get());
+        if growth > 0 {
             length.set(end);
-            self.volume.shared.took(more);
-            self.volume.shared.use_bytes(more);
+            self.volume.shared.took(growth);
+            self.volume.shared.use_bytes(growth);
         }
-        more
+        growth
     }
 
     /// Builds a header for this replica with the next sequence number.
@@ -321,10 +323,11 @@ impl<D: Disk> ReplicaFile<D> {
     /// Preallocates space for the headers and tail records, so that a full disk cannot prevent
     /// recovery.
     pub(crate) async fn allocate_meta(&self) -> Result<(), StoreError> {
-        let (have, end) = (self.meta_length.get(), self.geometry.head_offset(0));
-        if have < end {
+        let (current_len, end) = (self.meta_length.get(), self.geometry.head_offset(0));
+        if current_len < end {
             let meta = self.open_meta().await?;
-            self.volume.check(meta.allocate(have, end - have).await)?;
+            self.volume
+                .check(meta.allocate(current_len, end - current_len).await)?;
             self.grow(&self.meta_length, end);
         }
         Ok(())
@@ -333,18 +336,19 @@ impl<D: Disk> ReplicaFile<D> {
     /// Preallocates space for data up to `end`, in fixed steps. Returns the number of newly
     /// allocated bytes.
     pub(crate) async fn allocate_data(&self, end: u64) -> Result<u64, StoreError> {
-        let have = self.data_length.get();
-        if end <= have {
+        let current_len = self.data_length.get();
+        if end <= current_len {
             return Ok(0);
         }
         let step = self.volume.options.allocate_step.max(PAGE as u64);
-        let target = end.max(have + step).next_multiple_of(PAGE as u64);
+        let target = end.max(current_len + step).next_multiple_of(PAGE as u64);
         let file = self.open_data(Access::Cached).await?;
-        let result = match file.allocate(have, target - have).await {
+        let result = match file.allocate(current_len, target - current_len).await {
             // A nearly full disk may have room for this write but not for a whole step.
-            Err(error) if error.is_full() && target > end => {
-                file.allocate(have, end - have).await.map(|()| end)
-            }
+            Err(error) if error.is_full() && target > end => file
+                .allocate(current_len, end - current_len)
+                .await
+                .map(|()| end),
             other => other.map(|()| target),
         };
         Ok(self.grow(&self.data_length, self.volume.check(result)?))

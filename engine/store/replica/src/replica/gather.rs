@@ -19,23 +19,23 @@ use std::rc::Rc;
 use store_record::checksum::{crc32c, crc32c_append};
 
 /// A read cursor over a packet's slices.
-struct Pieces<'a> {
+struct PacketCursor<'a> {
     data: &'a [Bytes],
     index: usize,
     at: usize,
 }
 
-impl<'a> Pieces<'a> {
+impl<'a> PacketCursor<'a> {
     fn copy_to(&mut self, target: &mut [u8]) {
         let mut at = 0;
-        self.each(target.len(), |slice| {
+        self.for_each_slice(target.len(), |slice| {
             target[at..at + slice.len()].copy_from_slice(slice);
             at += slice.len();
         });
     }
 
     /// Calls `f` on each slice that makes up the next `bytes` bytes.
-    fn each(&mut self, mut bytes: usize, mut f: impl FnMut(&'a [u8])) {
+    fn for_each_slice(&mut self, mut bytes: usize, mut f: impl FnMut(&'a [u8])) {
         while bytes > 0 {
             let slice = &self.data[self.index][self.at..];
             let take = slice.len().min(bytes);
@@ -238,17 +238,17 @@ impl<D: Disk> Body<D> {
         }
     }
 
-    /// Ensures that the gather buffer is available and can hold `room` bytes of the current group.
+    /// Ensures that the gather buffer is available and can hold `min_capacity` bytes of the current group.
     pub(crate) async fn ensure_gather(
         &mut self,
         replica: &Replica<D>,
-        room: usize,
+        min_capacity: usize,
     ) -> Result<(), StoreError> {
         if self.gather.is_none() && self.fill > 0 {
             self.drain(replica).await?;
         }
         if self.gather.is_none() && self.submitted < self.received() {
-            self.fetch(replica).await?;
+            self.reload_buffer(replica).await?;
         }
         if self.gather.is_none() {
             // If there is still no buffer, every received byte must already have been submitted to
@@ -257,7 +257,7 @@ impl<D: Disk> Body<D> {
                 self.submitted == self.received(),
                 "gathered bytes went missing"
             );
-            let wide = room > self.gather_bytes || self.group > 0;
+            let wide = min_capacity > self.gather_bytes || self.group > 0;
             let bytes = if wide {
                 self.geometry.group
             } else {
@@ -265,14 +265,14 @@ impl<D: Disk> Body<D> {
             };
             self.gather = Some(self.acquire(replica, self.front + bytes).await?);
         }
-        let have = self
+        let capacity = self
             .gather
             .as_ref()
             .expect("the gather buffer was just allocated")
             .as_ref()
             .len()
             - self.front;
-        if have < room {
+        if capacity < min_capacity {
             let mut wide = self
                 .acquire(replica, self.front + self.geometry.group)
                 .await?;
@@ -291,7 +291,7 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Flushes and frees an idle writer's buffers. [`Self::fetch`] reads the data back when the
+    /// Flushes and frees an idle writer's buffers. [`Self::reload_buffer`] reads the data back when the
     /// writer resumes. A small TEMPORARY replica keeps its buffer, because its data is not stored
     /// anywhere else.
     pub(crate) async fn rest(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
@@ -306,7 +306,7 @@ impl<D: Disk> Body<D> {
     }
 
     /// Reads the gathered bytes back after [`Self::rest`] has freed their buffer.
-    async fn fetch(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
+    async fn reload_buffer(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         let loaded = Self::load(replica, self.received()).await?;
         if loaded.checksums != self.checksums {
             return Err(StoreError::Corrupt {
@@ -329,13 +329,13 @@ impl<D: Disk> Body<D> {
         length: u64,
         checksum_bytes: usize,
     ) -> Result<u64, StoreError> {
-        let (id, known) = (replica.id, self.received());
+        let (id, received_len) = (replica.id, self.received());
         let chunk = self.geometry.bytes_per_checksum as u64;
-        if offset > known || (offset != known && !offset.is_multiple_of(chunk)) {
+        if offset > received_len || (offset != received_len && !offset.is_multiple_of(chunk)) {
             return Err(StoreError::Gap {
                 id,
                 offset,
-                length: known,
+                length: received_len,
             });
         }
         let end = offset.saturating_add(length);
@@ -375,7 +375,7 @@ impl<D: Disk> Body<D> {
         let id = replica.id;
         let chunk = self.geometry.bytes_per_checksum as u64;
         let first = offset / chunk;
-        let mut pieces = Pieces {
+        let mut cursor = PacketCursor {
             data,
             index: 0,
             at: 0,
@@ -387,26 +387,26 @@ impl<D: Disk> Body<D> {
             let whole = ((end - position) / chunk) as usize;
             if whole > 0 && position == self.received() && position.is_multiple_of(chunk) {
                 let expected = &checksums[index..index + whole];
-                index += self.append_chunks(replica, &mut pieces, expected).await?;
+                index += self.append_chunks(replica, &mut cursor, expected).await?;
                 position = self.received();
                 continue;
             }
             let expected = u32::from_le_bytes(checksums[index]);
             let piece_end = ((first + index as u64 + 1) * chunk).min(end);
-            let known = self.received();
-            let computed = if piece_end <= known {
+            let received_len = self.received();
+            let computed = if piece_end <= received_len {
                 let mut crc = 0;
-                pieces.each((piece_end - position) as usize, |slice| {
+                cursor.for_each_slice((piece_end - position) as usize, |slice| {
                     crc = crc32c_append(crc, slice)
                 });
                 crc
             } else {
-                pieces.each((known - position) as usize, |_| {});
+                cursor.for_each_slice((received_len - position) as usize, |_| {});
                 self.append_verified(
                     replica,
-                    &mut pieces,
-                    (piece_end - known) as usize,
-                    position == known,
+                    &mut cursor,
+                    (piece_end - received_len) as usize,
+                    position == received_len,
                     expected,
                 )
                 .await?
@@ -432,7 +432,7 @@ impl<D: Disk> Body<D> {
     async fn append_chunks(
         &mut self,
         replica: &Replica<D>,
-        pieces: &mut Pieces<'_>,
+        cursor: &mut PacketCursor<'_>,
         expected: &[[u8; 4]],
     ) -> Result<usize, StoreError> {
         if self.fill == self.geometry.group {
@@ -447,7 +447,7 @@ impl<D: Disk> Body<D> {
             .as_mut()
             .expect("ensure_gather provided a buffer")
             .as_mut()[start..start + bytes];
-        pieces.copy_to(target);
+        cursor.copy_to(target);
         let mut mismatch = None;
         for (data, expected) in target.chunks(chunk).zip(expected) {
             let (computed, expected) = (crc32c(data), u32::from_le_bytes(*expected));
@@ -486,7 +486,7 @@ impl<D: Disk> Body<D> {
     async fn append_verified(
         &mut self,
         replica: &Replica<D>,
-        pieces: &mut Pieces<'_>,
+        cursor: &mut PacketCursor<'_>,
         bytes: usize,
         covers_only_new_bytes: bool,
         expected: u32,
@@ -496,8 +496,8 @@ impl<D: Disk> Body<D> {
         }
         self.ensure_gather(replica, self.fill + bytes).await?;
         let chunk = self.geometry.bytes_per_checksum;
-        let inside = self.fill % chunk;
-        let before = if inside == 0 {
+        let chunk_offset = self.fill % chunk;
+        let before = if chunk_offset == 0 {
             0
         } else {
             *self
@@ -511,18 +511,18 @@ impl<D: Disk> Body<D> {
             .as_mut()
             .expect("ensure_gather provided a buffer")
             .as_mut()[start..start + bytes];
-        pieces.copy_to(target);
+        cursor.copy_to(target);
         let crc = crc32c_append(if covers_only_new_bytes { 0 } else { before }, target);
         if crc != expected {
             // `fill` has not advanced, so the copied bytes are discarded.
             return Ok(crc);
         }
-        let whole = if covers_only_new_bytes && inside > 0 {
-            extend(before, inside, target)
+        let whole = if covers_only_new_bytes && chunk_offset > 0 {
+            extend(before, chunk_offset, target)
         } else {
             crc
         };
-        if inside == 0 {
+        if chunk_offset == 0 {
             self.checksums.push(whole);
         } else {
             *self

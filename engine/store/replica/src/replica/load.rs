@@ -54,7 +54,7 @@ impl<D: Disk> Body<D> {
             .volume
             .read(id, &lease.extent.file, buf, start..end, lease.offset())
             .await?;
-        let found = SlotHeader::decode(lease.place(), &buf.as_ref()[start..self.front]);
+        let found = SlotHeader::decode(lease.slot_location(), &buf.as_ref()[start..self.front]);
         let Found::Valid(slot) = found else {
             return Err(StoreError::Corrupt {
                 id,
@@ -93,13 +93,13 @@ impl<D: Disk> Body<D> {
         self.group = length / geometry.group as u64;
         let start = self.group * geometry.group as u64;
         let whole = geometry.whole(length);
-        let (inside, partial) = ((whole - start) as usize, (length - whole) as usize);
+        let (group_offset, partial) = ((whole - start) as usize, (length - whole) as usize);
         self.submitted = whole;
-        self.fill = inside + partial;
+        self.fill = group_offset + partial;
         if partial == 0 {
             self.checksums = file.read_checksums(start..whole).await?;
         } else {
-            let at = self.front + inside;
+            let at = self.front + group_offset;
             let buf = replica.volume.disk.buf(self.front + geometry.group).await;
             let (buf, unit) = if whole + geometry.unit as u64 <= geometry.whole(on_disk) {
                 let end = whole + geometry.unit as u64;
@@ -120,7 +120,7 @@ impl<D: Disk> Body<D> {
                 self.checksums.extend(record.checksums);
                 (buf, tail.bytes as usize)
             };
-            let first = geometry.chunks(inside);
+            let first = geometry.chunks(group_offset);
             let data = &buf.as_ref()[at..at + unit];
             if verified(geometry.bytes_per_checksum, data, &self.checksums[first..]) < partial {
                 return Err(StoreError::Corrupt {
@@ -132,7 +132,7 @@ impl<D: Disk> Body<D> {
             self.truncate_checksums();
         }
         if length < on_disk {
-            file.stale_beyond.set(true);
+            file.has_stale_trailing_data.set(true);
             self.cut = true;
         }
         self.file = Some(file);

@@ -82,7 +82,7 @@ pub(crate) struct MetaCell<D: Disk> {
     /// Whether the replica is in the map.
     listed: Cell<bool>,
     /// The replica's current entry in the digest tree.
-    counted: Cell<Option<Block>>,
+    digest_entry: Cell<Option<Block>>,
 }
 
 impl<D: Disk> MetaCell<D> {
@@ -92,7 +92,7 @@ impl<D: Disk> MetaCell<D> {
             id,
             volume,
             listed: Cell::new(false),
-            counted: Cell::new(None),
+            digest_entry: Cell::new(None),
         }
     }
 
@@ -116,28 +116,28 @@ impl<D: Disk> MetaCell<D> {
 
     fn update_digest(&self, meta: &Meta<D>) {
         let is_finalized = meta.state == ReplicaState::Finalized && meta.recovery.is_none();
-        let now = (is_finalized && !meta.gone && self.listed.get()).then_some(Block {
+        let new_entry = (is_finalized && !meta.gone && self.listed.get()).then_some(Block {
             id: self.id,
             generation_stamp: meta.stamp,
             length: meta.received,
         });
-        let before = self.counted.replace(now);
-        if before == now {
+        let old_entry = self.digest_entry.replace(new_entry);
+        if old_entry == new_entry {
             return;
         }
         let mut tree = self.volume.digest.borrow_mut();
-        if let Some(before) = before {
-            tree.remove(&before);
-            let is_gone = meta.gone || !self.listed.get();
-            let reason = if is_gone {
+        if let Some(old_entry) = old_entry {
+            tree.remove(&old_entry);
+            let is_removed = meta.gone || !self.listed.get();
+            let reason = if is_removed {
                 Recall::Removed
             } else {
                 Recall::Changed
             };
             self.volume.loans.recall(self.id, reason);
         }
-        if let Some(now) = now {
-            tree.insert(&now);
+        if let Some(new_entry) = new_entry {
+            tree.insert(&new_entry);
         }
     }
 }

@@ -50,7 +50,7 @@ pub(crate) async fn remove<D: Disk>(volume: &Volume<D>, data: &Path) -> Result<(
 }
 
 /// Extracts the block ID from a data file's name, if the file is a live replica or is in the trash.
-fn block_of(name: &str) -> Option<&str> {
+fn parse_block_id(name: &str) -> Option<&str> {
     let in_trash = || name.strip_prefix("trash_")?.split('_').nth(1);
     name.strip_prefix("blk_").or_else(in_trash)
 }
@@ -70,15 +70,16 @@ pub(crate) async fn repair_meta_names<D: Disk>(
             None => data.insert(name),
         };
     }
-    let with_block = |name: &&'_ str| Some((block_of(name)?.to_owned(), dir.join(name)));
-    let mut lone_data: BTreeMap<_, _> = data.difference(&metas).filter_map(with_block).collect();
-    let lone_metas: Vec<_> = metas.difference(&data).filter_map(with_block).collect();
-    if lone_metas.is_empty() {
+    let with_block = |name: &&'_ str| Some((parse_block_id(name)?.to_owned(), dir.join(name)));
+    let mut orphaned_data: BTreeMap<_, _> =
+        data.difference(&metas).filter_map(with_block).collect();
+    let orphaned_metas: Vec<_> = metas.difference(&data).filter_map(with_block).collect();
+    if orphaned_metas.is_empty() {
         return Ok(listing);
     }
-    for (block, old) in lone_metas {
+    for (block, old) in orphaned_metas {
         let meta = meta_path(&old);
-        volume.check(match lone_data.remove(&block) {
+        volume.check(match orphaned_data.remove(&block) {
             Some(data) => volume.disk.rename(&meta, &meta_path(&data)).await,
             None => volume.disk.remove_file(&meta).await,
         })?;

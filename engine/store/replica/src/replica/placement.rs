@@ -46,7 +46,7 @@ impl<D: Disk> Body<D> {
             )
         };
         let header = file.header(state, stamp, replica.meta.borrow().durable);
-        self.put_header(replica, &file, header).await?;
+        self.write_header(replica, &file, header).await?;
         // Store the file in `self` only after submitting its header. Without a header, a restart
         // would treat the file as an empty leftover and remove it.
         self.file = Some(file.clone());
@@ -55,7 +55,7 @@ impl<D: Disk> Body<D> {
     }
 
     /// Starts writing a header.
-    async fn put_header(
+    async fn write_header(
         &mut self,
         replica: &Replica<D>,
         file: &Rc<ReplicaFile<D>>,
@@ -83,7 +83,7 @@ impl<D: Disk> Body<D> {
         }
         self.ensure_gather(replica, self.fill).await?;
         if self.submitted < self.received() {
-            self.put_units(replica, &file, self.fill, false).await?;
+            self.write_units(replica, &file, self.fill, false).await?;
         } else {
             self.spare = self.gather.take();
         }
@@ -103,7 +103,7 @@ impl<D: Disk> Body<D> {
 
     /// Starts writing the current group's head (its checksums), along with any units before `end`
     /// that have not been written yet.
-    async fn put_units(
+    async fn write_units(
         &mut self,
         replica: &Replica<D>,
         file: &Rc<ReplicaFile<D>>,
@@ -174,7 +174,7 @@ impl<D: Disk> Body<D> {
         let (unit, fill) = (self.geometry.unit, self.fill);
         let full = fill / unit * unit;
         if self.group_start() + full as u64 > self.submitted {
-            self.put_units(replica, file, full, true).await?;
+            self.write_units(replica, file, full, true).await?;
             self.drain(replica).await?;
         }
         let index = (self.group_start() + full as u64) / unit as u64;
@@ -255,7 +255,7 @@ impl<D: Disk> Body<D> {
             bytes_per_checksum: self.geometry.bytes_per_checksum as u32,
             writer_crc: self.geometry.writer_crc,
             upgrade: None,
-            place: lease.place(),
+            slot_location: lease.slot_location(),
             checksums: self.checksums.clone(),
         };
         let mut buf = self.gather.take().expect("ensure_gather provided a buffer");
@@ -376,7 +376,7 @@ impl<D: Disk> Body<D> {
         if durable {
             Self::free_stale(replica).await?;
         }
-        let rest = {
+        let unused_reservation = {
             let mut meta = replica.meta.borrow_mut();
             meta.stamp = stamp;
             meta.state = ReplicaState::Finalized;
@@ -385,7 +385,7 @@ impl<D: Disk> Body<D> {
             meta.received = meta.on_disk;
             meta.reservation
         };
-        replica.release_reservation(rest);
+        replica.release_reservation(unused_reservation);
         Ok(())
     }
 
@@ -418,7 +418,7 @@ impl<D: Disk> Body<D> {
         durable: bool,
     ) -> Result<(), StoreError> {
         let length = self.received();
-        if file.stale_beyond.get() {
+        if file.has_stale_trailing_data.get() {
             // After a truncation, the order matters. The tail record must be durable before the new
             // header is written, because that header refers to it. The units past the new end must
             // be removed last, because the old header still refers to them.
@@ -440,7 +440,7 @@ impl<D: Disk> Body<D> {
                 replica.meta.borrow().durable.min(length),
             )
         };
-        self.put_header(replica, file, header).await?;
+        self.write_header(replica, file, header).await?;
         self.drain(replica).await?;
         // A single flush makes both the data and the header durable. A second header then marks the
         // replica as settled, and needs no flush of its own. If that header is lost, the next
@@ -454,7 +454,7 @@ impl<D: Disk> Body<D> {
                 sequence: replica.volume.next_sequence(),
                 ..header
             };
-            self.put_header(replica, file, settled).await?;
+            self.write_header(replica, file, settled).await?;
             self.drain(replica).await?;
         }
         Ok(())
@@ -470,7 +470,7 @@ impl<D: Disk> Body<D> {
         self.check_usable(replica)?;
         self.drain(replica).await?;
         if let Some(file) = self.file.clone() {
-            let stale = file.stale_beyond.get();
+            let stale = file.has_stale_trailing_data.get();
             let was_open = replica.meta.borrow().state != ReplicaState::Finalized;
             self.flush_file(replica, &file).await?;
             let partial = !self.received().is_multiple_of(self.geometry.unit as u64);
@@ -498,7 +498,7 @@ impl<D: Disk> Body<D> {
                 stamp,
                 replica.meta.borrow().durable.min(self.received()),
             );
-            self.put_header(replica, &file, header).await?;
+            self.write_header(replica, &file, header).await?;
             self.drain(replica).await?;
             if stale && was_open {
                 // For a replica that was already open, write the header first and scrub afterward.
@@ -519,7 +519,7 @@ impl<D: Disk> Body<D> {
                     self.flush_file(replica, &file).await?;
                     let header =
                         file.header(StoredState::Rbw, stamp, replica.meta.borrow().durable);
-                    self.put_header(replica, &file, header).await?;
+                    self.write_header(replica, &file, header).await?;
                     self.drain(replica).await?;
                 }
             }
@@ -554,7 +554,7 @@ impl<D: Disk> Body<D> {
         }
         self.drain(replica).await?;
         file.sync().await?;
-        file.stale_beyond.set(false);
+        file.has_stale_trailing_data.set(false);
         Ok(())
     }
 

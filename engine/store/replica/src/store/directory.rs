@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// The number of names or replicas to compare between pauses.
-const STEP: usize = 256;
+const BATCH_SIZE: usize = 256;
 
 /// The results of one directory scan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -67,7 +67,7 @@ impl<D: Disk> ReplicaStore<D> {
         loop {
             let page: Vec<Rc<Replica<D>>> = {
                 let map = self.inner.map.borrow();
-                map.iter_after(after).take(STEP).cloned().collect()
+                map.iter_after(after).take(BATCH_SIZE).cloned().collect()
             };
             let Some(last) = page.last() else { break };
             after = Some(mix(last.id));
@@ -82,10 +82,10 @@ impl<D: Disk> ReplicaStore<D> {
                 }
             }
         }
-        for batch in files.chunks(STEP) {
+        for batch in files.chunks(BATCH_SIZE) {
             pace(batch.len()).await;
             for entry in batch.iter().filter(|entry| !entry.is_dir) {
-                let id = block_of(&entry.name).filter(|id| self.owns(*id));
+                let id = parse_block_id(&entry.name).filter(|id| self.owns(*id));
                 let Some(id) = id else { continue };
                 // Deletion renames the file before removing the replica from the map, and creation
                 // adds the replica to the map before creating the file. To avoid racing with
@@ -121,13 +121,14 @@ impl<D: Disk> ReplicaStore<D> {
                 Some(length_in(extents, &path).is_none_or(|length| length >= end))
             }
             Location::File(file) => {
-                let reaches = async |path: &Path, end: u64| match length_in(files, path) {
+                let has_min_length = async |path: &Path, end: u64| match length_in(files, path) {
                     Some(length) => Ok::<_, StoreError>(Some(length >= end)),
                     None => Ok(exists(volume, path).await?.then_some(true)),
                 };
                 let (length, geometry) = (replica.block().length, file.geometry);
-                let data = reaches(&file.path, geometry.whole(length)).await?;
-                let meta = reaches(&meta_path(&file.path), geometry.checksums_end(length)).await?;
+                let data = has_min_length(&file.path, geometry.whole(length)).await?;
+                let meta =
+                    has_min_length(&meta_path(&file.path), geometry.checksums_end(length)).await?;
                 // If only the meta file is missing, report the replica as corrupt rather than
                 // missing. Its data may still be salvageable.
                 data.map(|data| data && meta == Some(true))
@@ -168,7 +169,7 @@ async fn exists<D: Disk>(volume: &Rc<Volume<D>>, path: &Path) -> Result<bool, St
 }
 
 /// Parses the block ID from a file name.
-fn block_of(name: &str) -> Option<BlockId> {
+fn parse_block_id(name: &str) -> Option<BlockId> {
     let id = name.strip_prefix("blk_")?.parse().ok()?;
     (name == format!("blk_{id}")).then_some(BlockId(id))
 }

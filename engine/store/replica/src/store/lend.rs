@@ -26,7 +26,7 @@ impl<D: Disk> ReplicaStore<D> {
         borrower: &Arc<dyn Borrower>,
     ) -> Result<Loan, StoreError> {
         let replica = self.find(id)?;
-        let _unchanged = replica.body.lock().await;
+        let _guard = replica.body.lock().await;
         replica.check_present()?;
         let (state, actual) = (replica.state(), replica.stamp());
         if state != ReplicaState::Finalized {

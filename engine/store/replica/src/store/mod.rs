@@ -58,7 +58,7 @@ pub(crate) struct Inner<D: Disk> {
     next_instance: Cell<u64>,
     pub(crate) next_volume: Cell<usize>,
     /// Number of failed volumes whose replicas have been removed from the map.
-    forgotten: Cell<usize>,
+    purged_volumes: Cell<usize>,
     /// The replicas that this process has copied to the trash for an upgrade.
     pub(crate) copied: RefCell<BTreeSet<(TxId, Block)>>,
 }
@@ -78,7 +78,7 @@ impl<D: Disk> ReplicaStore<D> {
                 counters,
                 next_instance: Cell::new(1),
                 next_volume: Cell::new(shard.into()),
-                forgotten: Cell::new(0),
+                purged_volumes: Cell::new(0),
                 copied: RefCell::default(),
             }),
         }
@@ -88,7 +88,7 @@ impl<D: Disk> ReplicaStore<D> {
     pub(crate) fn forget_failed(&self) {
         let volumes = self.inner.volumes.iter();
         let failed = volumes.filter(|volume| volume.is_failed()).count();
-        if self.inner.forgotten.replace(failed) != failed {
+        if self.inner.purged_volumes.replace(failed) != failed {
             self.inner.map.borrow_mut().drop_failed();
         }
     }
@@ -141,17 +141,17 @@ impl<D: Disk> ReplicaStore<D> {
             .collect()
     }
 
-    /// Calls `look` with a storage's digest tree, which covers exactly the replicas that
+    /// Calls `inspect` with a storage's digest tree, which covers exactly the replicas that
     /// [`Self::finalized`] lists. Returns `None` if the storage is unknown or has failed.
     pub fn with_digest<R>(
         &self,
         storage: StorageUuid,
-        look: impl FnOnce(&DigestTree) -> R,
+        inspect: impl FnOnce(&DigestTree) -> R,
     ) -> Option<R> {
         self.forget_failed();
         let mut volumes = self.inner.volumes.iter();
         let volume = volumes.find(|volume| volume.storage == storage && !volume.is_failed())?;
-        Some(look(&volume.digest.borrow()))
+        Some(inspect(&volume.digest.borrow()))
     }
 
     /// Returns the replicas on a storage that are not FINALIZED, including TEMPORARY ones, sorted
@@ -316,7 +316,7 @@ impl<D: Disk> ReplicaStore<D> {
         if volume.is_failed() {
             // Another shard has marked the volume as failed in the meantime. Force `forget_failed`
             // to check again.
-            self.inner.forgotten.set(0);
+            self.inner.purged_volumes.set(0);
         }
         replica
     }
@@ -354,17 +354,17 @@ impl<D: Disk> ReplicaStore<D> {
         replica: &Rc<Replica<D>>,
     ) -> Result<Deleted, StoreError> {
         replica.take_over();
-        let mut held = replica.body.lock().await;
+        let mut guard = replica.body.lock().await;
         replica.check_present()?;
         let state = replica.state();
-        if let Some(body) = held.as_mut() {
+        if let Some(body) = guard.as_mut() {
             // In-flight writes must finish before the slot or file is removed. It no longer matters
             // whether they ran out of space.
             let _ = body.drain(replica).await;
             replica.volume.alive()?;
         }
-        let file = held.as_ref().and_then(|body| body.file.clone());
-        *held = None;
+        let file = guard.as_ref().and_then(|body| body.file.clone());
+        *guard = None;
         let location = replica.meta.borrow().location.clone();
         let (mut path, mut bytes) = (None, 0);
         let mut file_bytes = 0;
@@ -381,13 +381,13 @@ impl<D: Disk> ReplicaStore<D> {
         };
         if let Some(file) = file {
             let volume = &replica.volume;
-            let gone = volume.replicas_dir().join(format!(
+            let deleted_path = volume.replicas_dir().join(format!(
                 "del_{}_{}",
                 replica.id.0,
                 volume.next_sequence()
             ));
-            names::rename(volume, &file.path, &gone).await?;
-            path = Some(gone);
+            names::rename(volume, &file.path, &deleted_path).await?;
+            path = Some(deleted_path);
             volume.sync_replicas_dir().await?;
             file_bytes = file.bytes();
         }
@@ -403,8 +403,8 @@ impl<D: Disk> ReplicaStore<D> {
         bytes: u64,
         path: Option<PathBuf>,
     ) -> Deleted {
-        let rest = replica.meta.borrow().reservation;
-        replica.release_reservation(rest);
+        let remainder = replica.meta.borrow().reservation;
+        replica.release_reservation(remainder);
         self.inner.map.borrow_mut().remove(replica);
         Deleted {
             block: replica.block(),
@@ -449,9 +449,9 @@ impl<D: Disk> Drop for Inner<D> {
             actual()
                 .filter(|replica| replica.state() == ReplicaState::Finalized)
                 .for_each(|replica| tree.remove(&replica.block()));
-            let rest = (tree.replicas(), tree.root());
+            let remainder = (tree.replicas(), tree.root());
             assert_eq!(
-                rest,
+                remainder,
                 Default::default(),
                 "the digest tree has replicas that are not in the map"
             );

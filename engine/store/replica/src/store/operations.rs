@@ -22,22 +22,22 @@ use std::rc::Rc;
 /// the request is stale.
 fn check_stamp<D: Disk>(
     replica: &Replica<D>,
-    least: GenerationStamp,
-    most: GenerationStamp,
+    min_stamp: GenerationStamp,
+    max_stamp: GenerationStamp,
 ) -> Result<(), StoreError> {
     let actual = replica.stamp();
-    if actual < least {
+    if actual < min_stamp {
         return Err(StoreError::StaleStamp {
             id: replica.id,
             actual,
-            wanted: least,
+            wanted: min_stamp,
         });
     }
-    if actual > most {
+    if actual > max_stamp {
         return Err(StoreError::StaleStamp {
             id: replica.id,
             actual,
-            wanted: most,
+            wanted: max_stamp,
         });
     }
     Ok(())
@@ -58,21 +58,21 @@ fn check_length<D: Disk>(replica: &Replica<D>, wanted: u64) -> Result<(), StoreE
 impl<D: Disk> ReplicaStore<D> {
     /// Locks a replica for modification.
     async fn lock<'a>(&self, replica: &'a Rc<Replica<D>>) -> Result<BodyGuard<'a, D>, StoreError> {
-        let mut held = replica.body.lock().await;
+        let mut guard = replica.body.lock().await;
         replica.check_present()?;
-        if held.as_ref().is_some_and(|body| body.broken) {
-            abandon_writer(replica, &mut held).await;
+        if guard.as_ref().is_some_and(|body| body.broken) {
+            abandon_writer(replica, &mut guard).await;
             replica.volume.alive()?;
         }
-        Ok(held)
+        Ok(guard)
     }
 
     /// Flushes an open replica without stopping its writer, so that all acknowledged data can be
     /// read and copied. Does nothing if the replica is not open.
     pub async fn flush_open(&self, id: BlockId) -> Result<(), StoreError> {
         let replica = self.find(id)?;
-        let mut held = self.lock(&replica).await?;
-        match held.as_mut() {
+        let mut guard = self.lock(&replica).await?;
+        match guard.as_mut() {
             Some(body) if replica.state() == ReplicaState::Rbw => body.flush(&replica).await,
             _ => Ok(()),
         }
@@ -94,7 +94,7 @@ impl<D: Disk> ReplicaStore<D> {
         expected_length: u64,
     ) -> Result<ReplicaWriter<D>, StoreError> {
         let replica = self.find(block.id)?;
-        let mut held = self.lock(&replica).await?;
+        let mut guard = self.lock(&replica).await?;
         let state = replica.state();
         if state != ReplicaState::Finalized {
             return Err(StoreError::Unfinalized {
@@ -102,14 +102,14 @@ impl<D: Disk> ReplicaStore<D> {
                 state,
             });
         }
-        self.reopen(&replica, &mut held, block, new_stamp, expected_length)
+        self.reopen(&replica, &mut guard, block, new_stamp, expected_length)
             .await
     }
 
     async fn reopen(
         &self,
         replica: &Rc<Replica<D>>,
-        held: &mut BodyGuard<'_, D>,
+        guard: &mut BodyGuard<'_, D>,
         block: Block,
         new_stamp: GenerationStamp,
         expected_length: u64,
@@ -131,20 +131,22 @@ impl<D: Disk> ReplicaStore<D> {
                 max,
             });
         }
-        let more = expected_length.saturating_sub(block.length);
+        let extra_bytes = expected_length.saturating_sub(block.length);
         replica.volume.refresh_space().await?;
-        if replica.volume.remaining() < more {
-            return Err(StoreError::OutOfSpace { wanted: more });
+        if replica.volume.remaining() < extra_bytes {
+            return Err(StoreError::OutOfSpace {
+                wanted: extra_bytes,
+            });
         }
         let mut body = Box::new(Body::load(replica, block.length).await?);
         body.persist_open(replica, new_stamp).await?;
         {
             let mut meta = replica.meta.borrow_mut();
             meta.acked = block.length;
-            meta.reservation += more;
+            meta.reservation += extra_bytes;
         }
-        replica.volume.shared.reserve(more);
-        **held = Some(body);
+        replica.volume.shared.reserve(extra_bytes);
+        **guard = Some(body);
         Ok(self.writer(replica))
     }
 
@@ -152,33 +154,33 @@ impl<D: Disk> ReplicaStore<D> {
     async fn open_body<'a>(
         &self,
         replica: &Replica<D>,
-        held: &'a mut BodyGuard<'_, D>,
+        guard: &'a mut BodyGuard<'_, D>,
     ) -> Result<&'a mut Body<D>, StoreError> {
-        if held.is_none() {
+        if guard.is_none() {
             let on_disk = replica.meta.borrow().on_disk;
-            **held = Some(Box::new(Body::load(replica, on_disk).await?));
+            **guard = Some(Box::new(Body::load(replica, on_disk).await?));
         }
-        Ok(held.as_mut().expect("body was just loaded"))
+        Ok(guard.as_mut().expect("body was just loaded"))
     }
 
     /// Truncates an open replica to exactly `length` bytes.
-    async fn cut<'a>(
+    async fn truncate_open<'a>(
         &self,
         replica: &Replica<D>,
-        held: &'a mut BodyGuard<'_, D>,
+        guard: &'a mut BodyGuard<'_, D>,
         length: u64,
     ) -> Result<&'a mut Body<D>, StoreError> {
-        let body = self.open_body(replica, held).await?;
+        let body = self.open_body(replica, guard).await?;
         body.drain(replica).await?;
         if length < body.received() && !body.truncate_in_memory(replica, length) {
             body.flush(replica).await?;
-            **held = Some(Box::new(Body::load(replica, length).await?));
+            **guard = Some(Box::new(Body::load(replica, length).await?));
         }
         let mut meta = replica.meta.borrow_mut();
         meta.received = length;
         meta.durable = meta.durable.min(length);
         drop(meta);
-        Ok(held.as_mut().expect("body was opened above"))
+        Ok(guard.as_mut().expect("body was opened above"))
     }
 
     /// Takes over an RBW replica from its writer for pipeline recovery. Durably raises the
@@ -193,7 +195,7 @@ impl<D: Disk> ReplicaStore<D> {
         max: u64,
     ) -> Result<ReplicaWriter<D>, StoreError> {
         let replica = self.find(id)?;
-        let mut held = self.lock(&replica).await?;
+        let mut guard = self.lock(&replica).await?;
         let state = replica.state();
         if state != ReplicaState::Rbw {
             return Err(StoreError::NotRbw { id, state });
@@ -218,7 +220,7 @@ impl<D: Disk> ReplicaStore<D> {
             });
         }
         let writer = self.writer(&replica);
-        self.cut(&replica, &mut held, acked)
+        self.truncate_open(&replica, &mut guard, acked)
             .await?
             .persist_open(&replica, new_stamp)
             .await?;
@@ -233,15 +235,15 @@ impl<D: Disk> ReplicaStore<D> {
             return false;
         };
         let mut meta = replica.meta.borrow_mut();
-        let fits = meta.state == ReplicaState::Rwr
+        let can_resume = meta.state == ReplicaState::Rwr
             && meta.recovery.is_none()
             && meta.stamp == stamp
             && meta.received >= acked;
-        if fits {
+        if can_resume {
             meta.state = ReplicaState::Rbw;
             meta.acked = acked;
         }
-        fits
+        can_resume
     }
 
     fn check_recover(
@@ -271,7 +273,7 @@ impl<D: Disk> ReplicaStore<D> {
         expected_length: u64,
     ) -> Result<ReplicaWriter<D>, StoreError> {
         let replica = self.find(block.id)?;
-        let mut held = self.lock(&replica).await?;
+        let mut guard = self.lock(&replica).await?;
         self.check_recover(&replica, block, new_stamp)?;
         if replica.state() == ReplicaState::Finalized {
             let block = Block {
@@ -279,11 +281,11 @@ impl<D: Disk> ReplicaStore<D> {
                 ..block
             };
             return self
-                .reopen(&replica, &mut held, block, new_stamp, expected_length)
+                .reopen(&replica, &mut guard, block, new_stamp, expected_length)
                 .await;
         }
         let writer = self.writer(&replica);
-        self.open_body(&replica, &mut held)
+        self.open_body(&replica, &mut guard)
             .await?
             .persist_open(&replica, new_stamp)
             .await?;
@@ -298,14 +300,14 @@ impl<D: Disk> ReplicaStore<D> {
         new_stamp: GenerationStamp,
     ) -> Result<Block, StoreError> {
         let replica = self.find(block.id)?;
-        let mut held = self.lock(&replica).await?;
+        let mut guard = self.lock(&replica).await?;
         self.check_recover(&replica, block, new_stamp)?;
         replica.take_over();
-        self.open_body(&replica, &mut held)
+        self.open_body(&replica, &mut guard)
             .await?
             .finish(&replica, new_stamp, true)
             .await?;
-        *held = None;
+        *guard = None;
         Ok(replica.block())
     }
 
@@ -318,7 +320,7 @@ impl<D: Disk> ReplicaStore<D> {
         visible: u64,
     ) -> Result<ReplicaWriter<D>, StoreError> {
         let replica = self.find(id)?;
-        let mut held = self.lock(&replica).await?;
+        let mut guard = self.lock(&replica).await?;
         let state = replica.state();
         if state != ReplicaState::Temporary {
             return Err(StoreError::NotTemporary { id, state });
@@ -333,7 +335,7 @@ impl<D: Disk> ReplicaStore<D> {
             });
         }
         let writer = self.writer(&replica);
-        let body = self.open_body(&replica, &mut held).await?;
+        let body = self.open_body(&replica, &mut guard).await?;
         body.drain(&replica).await?;
         {
             let mut meta = replica.meta.borrow_mut();
@@ -356,7 +358,7 @@ impl<D: Disk> ReplicaStore<D> {
         new_stamp: GenerationStamp,
     ) -> Result<(), StoreError> {
         let replica = self.find(id)?;
-        let mut held = self.lock(&replica).await?;
+        let mut guard = self.lock(&replica).await?;
         let state = replica.state();
         if !matches!(state, ReplicaState::Finalized | ReplicaState::Rbw) {
             return Err(StoreError::UnfinalizedNonRbw { id, state });
@@ -369,15 +371,15 @@ impl<D: Disk> ReplicaStore<D> {
                 wanted: new_stamp,
             });
         }
-        let was_closed = held.is_none();
-        let body = self.open_body(&replica, &mut held).await?;
+        let was_closed = guard.is_none();
+        let body = self.open_body(&replica, &mut guard).await?;
         if state == ReplicaState::Finalized {
             body.finish(&replica, new_stamp, true).await?;
         } else {
             body.persist_open(&replica, new_stamp).await?;
         }
         if was_closed {
-            *held = None;
+            *guard = None;
         }
         Ok(())
     }
@@ -400,7 +402,7 @@ impl<D: Disk> ReplicaStore<D> {
         let Ok(replica) = self.find(id) else {
             return Ok(None);
         };
-        let mut held = match self.lock(&replica).await {
+        let mut guard = match self.lock(&replica).await {
             Err(StoreError::NotFound { .. }) => return Ok(None),
             other => other?,
         };
@@ -434,7 +436,7 @@ impl<D: Disk> ReplicaStore<D> {
             });
         }
         replica.take_over();
-        if let Some(body) = held.as_mut()
+        if let Some(body) = guard.as_mut()
             && let Err(error) = body.flush(&replica).await
         {
             // If the disk is full, the replica joins the recovery with only the data that is
@@ -445,7 +447,7 @@ impl<D: Disk> ReplicaStore<D> {
                 return Err(error);
             }
         }
-        *held = None;
+        *guard = None;
         let block = {
             let mut meta = replica.meta.borrow_mut();
             meta.recovery = Some(recovery_id);
@@ -456,7 +458,7 @@ impl<D: Disk> ReplicaStore<D> {
                 length: meta.on_disk,
             }
         };
-        drop(held);
+        drop(guard);
         self.check_frozen(replica).await?;
         Ok(Some(RecoveryInfo {
             block,
@@ -475,7 +477,7 @@ impl<D: Disk> ReplicaStore<D> {
         new_length: u64,
     ) -> Result<Block, StoreError> {
         let replica = self.find(id)?;
-        let mut held = self.lock(&replica).await?;
+        let mut guard = self.lock(&replica).await?;
         let (state, on_disk, running) = {
             let meta = replica.meta.borrow();
             (meta.state, meta.on_disk, meta.recovery)
@@ -508,7 +510,7 @@ impl<D: Disk> ReplicaStore<D> {
             meta.durable = meta.durable.min(new_length);
         }
         body.finish(&replica, recovery_id, true).await?;
-        *held = None;
+        *guard = None;
         Ok(replica.block())
     }
 

@@ -23,7 +23,7 @@ const LONG_READ: u64 = 256 << 10;
 const CACHED_PART_MIN: u64 = 128 << 10;
 /// The maximum gap, in bytes, between a slot's header and the requested data that a single read may
 /// span. If the gap is larger, the header and the data are read separately.
-const READ_ALONG: u64 = 32 << 10;
+const MAX_READ_GAP: u64 = 32 << 10;
 
 /// Selects which reads of a data file go through the page cache. All other reads use direct I/O,
 /// which takes less CPU time and evicts nothing.
@@ -63,7 +63,7 @@ pub struct ReplicaReader<D: Disk> {
     position: u64,
     end: u64,
     reads_ahead: bool,
-    ahead: Option<LocalBoxFuture<'static, Result<ReadPart, StoreError>>>,
+    prefetch: Option<LocalBoxFuture<'static, Result<ReadPart, StoreError>>>,
 }
 
 impl<D: Disk> ReplicaStore<D> {
@@ -180,7 +180,7 @@ impl<D: Disk> ReplicaStore<D> {
             position,
             end,
             reads_ahead: true,
-            ahead: None,
+            prefetch: None,
         })
     }
 }
@@ -195,7 +195,7 @@ async fn sync_direct_writes<D: Disk>(replica: &Replica<D>) -> Result<(), StoreEr
         _ => None,
     };
     if unsynced().is_some() {
-        let _unchanged = replica.body.lock().await;
+        let _guard = replica.body.lock().await;
         replica.check_present()?;
         if let Some(file) = unsynced() {
             file.sync().await?;
@@ -242,7 +242,7 @@ impl<D: Disk> ReplicaReader<D> {
 
     /// Frees the read-ahead buffer. Call this when the consumer has stalled.
     pub fn rest(&mut self) {
-        self.ahead = None;
+        self.prefetch = None;
     }
 
     /// Returns the next part, or `None` at the end, and starts reading ahead. The data is normally
@@ -254,7 +254,7 @@ impl<D: Disk> ReplicaReader<D> {
     /// Returns [`StoreError::OutOfRange`] if the replica has since been truncated or deleted,
     /// [`StoreError::Corrupt`] if it is corrupt, or the error from a failed read.
     pub async fn next(&mut self) -> Result<Option<ReadPart>, StoreError> {
-        let read = match self.ahead.take() {
+        let read = match self.prefetch.take() {
             Some(read) => read,
             None if self.position < self.end => self.read(self.position),
             None => return Ok(None),
@@ -266,7 +266,7 @@ impl<D: Disk> ReplicaReader<D> {
         self.position = part.offset + part.data.len() as u64;
         if self.reads_ahead && self.position < self.end && self.cached_range().is_none() {
             let mut read = self.read(self.position);
-            self.ahead = Some(match futures_util::poll!(&mut read) {
+            self.prefetch = Some(match futures_util::poll!(&mut read) {
                 Poll::Ready(result) => Box::pin(ready(result)),
                 Poll::Pending => read,
             });
@@ -285,7 +285,11 @@ impl<D: Disk> ReplicaReader<D> {
     /// # Errors
     /// Same as [`Self::next`].
     pub async fn next_cached(&mut self) -> Result<Option<CachedPart<D>>, StoreError> {
-        let range = self.ahead.is_none().then(|| self.cached_range()).flatten();
+        let range = self
+            .prefetch
+            .is_none()
+            .then(|| self.cached_range())
+            .flatten();
         let (Some(range), Location::File(file), Some(handles)) =
             (range, &self.location, &self.handles)
         else {
@@ -389,18 +393,18 @@ fn part<D: Disk>(
         // Verify the whole chunk first, or the new checksum could mask corruption.
         let chunk = replica.geometry.bytes_per_checksum as u64;
         let last = at + (end.saturating_sub(1) / chunk * chunk - position) as usize;
-        let (seen, whole) = (
+        let (visible_end, chunk_end) = (
             at + (end - position) as usize,
             at + (stop - position) as usize,
         );
         let crc = checksums.last_mut().expect("a part has at least one chunk");
-        if crc32c(&buf.as_ref()[last..whole]) != *crc {
+        if crc32c(&buf.as_ref()[last..chunk_end]) != *crc {
             return Err(StoreError::Corrupt {
                 id: replica.id,
                 what: "data does not match its checksums",
             });
         }
-        *crc = crc32c(&buf.as_ref()[last..seen]);
+        *crc = crc32c(&buf.as_ref()[last..visible_end]);
     }
     let checksums: Vec<u8> = checksums.iter().flat_map(|crc| crc.to_le_bytes()).collect();
     let data = Bytes::from_owner(Owner(buf)).slice(at..at + (end - position) as usize);
@@ -428,7 +432,7 @@ pub(crate) async fn read_slot<D: Disk>(
     let (id, chunk) = (replica.id, replica.geometry.bytes_per_checksum as u64);
     let header = lease.extent.class.header();
     let data_end = round_up(end, chunk).min(lease.extent.class.data() as u64);
-    let skipped = if position > READ_ALONG { position } else { 0 };
+    let skipped = if position > MAX_READ_GAP { position } else { 0 };
     let bytes = header + (data_end - skipped) as usize;
     let (volume, file, offset) = (&replica.volume, &lease.extent.file, lease.offset());
     let buf = volume.disk.buf(bytes).await;
@@ -439,7 +443,8 @@ pub(crate) async fn read_slot<D: Disk>(
         let data = offset + header as u64 + skipped;
         volume.read(id, file, buf, header..bytes, data).await?
     };
-    let Found::Valid(mut slot) = SlotHeader::decode(lease.place(), &buf.as_ref()[..header]) else {
+    let Found::Valid(mut slot) = SlotHeader::decode(lease.slot_location(), &buf.as_ref()[..header])
+    else {
         return Err(StoreError::Corrupt {
             id,
             what: "invalid slot header",

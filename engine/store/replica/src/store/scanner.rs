@@ -62,7 +62,7 @@ impl<D: Disk> ReplicaStore<D> {
             Err(error) => return Err(error),
         };
         let mut bytes = 0;
-        let mut bad = reader.is_none().then_some(0);
+        let mut corrupt_chunk = reader.is_none().then_some(0);
         while let Some(reader) = reader.as_mut().filter(|reader| !reader.range().is_empty()) {
             ready().await;
             match reader.next_verified().await {
@@ -74,21 +74,23 @@ impl<D: Disk> ReplicaStore<D> {
                 }
                 Ok(None) => break,
                 Err(StoreError::Corrupt { .. }) => {
-                    bad = Some(bytes / chunk as u64);
+                    corrupt_chunk = Some(bytes / chunk as u64);
                     break;
                 }
                 Err(StoreError::Disk(error)) if error.op == DiskOp::Read => {
-                    bad = Some(bytes / chunk as u64);
+                    corrupt_chunk = Some(bytes / chunk as u64);
                     break;
                 }
                 Err(StoreError::OutOfRange { .. }) => return Ok(VerifyOutcome::Gone),
                 Err(error) => return Err(error),
             }
         }
-        let same =
-            self.find(id).is_ok_and(|now| Rc::ptr_eq(&now, &replica)) && replica.info() == before;
-        Ok(match bad {
-            _ if !same => VerifyOutcome::Gone,
+        let is_unchanged = self
+            .find(id)
+            .is_ok_and(|current| Rc::ptr_eq(&current, &replica))
+            && replica.info() == before;
+        Ok(match corrupt_chunk {
+            _ if !is_unchanged => VerifyOutcome::Gone,
             Some(chunk) => VerifyOutcome::Corrupt { chunk },
             None => VerifyOutcome::Ok { bytes },
         })

@@ -90,9 +90,9 @@ impl<D: Disk> ReplicaStore<D> {
         };
         let mut parts: Vec<StorePart> = (1..shards).map(empty).collect();
         let mut map = self.inner.map.borrow_mut();
-        let others = map.iter().filter(|it| shard_of(it.id, shards) > 0);
-        let others: Vec<Rc<Replica<D>>> = others.cloned().collect();
-        for replica in others {
+        let moved_replicas = map.iter().filter(|it| shard_of(it.id, shards) > 0);
+        let moved_replicas: Vec<Rc<Replica<D>>> = moved_replicas.cloned().collect();
+        for replica in moved_replicas {
             let part = &mut parts[usize::from(shard_of(replica.id, shards)) - 1];
             let volume_parts = volumes.iter().zip(&mut part.volumes);
             volume_parts

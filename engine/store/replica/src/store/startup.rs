@@ -6,7 +6,7 @@
 
 use crate::layout::format::Found;
 use crate::recovery::candidate::{Candidate, CandidateLocation, classify_file};
-use crate::recovery::inspect::{self, FileFound};
+use crate::recovery::inspect::{self, InspectedFile};
 use crate::recovery::slots::{SlotVerdict, classify_slot, scan_extents};
 use crate::recovery::table::{Decision, Header, Version, choose};
 use crate::recovery::unreadable::Unreadable;
@@ -29,7 +29,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 /// Number of replica files to inspect concurrently.
-const FILES_AT_ONCE: usize = 8;
+const MAX_CONCURRENT_FILES: usize = 8;
 
 impl<D: Disk> ReplicaStore<D> {
     /// Opens the volumes, formats the empty ones, and recovers replicas according to the table in
@@ -88,13 +88,13 @@ impl<D: Disk> ReplicaStore<D> {
         let files = list_files(volume, &unreadable, report).await?;
         let mut synced = 0;
         for slot in &slots {
-            let (sequence, synced_here) = match &slot.found {
+            let (sequence, slot_synced_sequence) = match &slot.found {
                 Found::Valid(header) => (header.sequence, header.synced_sequence),
                 Found::Damaged(Some((_, sequence))) => (*sequence, 0),
                 Found::Damaged(None) | Found::Empty => (0, 0),
             };
             volume.shared.raise_sequence(sequence);
-            synced = synced.max(synced_here);
+            synced = synced.max(slot_synced_sequence);
         }
         let mut free: BTreeMap<(u8, u32), BTreeSet<u32>> = BTreeMap::new();
         for slot in slots {
@@ -143,7 +143,7 @@ impl<D: Disk> ReplicaStore<D> {
                 Ok::<(), StoreError>(())
             }
         };
-        let mut pooled = stream::iter(extents.into_iter().map(pool)).buffered(FILES_AT_ONCE);
+        let mut pooled = stream::iter(extents.into_iter().map(pool)).buffered(MAX_CONCURRENT_FILES);
         while let Some(pooled) = pooled.next().await {
             pooled?;
         }
@@ -190,7 +190,7 @@ impl<D: Disk> ReplicaStore<D> {
         candidates.sort_by_key(|candidate| candidate.sequence);
         for other in candidates {
             report.removed += 1;
-            remove(volume, other.home).await?;
+            remove(volume, other.location).await?;
         }
         let Some(kept) = kept else { return Ok(()) };
         if choice.is_err() {
@@ -203,8 +203,8 @@ impl<D: Disk> ReplicaStore<D> {
                 kept: None,
                 what: kept.row,
             };
-            match kept.home {
-                CandidateLocation::Slot(..) => remove(volume, kept.home).await?,
+            match kept.location {
+                CandidateLocation::Slot(..) => remove(volume, kept.location).await?,
                 CandidateLocation::File(file) => {
                     let name = format!("bad_{}_{}", id.0, volume.next_sequence());
                     let path = volume.replicas_dir().join(name);
@@ -229,7 +229,7 @@ impl<D: Disk> ReplicaStore<D> {
             Decision::Finalized => ReplicaState::Finalized,
             _ => ReplicaState::Rwr,
         };
-        let location = match kept.home {
+        let location = match kept.location {
             CandidateLocation::Slot(extent, slot) => {
                 let overstated = kept.overstated.then_some(kept.sequence);
                 if !kept.settled {
@@ -292,7 +292,7 @@ async fn make_durable<D: Disk>(
     volume: &Rc<Volume<D>>,
     candidate: &Candidate<D>,
 ) -> Result<(), StoreError> {
-    match &candidate.home {
+    match &candidate.location {
         CandidateLocation::Slot(extent, _) => extent.sync(volume).await,
         CandidateLocation::File(found) => {
             for path in [found.path.clone(), meta_path(&found.path)] {
@@ -309,9 +309,9 @@ async fn make_durable<D: Disk>(
 
 async fn remove<D: Disk>(
     volume: &Rc<Volume<D>>,
-    home: CandidateLocation<D>,
+    location: CandidateLocation<D>,
 ) -> Result<(), StoreError> {
-    match home {
+    match location {
         CandidateLocation::Slot(extent, slot) => {
             SlotLease::found(volume, &extent, slot).detach().await
         }
@@ -327,7 +327,7 @@ async fn list_files<D: Disk>(
     volume: &Rc<Volume<D>>,
     unreadable: &Unreadable,
     report: &mut StartupReport,
-) -> Result<Vec<FileFound>, StoreError> {
+) -> Result<Vec<InspectedFile>, StoreError> {
     let dir = volume.replicas_dir();
     let mut ids = Vec::new();
     let listing = names::repair_meta_names(volume).await?;
@@ -372,11 +372,11 @@ async fn list_files<D: Disk>(
         let found = unreadable.retry(|| inspect::inspect(volume, id, path.clone(), length));
         let found = found.await?;
         Ok::<_, StoreError>(
-            found.unwrap_or_else(|| FileFound::without_header(id, path, Header::Unreadable)),
+            found.unwrap_or_else(|| InspectedFile::without_header(id, path, Header::Unreadable)),
         )
     };
     let mut found = Vec::new();
-    let mut all = stream::iter(ids.into_iter().map(inspect)).buffered(FILES_AT_ONCE);
+    let mut all = stream::iter(ids.into_iter().map(inspect)).buffered(MAX_CONCURRENT_FILES);
     while let Some(file) = all.next().await {
         found.push(file?);
     }

@@ -10,7 +10,7 @@ use crate::layout::format::StoredState;
 use crate::layout::geometry::PAGE;
 use crate::recovery::candidate::{Candidate, CandidateLocation, classify_file};
 use crate::recovery::inspect;
-use crate::recovery::slots::{SlotFound, SlotVerdict, classify_slot, read_headers};
+use crate::recovery::slots::{ScannedSlot, SlotVerdict, classify_slot, read_headers};
 use crate::recovery::table::Decision;
 use crate::recovery::unreadable::Unreadable;
 use crate::replica::body::Body;
@@ -32,11 +32,11 @@ use std::rc::Rc;
 const COPY_BYTES: usize = 1 << 20;
 /// The number of slots to free or blocks to restore at a time. Running these concurrently lets them
 /// share flushes.
-const SLOTS_AT_ONCE: usize = 32;
+const MAX_CONCURRENT_SLOTS: usize = 32;
 /// Number of replicas to inspect concurrently, and the maximum number of inspection results to keep
 /// in memory before restoring them.
-const INSPECTIONS_AT_ONCE: usize = 8;
-const INSPECTED_MAX: usize = 4_096;
+const MAX_CONCURRENT_INSPECTIONS: usize = 8;
+const RESTORE_BATCH_SIZE: usize = 4_096;
 
 fn file_path<D: Disk>(volume: &Volume<D>, upgrade: TxId, id: BlockId, sequence: u64) -> PathBuf {
     let name = file_name(upgrade, id, sequence);
@@ -60,7 +60,7 @@ impl DiscardedStamps {
     ///
     /// If the generation stamps are equal, the longer version wins, because a replica only grows
     /// within one stamp.
-    fn fitness(self, block: &Block) -> (u8, u64, u64) {
+    fn rank(self, block: &Block) -> (u8, u64, u64) {
         let stamp = block.generation_stamp;
         if stamp > self.last {
             (2, stamp.0, block.length)
@@ -86,19 +86,19 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<Deleted, StoreError> {
         let replica = self.find_up_to(id, stamp)?;
         replica.take_over();
-        let mut held = replica.body.lock().await;
+        let mut guard = replica.body.lock().await;
         replica.check_present()?;
         let state = replica.state();
         if state != ReplicaState::Temporary {
-            let body = held.as_deref_mut();
+            let body = guard.as_deref_mut();
             if let Ok(true) = move_to_trash(&replica, body, upgrade).await {
-                *held = None;
+                *guard = None;
                 return Ok(self.forget(&replica, state, 0, None));
             }
         }
         // Fall back to deleting the replica. This includes cases where a full disk or unreadable
         // sectors prevented the move to the trash, because a delete command must not wait forever.
-        drop(held);
+        drop(guard);
         self.delete_replica(&replica).await
     }
 
@@ -110,13 +110,13 @@ impl<D: Disk> ReplicaStore<D> {
     /// Fails if the replica does not exist or cannot be read, or if the disk is full or fails.
     pub async fn copy_to_trash(&self, id: BlockId, upgrade: TxId) -> Result<(), StoreError> {
         let replica = self.find(id)?;
-        let held = replica.body.lock().await;
+        let guard = replica.body.lock().await;
         replica.check_present()?;
         let (location, state) = {
             let meta = replica.meta.borrow();
             (meta.location.clone(), meta.state)
         };
-        if held.is_some() || state != ReplicaState::Finalized {
+        if guard.is_some() || state != ReplicaState::Finalized {
             return Ok(());
         }
         // Copy each version only once. Copying can take so long that the NameNode restarts the
@@ -145,16 +145,16 @@ impl<D: Disk> ReplicaStore<D> {
     /// If any volumes fail, returns the last error. The trash is still emptied on the other
     /// volumes.
     pub async fn empty_trash(&self, upgrade: TxId) -> Result<usize, StoreError> {
-        let (mut removed, mut failed) = (0, None);
+        let (mut removed, mut last_error) = (0, None);
         for volume in self.inner.volumes.iter().filter(|it| !it.is_failed()) {
             let trash = volume.shared.take_trash(upgrade, |_| true);
             let count = trash.len();
             match remove_all(volume, trash).await {
                 Ok(()) => removed += count,
-                Err(error) => failed = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
-        failed.map_or(Ok(removed), Err)
+        last_error.map_or(Ok(removed), Err)
     }
 
     /// Returns the upgrades that have replicas in the trash on any shard.
@@ -208,14 +208,14 @@ impl<D: Disk> ReplicaStore<D> {
         }
         let unreadable = &Unreadable::default();
         let mut restored = 0;
-        for batch in trash.chunks(INSPECTED_MAX) {
+        for batch in trash.chunks(RESTORE_BATCH_SIZE) {
             let inspections = batch
                 .iter()
                 .map(|trashed| inspect_trashed(volume, unreadable, trashed));
             // Finish all inspections before the next step. A pending inspection holds a buffer, and
             // the next step needs buffers too.
             let found: Vec<_> = stream::iter(inspections)
-                .buffered(INSPECTIONS_AT_ONCE)
+                .buffered(MAX_CONCURRENT_INSPECTIONS)
                 .collect()
                 .await;
             let mut blocks: BTreeMap<BlockId, Vec<_>> = BTreeMap::new();
@@ -226,7 +226,8 @@ impl<D: Disk> ReplicaStore<D> {
             let restorations = blocks
                 .into_values()
                 .map(|versions| self.restore_block(volume, versions, discarded));
-            let mut restorations = stream::iter(restorations).buffer_unordered(SLOTS_AT_ONCE);
+            let mut restorations =
+                stream::iter(restorations).buffer_unordered(MAX_CONCURRENT_SLOTS);
             while let Some(count) = restorations.next().await {
                 restored += count?;
             }
@@ -270,14 +271,14 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<bool, StoreError> {
         let id = found.block.id;
         if let Ok(live) = self.find(id) {
-            if discarded.fitness(&live.block()) >= discarded.fitness(&found.block) {
+            if discarded.rank(&live.block()) >= discarded.rank(&found.block) {
                 remove(volume, trashed).await?;
                 return Ok(false);
             }
             let deleted = self.delete_replica(&live).await?;
             self.collect(deleted).await?;
         }
-        match &mut found.home {
+        match &mut found.location {
             CandidateLocation::Slot(extent, slot) => {
                 let lease = SlotLease::counted(volume, extent, *slot, None);
                 lease.mark(id, None).await?;
@@ -376,8 +377,8 @@ async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), 
     let volume = &file.volume;
     let sequence = volume.next_sequence();
     // Use a `del_` name, so that the next startup removes the copy if it is incomplete.
-    let unfinished = format!("del_{}_{sequence}", file.id.0);
-    let unfinished = volume.replicas_dir().join(unfinished);
+    let temp_path = format!("del_{}_{sequence}", file.id.0);
+    let temp_path = volume.replicas_dir().join(temp_path);
     let copies = async {
         // Sync first, so that the data can be read with direct I/O.
         file.sync().await?;
@@ -386,8 +387,8 @@ async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), 
             file.open_meta().await?,
         );
         let create = OpenOptions::create();
-        let data = write_copy(file, &data, &unfinished, create.direct()).await?;
-        let meta = write_copy(file, &meta, &meta_path(&unfinished), create).await?;
+        let data = write_copy(file, &data, &temp_path, create.direct()).await?;
+        let meta = write_copy(file, &meta, &meta_path(&temp_path), create).await?;
         Ok::<_, StoreError>((data, meta))
     };
     let (data, meta) = match copies.await {
@@ -395,12 +396,12 @@ async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), 
         Err(error) => {
             // Remove the partial copy to free its space, since the disk may be full. If the removal
             // also fails, report only the original error.
-            let _ = names::remove(volume, &unfinished).await;
+            let _ = names::remove(volume, &temp_path).await;
             return Err(error);
         }
     };
     let path = file_path(volume, upgrade, file.id, sequence);
-    names::rename(volume, &unfinished, &path).await?;
+    names::rename(volume, &temp_path, &path).await?;
     volume.sync_replicas_dir().await?;
     let trashed = Trashed::file(upgrade, file.id, sequence, data, meta);
     volume.shared.took(trashed.bytes);
@@ -423,8 +424,8 @@ async fn write_copy<D: Disk>(
     let mut buf = volume.disk.buf(COPY_BYTES).await;
     let mut at = 0;
     while at < length {
-        let rest = usize::try_from(length - at).unwrap_or(COPY_BYTES);
-        let bytes = rest.min(COPY_BYTES).next_multiple_of(PAGE);
+        let remaining = usize::try_from(length - at).unwrap_or(COPY_BYTES);
+        let bytes = remaining.min(COPY_BYTES).next_multiple_of(PAGE);
         buf = volume.read(file.id, from, buf, 0..bytes, at).await?;
         let (result, written) = copy.write_at(buf, 0..bytes, at).await;
         volume.check(result)?;
@@ -453,7 +454,7 @@ async fn inspect_trashed<D: Disk>(
             let Some((slot, found)) = header.await?.and_then(|mut found| found.pop()) else {
                 return Ok(None);
             };
-            let slot = SlotFound {
+            let slot = ScannedSlot {
                 extent,
                 slot,
                 found,
@@ -483,8 +484,8 @@ async fn inspect_trashed<D: Disk>(
             }
         }
     };
-    let is_sound = matches!(found.decision, Decision::Finalized | Decision::Waiting);
-    Ok(is_sound.then_some(found))
+    let is_valid = matches!(found.decision, Decision::Finalized | Decision::Waiting);
+    Ok(is_valid.then_some(found))
 }
 
 async fn remove_all<D: Disk>(
@@ -504,7 +505,7 @@ async fn remove_all<D: Disk>(
         volume.sync_replicas_dir().await?;
     }
     let removals = slots.into_iter().map(|slot| remove(volume, slot));
-    let mut removals = stream::iter(removals).buffer_unordered(SLOTS_AT_ONCE);
+    let mut removals = stream::iter(removals).buffer_unordered(MAX_CONCURRENT_SLOTS);
     while let Some(removed) = removals.next().await {
         removed?;
     }
@@ -533,7 +534,7 @@ async fn remove<D: Disk>(volume: &Rc<Volume<D>>, trashed: Trashed) -> Result<(),
 
 impl Trashed {
     /// Builds an entry from a slot's header, if the slot is in the trash.
-    pub(crate) fn in_slot<D: Disk>(found: &SlotFound<D>) -> Option<Self> {
+    pub(crate) fn in_slot<D: Disk>(found: &ScannedSlot<D>) -> Option<Self> {
         let (upgrade, id) = found.set_aside()?;
         Some(Self::slot(upgrade, id, &found.extent, found.slot))
     }

@@ -32,14 +32,14 @@ impl<D: Disk> ReplicaWriter<D> {
     }
 
     async fn hold(&self) -> Result<BodyGuard<'_, D>, StoreError> {
-        let held = self.replica.body.lock().await;
+        let guard = self.replica.body.lock().await;
         self.replica.volume.alive()?;
-        if !self.is_current() || held.is_none() {
+        if !self.is_current() || guard.is_none() {
             return Err(StoreError::Fenced {
                 id: self.replica.id,
             });
         }
-        Ok(held)
+        Ok(guard)
     }
 
     /// Returns whether this is still the replica's writer, meaning that no recovery, takeover or
@@ -75,8 +75,9 @@ impl<D: Disk> ReplicaWriter<D> {
         data: &[Bytes],
         checksums: &[u8],
     ) -> Result<(), StoreError> {
-        let mut held = self.hold().await?;
-        held.as_mut()
+        let mut guard = self.hold().await?;
+        guard
+            .as_mut()
             .expect("hold() checked that the replica has a body")
             .write(&self.replica, offset, data, checksums)
             .await
@@ -86,8 +87,8 @@ impl<D: Disk> ReplicaWriter<D> {
     /// survives a crash of this process, and returns the number of bytes. A small TEMPORARY replica
     /// offers no such guarantee and stays in memory.
     pub async fn flush(&mut self) -> Result<u64, StoreError> {
-        let mut held = self.hold().await?;
-        let body = held
+        let mut guard = self.hold().await?;
+        let body = guard
             .as_mut()
             .expect("hold() checked that the replica has a body");
         body.flush(&self.replica).await?;
@@ -97,8 +98,8 @@ impl<D: Disk> ReplicaWriter<D> {
     /// Implements hsync. Like [`ReplicaWriter::flush`], but also waits until the data is on the
     /// device.
     pub async fn sync(&mut self) -> Result<u64, StoreError> {
-        let mut held = self.hold().await?;
-        let body = held
+        let mut guard = self.hold().await?;
+        let body = guard
             .as_mut()
             .expect("hold() checked that the replica has a body");
         body.sync(&self.replica).await?;
@@ -108,8 +109,9 @@ impl<D: Disk> ReplicaWriter<D> {
     /// Flushes the received data and frees the buffers of an idle writer. The next write acquires
     /// new buffers.
     pub async fn rest(&mut self) -> Result<(), StoreError> {
-        let mut held = self.hold().await?;
-        held.as_mut()
+        let mut guard = self.hold().await?;
+        guard
+            .as_mut()
             .expect("hold() checked that the replica has a body")
             .rest(&self.replica)
             .await
@@ -129,17 +131,17 @@ impl<D: Disk> ReplicaWriter<D> {
     /// when this returns. Otherwise, it stays FINALIZED after a restart only if all of its data
     /// passes verification.
     pub async fn finish(self, durable: bool) -> Result<Block, StoreError> {
-        let mut held = self.hold().await?;
+        let mut guard = self.hold().await?;
         let stamp = self.replica.stamp();
-        let body = held
+        let body = guard
             .as_mut()
             .expect("hold() checked that the replica has a body");
         if let Err(error) = body.finish(&self.replica, stamp, durable).await {
-            abandon_writer(&self.replica, &mut held).await;
+            abandon_writer(&self.replica, &mut guard).await;
             self.replica.take_over();
             return Err(error);
         }
-        *held = None;
+        *guard = None;
         self.replica.take_over();
         Ok(self.replica.block())
     }
@@ -147,20 +149,20 @@ impl<D: Disk> ReplicaWriter<D> {
     /// Handles a lost connection. Flushes the received data, frees the buffers, and leaves an RBW
     /// replica in place for pipeline recovery. A TEMPORARY replica is deleted.
     pub async fn keep_for_recovery(self) -> Result<(), StoreError> {
-        let mut held = self.hold().await?;
+        let mut guard = self.hold().await?;
         if self.replica.meta.borrow().state == ReplicaState::Temporary {
-            drop(held);
+            drop(guard);
             let deleted = self.store.delete_replica(&self.replica).await?;
             return self.store.collect(deleted).await;
         }
-        let flushed = held
+        let flushed = guard
             .as_mut()
             .expect("hold() checked that the replica has a body")
             .flush(&self.replica)
             .await;
         match flushed {
-            Ok(()) => *held = None,
-            Err(_) => abandon_writer(&self.replica, &mut held).await,
+            Ok(()) => *guard = None,
+            Err(_) => abandon_writer(&self.replica, &mut guard).await,
         }
         self.replica.take_over();
         flushed
@@ -172,12 +174,12 @@ pub(crate) type BodyGuard<'a, D> = MutexGuard<'a, Option<Box<Body<D>>>>;
 /// Stops a writer after a failed write, usually caused by a full disk, and frees its buffers. The
 /// replica keeps the data that is already on disk. The rest is lost, but it was never acknowledged
 /// as flushed.
-pub(crate) async fn abandon_writer<D: Disk>(replica: &Replica<D>, held: &mut BodyGuard<'_, D>) {
-    if let Some(body) = held.as_mut() {
+pub(crate) async fn abandon_writer<D: Disk>(replica: &Replica<D>, guard: &mut BodyGuard<'_, D>) {
+    if let Some(body) = guard.as_mut() {
         // In-flight writes own buffers, so wait for them to finish. Their results do not matter.
         let _ = body.drain(replica).await;
     }
-    **held = None;
+    **guard = None;
     let mut meta = replica.meta.borrow_mut();
     meta.received = meta.on_disk;
     meta.acked = meta.acked.min(meta.on_disk);

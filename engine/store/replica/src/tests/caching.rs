@@ -4,7 +4,7 @@ use super::*;
 use crate::CachePolicy;
 use crate::testing::block_on;
 
-const LONG: usize = 400_000;
+const LARGE_LEN: usize = 400_000;
 
 #[test]
 fn flushes_do_not_touch_the_device() {
@@ -35,8 +35,8 @@ fn only_bulk_transfers_and_scans_bypass_the_cache() {
     block_on(async {
         let disk = TestDisk::default();
         let (store, _) = open(&disk, small()).await;
-        put(&store, 1, 10, &content(1, LONG), chunk(512)).await;
-        assert_eq!(disk.direct_io().1, LONG as u64 / (16 << 10));
+        put(&store, 1, 10, &content(1, LARGE_LEN), chunk(512)).await;
+        assert_eq!(disk.direct_io().1, LARGE_LEN as u64 / (16 << 10));
         let is_direct = async |length: usize, policy| {
             let before = disk.direct_io();
             let reader = store.open_reader_with(id(1), gs(10), 0, length as u64, policy);
@@ -47,10 +47,10 @@ fn only_bulk_transfers_and_scans_bypass_the_cache() {
         assert!(!is_direct(4096, CachePolicy::ShortReads).await);
         assert!(!is_direct(4096, CachePolicy::HotData).await);
         assert!(is_direct(4096, CachePolicy::Never).await);
-        assert!(is_direct(LONG, CachePolicy::ShortReads).await);
-        assert!(is_direct(LONG, CachePolicy::HotData).await);
+        assert!(is_direct(LARGE_LEN, CachePolicy::ShortReads).await);
+        assert!(is_direct(LARGE_LEN, CachePolicy::HotData).await);
         assert!(
-            !is_direct(LONG, CachePolicy::HotData).await,
+            !is_direct(LARGE_LEN, CachePolicy::HotData).await,
             "the replica should be hot by now"
         );
     });
@@ -62,20 +62,22 @@ fn readers_never_mix_direct_and_cached_io_with_a_writer() {
     block_on(async {
         let disk = TestDisk::default();
         let (store, _) = open(&disk, small()).await;
-        let data = content(1, 2 * LONG);
+        let data = content(1, 2 * LARGE_LEN);
         let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
         let read_every_way = async |visible: usize| {
             assert_eq!(read_all(&store, 1).await.as_deref(), Ok(&data[..visible]));
             for at in (0..visible - 100).step_by(33_333) {
-                let got = read(&store, 1, at as u64, 100).await;
-                assert_eq!(got.as_deref(), Ok(&data[at..at + 100]));
+                let actual = read(&store, 1, at as u64, 100).await;
+                assert_eq!(actual.as_deref(), Ok(&data[at..at + 100]));
             }
         };
-        send(&mut writer, &data, 0, LONG).await.unwrap();
+        send(&mut writer, &data, 0, LARGE_LEN).await.unwrap();
         writer.flush().await.unwrap();
-        read_every_way(LONG).await;
-        send(&mut writer, &data, LONG, 2 * LONG).await.unwrap();
+        read_every_way(LARGE_LEN).await;
+        send(&mut writer, &data, LARGE_LEN, 2 * LARGE_LEN)
+            .await
+            .unwrap();
         writer.finish(false).await.unwrap();
-        read_every_way(2 * LONG).await;
+        read_every_way(2 * LARGE_LEN).await;
     });
 }

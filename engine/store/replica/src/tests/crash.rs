@@ -21,7 +21,7 @@ struct Guarantee {
     /// acknowledged.
     finalized: Option<u64>,
     /// Whether an operation is in progress and may have partly taken effect.
-    busy: bool,
+    in_progress: bool,
     /// Whether a deletion has started.
     deleting: bool,
     /// Whether a deletion was acknowledged.
@@ -30,13 +30,13 @@ struct Guarantee {
 
 type Ledger = RefCell<BTreeMap<u64, Guarantee>>;
 
-fn note(ledger: &Ledger, n: u64, change: impl FnOnce(&mut Guarantee)) {
+fn record(ledger: &Ledger, n: u64, change: impl FnOnce(&mut Guarantee)) {
     change(ledger.borrow_mut().entry(n).or_default());
 }
 
 /// Writes block `n` up to offset `to`, flushes or syncs it as requested, and records the resulting
 /// guarantees.
-async fn write_on(
+async fn write_tracked(
     ledger: &Ledger,
     writer: &mut Writer,
     n: u64,
@@ -54,40 +54,45 @@ async fn write_on(
     match flush_mode {
         "flush" => {
             writer.flush().await?;
-            note(ledger, n, |p| p.flushed = to);
+            record(ledger, n, |g| g.flushed = to);
         }
         "sync" => {
             writer.sync().await?;
-            note(ledger, n, |p| (p.flushed, p.synced) = (to, to));
+            record(ledger, n, |g| (g.flushed, g.synced) = (to, to));
         }
         "rest" => {
             writer.rest().await?;
-            note(ledger, n, |p| p.flushed = to);
+            record(ledger, n, |g| g.flushed = to);
         }
         _ => {}
     }
     Ok(())
 }
 
-async fn finish_on(ledger: &Ledger, writer: Writer, n: u64, stamp: u64) -> Result<(), StoreError> {
+async fn finish_tracked(
+    ledger: &Ledger,
+    writer: Writer,
+    n: u64,
+    stamp: u64,
+) -> Result<(), StoreError> {
     let block = writer.finish(true).await?;
-    note(ledger, n, |p| {
-        assert_eq!(block.length as usize, p.content.len());
-        p.synced = p.content.len();
-        p.finalized = Some(stamp);
-        (p.busy, p.before) = (false, None);
+    record(ledger, n, |g| {
+        assert_eq!(block.length as usize, g.content.len());
+        g.synced = g.content.len();
+        g.finalized = Some(stamp);
+        (g.in_progress, g.before) = (false, None);
     });
     Ok(())
 }
 
-async fn create_on(
+async fn create_tracked(
     ledger: &Ledger,
     store: &Store,
     n: u64,
     data: Vec<u8>,
 ) -> Result<Writer, StoreError> {
-    note(ledger, n, |p| {
-        *p = Guarantee {
+    record(ledger, n, |g| {
+        *g = Guarantee {
             content: data,
             ..Guarantee::default()
         }
@@ -98,11 +103,11 @@ async fn create_on(
 /// Exercises a bit of everything: slots, a replica that outgrows its slot, files, append,
 /// truncation, deletion, and rewriting a deleted block.
 async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
-    let mut one = create_on(ledger, store, 1, content(1, 9000)).await?;
-    write_on(ledger, &mut one, 1, 9000, "").await?;
-    finish_on(ledger, one, 1, 10).await?;
+    let mut one = create_tracked(ledger, store, 1, content(1, 9000)).await?;
+    write_tracked(ledger, &mut one, 1, 9000, "").await?;
+    finish_tracked(ledger, one, 1, 10).await?;
 
-    let mut two = create_on(ledger, store, 2, content(2, 50_000)).await?;
+    let mut two = create_tracked(ledger, store, 2, content(2, 50_000)).await?;
     for (to, flush_mode) in [
         (10_000, "flush"),
         (20_123, "sync"),
@@ -110,11 +115,11 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
         (30_000, "flush"),
         (50_000, ""),
     ] {
-        write_on(ledger, &mut two, 2, to, flush_mode).await?;
+        write_tracked(ledger, &mut two, 2, to, flush_mode).await?;
     }
-    finish_on(ledger, two, 2, 10).await?;
+    finish_tracked(ledger, two, 2, 10).await?;
 
-    let mut three = create_on(ledger, store, 3, content(3, 7000)).await?;
+    let mut three = create_tracked(ledger, store, 3, content(3, 7000)).await?;
     for (to, flush_mode) in [
         (3000, "flush"),
         (5000, "sync"),
@@ -123,64 +128,65 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
         (6200, "flush"),
         (7000, ""),
     ] {
-        write_on(ledger, &mut three, 3, to, flush_mode).await?;
+        write_tracked(ledger, &mut three, 3, to, flush_mode).await?;
     }
-    finish_on(ledger, three, 3, 10).await?;
+    finish_tracked(ledger, three, 3, 10).await?;
 
     // Append to one replica in a slot and one in a file.
     for (n, length, to) in [(1, 9000, 14_000), (2, 50_000, 60_001)] {
         let mut grown = ledger.borrow()[&n].content.clone();
         let before = grown.clone();
         grown.extend(content(n + 100, to - length));
-        note(ledger, n, |p| {
-            (p.content, p.before, p.busy) = (grown, Some(before), true)
+        record(ledger, n, |g| {
+            (g.content, g.before, g.in_progress) = (grown, Some(before), true)
         });
         let mut writer = store
             .append(block(n, 10, length as u64), gs(11), to as u64)
             .await?;
-        write_on(ledger, &mut writer, n, length + 2000, "sync").await?;
-        write_on(ledger, &mut writer, n, to, "").await?;
-        finish_on(ledger, writer, n, 11).await?;
+        write_tracked(ledger, &mut writer, n, length + 2000, "sync").await?;
+        write_tracked(ledger, &mut writer, n, to, "").await?;
+        finish_tracked(ledger, writer, n, 11).await?;
     }
 
     // Truncate through block recovery, then append different data.
     for (n, length, cut) in [(1, 14_000, 8192 + 77), (2, 60_001, 33_333)] {
         let before = ledger.borrow()[&n].content.clone();
-        note(ledger, n, |p| {
-            (p.content, p.before, p.busy) = (before[..cut].to_vec(), Some(before.clone()), true);
-            (p.flushed, p.synced) = (cut, cut);
+        record(ledger, n, |g| {
+            (g.content, g.before, g.in_progress) =
+                (before[..cut].to_vec(), Some(before.clone()), true);
+            (g.flushed, g.synced) = (cut, cut);
         });
         store.init_recovery(id(n), gs(11), gs(12)).await?;
         store
             .update_recovered(id(n), gs(12), length, cut as u64)
             .await?;
-        note(ledger, n, |p| (p.finalized, p.before) = (Some(12), None));
+        record(ledger, n, |g| (g.finalized, g.before) = (Some(12), None));
         let mut grown = before[..cut].to_vec();
         grown.extend(content(n + 200, 3000));
-        note(ledger, n, |p| {
-            (p.content, p.before) = (grown, Some(before[..cut].to_vec()))
+        record(ledger, n, |g| {
+            (g.content, g.before) = (grown, Some(before[..cut].to_vec()))
         });
         let mut writer = store
             .append(block(n, 12, cut as u64), gs(13), 1 << 20)
             .await?;
-        write_on(ledger, &mut writer, n, cut + 1000, "flush").await?;
-        write_on(ledger, &mut writer, n, cut + 3000, "").await?;
-        finish_on(ledger, writer, n, 13).await?;
+        write_tracked(ledger, &mut writer, n, cut + 1000, "flush").await?;
+        write_tracked(ledger, &mut writer, n, cut + 3000, "").await?;
+        finish_tracked(ledger, writer, n, 13).await?;
     }
 
     for n in [2, 3] {
-        note(ledger, n, |p| p.deleting = true);
+        record(ledger, n, |g| g.deleting = true);
         let deleted = store.delete(id(n), gs(20)).await?;
-        note(ledger, n, |p| p.deleted = true);
+        record(ledger, n, |g| g.deleted = true);
         store.collect(deleted).await?;
     }
     // A new replica reuses the freed space, and a deleted block is written again.
-    let mut four = create_on(ledger, store, 4, content(4, 16_000)).await?;
-    write_on(ledger, &mut four, 4, 16_000, "").await?;
-    finish_on(ledger, four, 4, 10).await?;
-    let mut back = create_on(ledger, store, 3, content(33, 500)).await?;
-    write_on(ledger, &mut back, 3, 500, "").await?;
-    finish_on(ledger, back, 3, 10).await?;
+    let mut four = create_tracked(ledger, store, 4, content(4, 16_000)).await?;
+    write_tracked(ledger, &mut four, 4, 16_000, "").await?;
+    finish_tracked(ledger, four, 4, 10).await?;
+    let mut rewritten = create_tracked(ledger, store, 3, content(33, 500)).await?;
+    write_tracked(ledger, &mut rewritten, 3, 500, "").await?;
+    finish_tracked(ledger, rewritten, 3, 10).await?;
     Ok(())
 }
 
@@ -190,56 +196,56 @@ async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
     // A node joins the pipeline. Its replica goes from TEMPORARY to RBW, and then writing
     // continues.
     for (n, copied, to) in [(1, 9000, 12_000), (2, 40_000, 50_001), (3, 0, 700)] {
-        note(ledger, n, |p| p.content = content(n, to));
+        record(ledger, n, |g| g.content = content(n, to));
         let mut copy = store.create_temporary(id(n), gs(10), chunk(512)).await?;
         send(&mut copy, &content(n, to), 0, copied).await?;
         let joined = store
             .convert_temporary(id(n), gs(10), copied as u64)
             .await?;
-        note(ledger, n, |p| (p.flushed, p.synced) = (copied, copied));
+        record(ledger, n, |g| (g.flushed, g.synced) = (copied, copied));
         joined.keep_for_recovery().await?;
         let mut writer = store
             .recover_rbw(id(n), gs(10), gs(11), copied as u64, u64::MAX)
             .await?;
-        write_on(ledger, &mut writer, n, copied + 300, "flush").await?;
+        write_tracked(ledger, &mut writer, n, copied + 300, "flush").await?;
         let mut writer = store
             .recover_rbw(id(n), gs(11), gs(12), copied as u64, u64::MAX)
             .await?;
-        write_on(ledger, &mut writer, n, to, "").await?;
-        finish_on(ledger, writer, n, 12).await?;
+        write_tracked(ledger, &mut writer, n, to, "").await?;
+        finish_tracked(ledger, writer, n, 12).await?;
     }
     // Retry a close, first on an open replica and then on the finalized one.
     for (n, length) in [(4, 5000), (5, 33_333)] {
-        let mut writer = create_on(ledger, store, n, content(n, length)).await?;
-        write_on(ledger, &mut writer, n, length, "flush").await?;
+        let mut writer = create_tracked(ledger, store, n, content(n, length)).await?;
+        write_tracked(ledger, &mut writer, n, length, "flush").await?;
         drop(writer);
         for stamp in [11, 12] {
-            note(ledger, n, |p| p.busy = true);
+            record(ledger, n, |g| g.in_progress = true);
             let done = store
                 .recover_close(block(n, stamp - 1, length as u64), gs(stamp))
                 .await?;
             assert_eq!(done, block(n, stamp, length as u64));
-            note(ledger, n, |p| {
-                (p.synced, p.finalized, p.busy) = (length, Some(stamp), false)
+            record(ledger, n, |g| {
+                (g.synced, g.finalized, g.in_progress) = (length, Some(stamp), false)
             });
         }
     }
     // Set up an append, abandon it, and set it up again.
     for (n, length, to) in [(6, 4001, 6000), (7, 40_000, 45_001)] {
         let data = content(n, to);
-        let mut writer = create_on(ledger, store, n, data[..length].to_vec()).await?;
-        write_on(ledger, &mut writer, n, length, "").await?;
-        finish_on(ledger, writer, n, 10).await?;
-        note(ledger, n, |p| {
-            (p.before, p.busy) = (Some(p.content.clone()), true);
-            p.content = data;
+        let mut writer = create_tracked(ledger, store, n, data[..length].to_vec()).await?;
+        write_tracked(ledger, &mut writer, n, length, "").await?;
+        finish_tracked(ledger, writer, n, 10).await?;
+        record(ledger, n, |g| {
+            (g.before, g.in_progress) = (Some(g.content.clone()), true);
+            g.content = data;
         });
         let known = block(n, 10, length as u64);
         drop(store.append(known, gs(11), to as u64).await?);
         let mut writer = store.recover_append(known, gs(12), to as u64).await?;
-        write_on(ledger, &mut writer, n, to - 100, "sync").await?;
-        write_on(ledger, &mut writer, n, to, "").await?;
-        finish_on(ledger, writer, n, 12).await?;
+        write_tracked(ledger, &mut writer, n, to - 100, "sync").await?;
+        write_tracked(ledger, &mut writer, n, to, "").await?;
+        finish_tracked(ledger, writer, n, 12).await?;
     }
     Ok(())
 }
@@ -254,13 +260,13 @@ enum Workload {
 const WORKLOADS: [Workload; 2] = [Workload::Everything, Workload::Pipelines];
 
 /// Opens the store after a crash. Checks that no guaranteed data was lost and that the surviving
-/// data is correct. If `alive` is set, only the process died, so hflushed data must have survived
+/// data is correct. If `process_crash_only` is set, only the process died, so hflushed data must have survived
 /// as well.
 async fn check(
     disk: &TestDisk,
     options: StoreOptions,
     guarantees: &BTreeMap<u64, Guarantee>,
-    alive: bool,
+    process_crash_only: bool,
     case: &str,
 ) {
     let (store, report) = open(disk, options).await;
@@ -268,47 +274,47 @@ async fn check(
         report.corrupt.is_empty() && report.damaged_slots == 0,
         "{case}: {report:?}"
     );
-    for (&n, p) in guarantees {
+    for (&n, g) in guarantees {
         let info = store.get(id(n));
-        let least = if p.deleting {
+        let min_len = if g.deleting {
             0
-        } else if alive {
-            p.synced.max(p.flushed)
+        } else if process_crash_only {
+            g.synced.max(g.flushed)
         } else {
-            p.synced
+            g.synced
         };
         let Some(info) = info else {
             assert!(
-                p.deleting || (least == 0 && p.finalized.is_none()),
-                "{case}: block {n} is missing, but {least} bytes were guaranteed"
+                g.deleting || (min_len == 0 && g.finalized.is_none()),
+                "{case}: block {n} is missing, but {min_len} bytes were guaranteed"
             );
             continue;
         };
-        assert!(!p.deleted, "{case}: deleted block {n} reappeared");
-        if let (Some(stamp), false, false) = (p.finalized, p.busy, p.deleting) {
-            let expected = block(n, stamp, p.content.len() as u64);
+        assert!(!g.deleted, "{case}: deleted block {n} reappeared");
+        if let (Some(stamp), false, false) = (g.finalized, g.in_progress, g.deleting) {
+            let expected = block(n, stamp, g.content.len() as u64);
             assert_eq!(
                 (info.state, info.block),
                 (ReplicaState::Finalized, expected),
                 "{case}"
             );
         }
-        let got = read_recovered(&store, n)
+        let actual = read_recovered(&store, n)
             .await
             .unwrap_or_else(|e| panic!("{case}: {n}: {e} {info:?}"));
-        let right = p.content.starts_with(&got)
-            || p.before
+        let is_correct = g.content.starts_with(&actual)
+            || g.before
                 .as_ref()
-                .is_some_and(|before| before.starts_with(&got));
+                .is_some_and(|before| before.starts_with(&actual));
         assert!(
-            right,
+            is_correct,
             "{case}: block {n} has the wrong contents ({} bytes)",
-            got.len()
+            actual.len()
         );
         assert!(
-            got.len() >= least,
-            "{case}: block {n} has only {} of {least} bytes",
-            got.len()
+            actual.len() >= min_len,
+            "{case}: block {n} has only {} of {min_len} bytes",
+            actual.len()
         );
     }
     // The store still works, and another restart finds the same replicas.
@@ -329,7 +335,7 @@ async fn check(
     }
 }
 
-fn kinds() -> [StoreOptions; 2] {
+fn store_configs() -> [StoreOptions; 2] {
     [
         small(),
         StoreOptions {
@@ -342,7 +348,7 @@ fn kinds() -> [StoreOptions; 2] {
 fn workloads() -> impl Iterator<Item = (Workload, StoreOptions)> {
     WORKLOADS
         .into_iter()
-        .flat_map(|workload| kinds().map(|options| (workload, options)))
+        .flat_map(|workload| store_configs().map(|options| (workload, options)))
 }
 
 /// Runs `workload`, optionally injecting a fault after the given number of operations. Returns the
@@ -453,14 +459,14 @@ fn guarantees_hold_after_second_crash() {
         for k in 0..operations {
             let (disk, guarantees, ..) = run(workload, options, Some((k, Fault::Crash)));
             for first in [Keep::Cached, Keep::Torn(k), Keep::Torn(k + 1000)] {
-                let between = disk.after_crash(first);
-                let later = content(98, 900);
+                let disk_after_first_crash = disk.after_crash(first);
+                let second_block = content(98, 900);
                 block_on(async {
-                    let (store, _) = open(&between, options).await;
-                    put(&store, 98, 1, &later, chunk(512)).await;
+                    let (store, _) = open(&disk_after_first_crash, options).await;
+                    put(&store, 98, 1, &second_block, chunk(512)).await;
                 });
                 for second in [Keep::Cached, Keep::Mask(0)] {
-                    let found = between.after_crash(second);
+                    let found = disk_after_first_crash.after_crash(second);
                     let case = format!(
                         "{workload:?}, small {}, operation {k}, {first:?}, then {second:?}",
                         options.small_bytes
@@ -470,7 +476,7 @@ fn guarantees_hold_after_second_crash() {
                         let read = read_all(&store, 98).await;
                         let read =
                             read.unwrap_or_else(|error| panic!("{case}: {error}, {report:?}"));
-                        assert!(read == later, "{case}: wrong contents");
+                        assert!(read == second_block, "{case}: wrong contents");
                     });
                     block_on(check(&found, options, &guarantees, false, &case));
                 }
@@ -503,10 +509,10 @@ fn slot_freed_by_killed_process_is_synced_before_reuse() {
             break;
         }
         for j in 0.. {
-            let between = disk.after_crash(Keep::Cached);
+            let disk_after_first_crash = disk.after_crash(Keep::Cached);
             let completed = block_on(async {
-                let (store, _) = open(&between, small()).await;
-                between.inject(j, Fault::Crash);
+                let (store, _) = open(&disk_after_first_crash, small()).await;
+                disk_after_first_crash.inject(j, Fault::Crash);
                 let Ok(mut writer) = store.create_rbw(id(2), gs(1), chunk(512)).await else {
                     return false;
                 };
@@ -517,7 +523,7 @@ fn slot_freed_by_killed_process_is_synced_before_reuse() {
                 break;
             }
             for seed in 0..200 {
-                let found = between.after_crash(Keep::Torn(seed));
+                let found = disk_after_first_crash.after_crash(Keep::Torn(seed));
                 block_on(async {
                     let (store, report) = open(&found, small()).await;
                     if state(&store, 1) == Some(ReplicaState::Finalized) {
@@ -554,12 +560,12 @@ fn disk_errors_are_reported_and_guarantees_hold() {
                         "{workload:?}, small {}, operation {k} {fault:?}, {keep:?}",
                         options.small_bytes
                     );
-                    let alive = matches!(keep, Keep::All);
+                    let process_crash_only = matches!(keep, Keep::All);
                     block_on(check(
                         &disk.after_crash(keep),
                         options,
                         &guarantees,
-                        alive,
+                        process_crash_only,
                         &case,
                     ));
                 }
@@ -618,14 +624,14 @@ async fn step(
     store: &Store,
     ledger: &Ledger,
     n: u64,
-    now: BlockPhase,
+    phase: BlockPhase,
     rng: &mut Rng,
 ) -> Result<BlockPhase, StoreError> {
-    let length = ledger.borrow().get(&n).map_or(0, |p| p.content.len());
-    match now {
+    let length = ledger.borrow().get(&n).map_or(0, |g| g.content.len());
+    match phase {
         BlockPhase::Absent => {
             let data = content(rng.next(), rng.below(40_000) as usize);
-            let writer = create_on(ledger, store, n, data).await?;
+            let writer = create_tracked(ledger, store, n, data).await?;
             Ok(BlockPhase::Open(Box::new(writer), 10))
         }
         BlockPhase::Open(mut writer, stamp) => {
@@ -634,7 +640,7 @@ async fn step(
                 0..4 => {
                     let to = known + rng.below((length - known) as u64 + 1) as usize;
                     let flush_mode = ["", "flush", "sync", "rest"][rng.below(4) as usize];
-                    write_on(ledger, &mut writer, n, to, flush_mode).await?;
+                    write_tracked(ledger, &mut writer, n, to, flush_mode).await?;
                     Ok(BlockPhase::Open(writer, stamp))
                 }
                 4 => {
@@ -646,7 +652,7 @@ async fn step(
                         .recover_rbw(id(n), gs(stamp), gs(next), 0, u64::MAX)
                         .await?;
                     let acked = writer.info().block.length as usize;
-                    note(ledger, n, |p| assert!(acked >= p.flushed));
+                    record(ledger, n, |g| assert!(acked >= g.flushed));
                     Ok(BlockPhase::Open(Box::new(writer), next))
                 }
                 5 => {
@@ -656,8 +662,8 @@ async fn step(
                     Ok(BlockPhase::Open(writer, stamp + 1))
                 }
                 6 => {
-                    write_on(ledger, &mut writer, n, length, "").await?;
-                    finish_on(ledger, *writer, n, stamp).await?;
+                    write_tracked(ledger, &mut writer, n, length, "").await?;
+                    finish_tracked(ledger, *writer, n, stamp).await?;
                     Ok(BlockPhase::Closed(stamp))
                 }
                 _ => {
@@ -671,8 +677,8 @@ async fn step(
                 let before = ledger.borrow()[&n].content.clone();
                 let mut grown = before.clone();
                 grown.extend(content(rng.next(), rng.below(20_000) as usize));
-                note(ledger, n, |p| {
-                    (p.content, p.before, p.busy) = (grown, Some(before), true)
+                record(ledger, n, |g| {
+                    (g.content, g.before, g.in_progress) = (grown, Some(before), true)
                 });
                 let writer = store
                     .append(block(n, stamp, length as u64), gs(stamp + 1), 1 << 20)
@@ -681,19 +687,19 @@ async fn step(
             }
             2 => cut(store, ledger, n, stamp, rng).await,
             3 => {
-                note(ledger, n, |p| p.busy = true);
+                record(ledger, n, |g| g.in_progress = true);
                 store
                     .bump_generation_stamp(id(n), gs(stamp), gs(stamp + 1))
                     .await?;
-                note(ledger, n, |p| {
-                    (p.busy, p.finalized) = (false, Some(stamp + 1))
+                record(ledger, n, |g| {
+                    (g.in_progress, g.finalized) = (false, Some(stamp + 1))
                 });
                 Ok(BlockPhase::Closed(stamp + 1))
             }
             _ => {
-                note(ledger, n, |p| p.deleting = true);
+                record(ledger, n, |g| g.deleting = true);
                 let deleted = store.delete(id(n), gs(stamp)).await?;
-                note(ledger, n, |p| p.deleted = true);
+                record(ledger, n, |g| g.deleted = true);
                 if rng.below(2) == 0 {
                     store.collect(deleted).await?;
                 }
@@ -711,7 +717,7 @@ async fn cut(
     stamp: u64,
     rng: &mut Rng,
 ) -> Result<BlockPhase, StoreError> {
-    note(ledger, n, |p| p.busy = true);
+    record(ledger, n, |g| g.in_progress = true);
     let info = store
         .init_recovery(id(n), gs(stamp), gs(stamp + 1))
         .await?
@@ -719,26 +725,27 @@ async fn cut(
     let length = info.block.length;
     let to = rng.below(length + 1);
     let before = ledger.borrow()[&n].content.clone();
-    note(ledger, n, |p| {
-        (p.content, p.before) = (before[..to as usize].to_vec(), Some(before.clone()));
-        (p.flushed, p.synced) = (p.flushed.min(to as usize), p.synced.min(to as usize));
+    record(ledger, n, |g| {
+        (g.content, g.before) = (before[..to as usize].to_vec(), Some(before.clone()));
+        (g.flushed, g.synced) = (g.flushed.min(to as usize), g.synced.min(to as usize));
     });
     store
         .update_recovered(id(n), gs(stamp + 1), length, to)
         .await?;
-    note(ledger, n, |p| {
-        (p.before, p.busy, p.finalized, p.synced) = (None, false, Some(stamp + 1), to as usize);
+    record(ledger, n, |g| {
+        (g.before, g.in_progress, g.finalized, g.synced) =
+            (None, false, Some(stamp + 1), to as usize);
     });
     Ok(BlockPhase::Closed(stamp + 1))
 }
 
 /// Runs random sequences of operations on a few blocks, and crashes at a random disk operation.
 #[test]
-fn guarantees_hold_after_crash_in_random_history() {
+fn guarantees_hold_after_crash_in_random_workload() {
     let mut crashes = 0;
     for seed in 0..1500 {
         let mut rng = Rng(seed);
-        let options = kinds()[(seed % 2) as usize];
+        let options = store_configs()[(seed % 2) as usize];
         let disk = TestDisk::default();
         let ledger = Ledger::default();
         block_on(async {
@@ -747,8 +754,8 @@ fn guarantees_hold_after_crash_in_random_history() {
             let mut blocks = [BlockPhase::Absent, BlockPhase::Absent, BlockPhase::Absent];
             for _ in 0..40 {
                 let n = rng.below(3);
-                let now = std::mem::replace(&mut blocks[n as usize], BlockPhase::Absent);
-                match step(&store, &ledger, n + 1, now, &mut rng).await {
+                let phase = std::mem::replace(&mut blocks[n as usize], BlockPhase::Absent);
+                match step(&store, &ledger, n + 1, phase, &mut rng).await {
                     Ok(next) => blocks[n as usize] = next,
                     Err(StoreError::Disk(_) | StoreError::VolumeFailed { .. }) => {
                         crashes += 1;

@@ -19,7 +19,7 @@ async fn compare(store: &Store) -> DirectoryFindings {
 
 /// Builds a store with three FINALIZED replicas, one open replica and one deleted replica, and
 /// checks that the scanner finds no problems.
-async fn filled(options: StoreOptions) -> (TestDisk, Store) {
+async fn populated_store(options: StoreOptions) -> (TestDisk, Store) {
     let disk = &TestDisk::default();
     let (store, _) = open(disk, options).await;
     for n in 1..=4 {
@@ -58,7 +58,7 @@ async fn filled(options: StoreOptions) -> (TestDisk, Store) {
 #[test]
 fn replica_with_missing_file_is_dropped_and_reported() {
     block_on(async {
-        let (disk, store) = filled(files_only()).await;
+        let (disk, store) = populated_store(files_only()).await;
         disk.remove(&file(2));
         let found = compare(&store).await;
         assert_eq!(found.missing, [block(2, 10, 9_000)]);
@@ -78,7 +78,7 @@ fn replica_with_missing_file_is_dropped_and_reported() {
 fn truncated_file_or_extent_is_reported_and_fails_verification() {
     for options in [small(), files_only()] {
         block_on(async {
-            let (disk, store) = filled(options).await;
+            let (disk, store) = populated_store(options).await;
             let path = store
                 .locate(id(1))
                 .expect("the replica should be on disk")
@@ -121,7 +121,7 @@ fn test_disk_put_does_not_replace_other_files() {
 #[test]
 fn extra_file_and_lost_extent_are_reported() {
     block_on(async {
-        let (disk, store) = filled(files_only()).await;
+        let (disk, store) = populated_store(files_only()).await;
         let copy = disk.edit(&file(1), |bytes| bytes.clone());
         disk.put(&file(77), copy);
         disk.put(Path::new("/d1/replicas/notes"), vec![1]);
@@ -130,7 +130,7 @@ fn extra_file_and_lost_extent_are_reported() {
         assert_eq!(found.compared, 3);
     });
     block_on(async {
-        let (disk, store) = filled(small()).await;
+        let (disk, store) = populated_store(small()).await;
         let path = store
             .locate(id(1))
             .expect("the replica should be on disk")
@@ -148,7 +148,7 @@ fn extra_file_and_lost_extent_are_reported() {
 #[test]
 fn replica_with_missing_file_fails_verification() {
     block_on(async {
-        let (disk, store) = filled(files_only()).await;
+        let (disk, store) = populated_store(files_only()).await;
         disk.remove(&file(3));
         let verified = store.verify(id(3)).await.expect("the volume is healthy");
         assert_eq!(verified, VerifyOutcome::Corrupt { chunk: 0 });

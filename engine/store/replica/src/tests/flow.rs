@@ -55,7 +55,7 @@ fn written_data_reads_back_unchanged() {
 }
 
 #[test]
-fn reads_any_range_widened_to_chunks() {
+fn any_byte_range_is_readable() {
     block_on(async {
         for (options, length) in [(small(), 16_000), (files_only(), 70_001)] {
             let (store, _) = open(&TestDisk::default(), options).await;
@@ -65,9 +65,9 @@ fn reads_any_range_widened_to_chunks() {
             for _ in 0..200 {
                 let offset = rng.below(length as u64);
                 let count = rng.below(length as u64 - offset + 1);
-                let got = read(&store, 3, offset, count).await;
+                let actual = read(&store, 3, offset, count).await;
                 assert_eq!(
-                    got.as_deref(),
+                    actual.as_deref(),
                     Ok(&data[offset as usize..(offset + count) as usize]),
                     "{offset}+{count}"
                 );
@@ -301,7 +301,7 @@ fn space_is_reserved_used_and_released() {
         let mut writer = store.create_rbw(id(1), gs(1), spec).await.unwrap();
         assert_eq!(store.volumes()[0].reserved, 200 << 10);
         assert_eq!(store.volumes()[0].remaining, start.remaining - (200 << 10));
-        let refused = store
+        let rejected = store
             .create_rbw(
                 id(2),
                 gs(1),
@@ -311,7 +311,10 @@ fn space_is_reserved_used_and_released() {
                 },
             )
             .await;
-        assert!(matches!(refused.err(), Some(StoreError::OutOfSpace { .. })));
+        assert!(matches!(
+            rejected.err(),
+            Some(StoreError::OutOfSpace { .. })
+        ));
         send(&mut writer, &content(1, 100 << 10), 0, 100 << 10)
             .await
             .unwrap();
@@ -386,15 +389,15 @@ fn out_of_space_during_flush_fails_the_volume() {
                 let mut writer = store.create_rbw(id(1), gs(1), chunk(512)).await.ok()?;
                 let sent = send(&mut writer, &content(1, 3000), 0, 3000).await;
                 let synced = sent.is_ok() && writer.sync().await.is_ok();
-                let again = writer.sync().await.is_ok();
+                let retry_succeeded = writer.sync().await.is_ok();
                 assert!(
-                    synced || !again,
+                    synced || !retry_succeeded,
                     "operation {after}: a failed flush must not succeed on retry"
                 );
                 let volume = store.volumes().remove(0);
                 assert_eq!(
                     volume.failed.is_none(),
-                    synced && again,
+                    synced && retry_succeeded,
                     "operation {after}"
                 );
                 failed += u32::from(!synced);
@@ -428,7 +431,7 @@ fn acked_bytes_are_flushed_for_transfer() {
 /// A reader fails if a concurrent truncation removes bytes that it has not read yet.
 #[test]
 fn reader_fails_after_concurrent_truncation() {
-    for left in [1, 512, 20_000, 32_768, 33_000, 49_151] {
+    for new_length in [1, 512, 20_000, 32_768, 33_000, 49_151] {
         block_on(async {
             let (store, _) = open(&TestDisk::default(), files_only()).await;
             put(&store, 1, 1, &content(1, 49_152 + 700), chunk(512)).await;
@@ -437,21 +440,21 @@ fn reader_fails_after_concurrent_truncation() {
             reader.next().await.unwrap().unwrap();
             let found = store.init_recovery(id(1), gs(1), gs(2)).await.unwrap();
             let old = found.unwrap().block.length;
-            let cut = store.update_recovered(id(1), gs(2), old, left).await;
+            let cut = store.update_recovered(id(1), gs(2), old, new_length).await;
             cut.unwrap();
-            let mut seen = 0;
+            let mut parts_read = 0;
             let error = loop {
                 match reader.next().await {
                     Ok(Some(part)) => assert!(!part.data.is_empty()),
-                    Ok(None) => panic!("{left}: the reader returned truncated bytes"),
+                    Ok(None) => panic!("{new_length}: the reader returned truncated bytes"),
                     Err(error) => break error,
                 }
-                seen += 1;
-                assert!(seen < 10, "{left}: the reader never stops");
+                parts_read += 1;
+                assert!(parts_read < 10, "{new_length}: the reader never stops");
             };
             assert!(
                 matches!(error, StoreError::OutOfRange { .. }),
-                "{left}: {error}"
+                "{new_length}: {error}"
             );
         });
     }
@@ -481,16 +484,16 @@ fn failed_writer_frees_its_buffers() {
             disk.set_room(100 << 10);
             let (store, _) = open(&disk, small()).await;
             let mut writer = store.create_rbw(id(n), gs(1), chunk(512)).await.unwrap();
-            let filled = send(&mut writer, &content(n, 300 << 10), 0, 300 << 10).await;
-            assert!(filled.is_err());
+            let write_result = send(&mut writer, &content(n, 300 << 10), 0, 300 << 10).await;
+            assert!(write_result.is_err());
             let replica = store.find(id(n)).unwrap();
-            let ended = match n {
+            let close_result = match n {
                 1 => writer.keep_for_recovery().await,
                 _ => writer.finish(true).await.map(|_| ()),
             };
             assert!(
-                matches!(ended, Err(StoreError::OutOfSpace { .. })),
-                "{ended:?}"
+                matches!(close_result, Err(StoreError::OutOfSpace { .. })),
+                "{close_result:?}"
             );
             assert!(replica.body.lock().await.is_none());
             let info = store.get(id(n)).unwrap();
@@ -548,8 +551,10 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
                         "flush" => assert_eq!(writer.flush().await.unwrap(), before as u64),
                         "sync" => assert_eq!(writer.sync().await.unwrap(), before as u64),
                         "recover" => {
-                            let least = before as u64;
-                            let next = store.recover_rbw(id(1), gs(1), gs(2), least, least).await;
+                            let acked_len = before as u64;
+                            let next = store
+                                .recover_rbw(id(1), gs(1), gs(2), acked_len, acked_len)
+                                .await;
                             writer = next.unwrap();
                         }
                         "cut" => {
@@ -624,10 +629,10 @@ fn writer_calls_are_cancel_safe() {
         let data = content(seed, 60_000);
         let mut writer = block_on(store.create_rbw(id(1), gs(1), chunk(512))).unwrap();
         while (writer.info().block.length as usize) < data.len() {
-            let known = writer.info().block.length as usize;
-            let to = (known + rng.below(9000) as usize + 1).min(data.len());
+            let received = writer.info().block.length as usize;
+            let to = (received + rng.below(9000) as usize + 1).min(data.len());
             let polls = rng.below(40) as usize;
-            poll_and_drop(send(&mut writer, &data, known, to), polls);
+            poll_and_drop(send(&mut writer, &data, received, to), polls);
             match rng.below(4) {
                 0 => drop(poll_and_drop(writer.flush(), polls)),
                 1 => drop(poll_and_drop(writer.sync(), polls)),

@@ -46,26 +46,28 @@ fn loan_matches_block_and_is_recalled_on_change() {
             block_on(async {
                 let disk = TestDisk::default();
                 let (store, _) = open(&disk, options).await;
-                let (data, more) = (content(1, length + 5000), length + 5000);
+                let (data, appended_len) = (content(1, length + 5000), length + 5000);
                 let closed = put(&store, 1, 10, &data[..length], chunk(512)).await;
                 let first = borrow(&disk, &store, &data[..length]).await;
 
                 let mut writer = store.append(closed, gs(11), 1 << 20).await.unwrap();
                 assert_eq!(*first.0.lock().unwrap(), [Recall::Changed]);
-                let refused = store.lend(id(1), gs(10), &(first.clone() as _)).await;
-                assert!(matches!(refused, Err(StoreError::Unfinalized { .. })));
-                send(&mut writer, &data, length, more).await.unwrap();
+                let rejected = store.lend(id(1), gs(10), &(first.clone() as _)).await;
+                assert!(matches!(rejected, Err(StoreError::Unfinalized { .. })));
+                send(&mut writer, &data, length, appended_len)
+                    .await
+                    .unwrap();
                 writer.finish(false).await.unwrap();
                 let second = borrow(&disk, &store, &data).await;
 
                 store.init_recovery(id(1), gs(11), gs(12)).await.unwrap();
                 assert_eq!(*second.0.lock().unwrap(), [Recall::Changed]);
-                let cut = length + 33;
+                let truncated_len = length + 33;
                 store
-                    .update_recovered(id(1), gs(12), more as u64, cut as u64)
+                    .update_recovered(id(1), gs(12), appended_len as u64, truncated_len as u64)
                     .await
                     .unwrap();
-                let third = borrow(&disk, &store, &data[..cut]).await;
+                let third = borrow(&disk, &store, &data[..truncated_len]).await;
 
                 let _deleted = store.delete(id(1), gs(12)).await.unwrap();
                 assert_eq!(*third.0.lock().unwrap(), [Recall::Removed]);
@@ -83,14 +85,14 @@ fn data_file_holds_raw_block_and_lending_repairs_its_tail() {
         let data = content(1, 40_001);
         put(&store, 1, 10, &data, chunk(512)).await;
         assert!(disk.content(Path::new(DATA_FILE)) == data);
-        let damages: [fn(&mut Vec<u8>); 3] = [
+        let corruptions: [fn(&mut Vec<u8>); 3] = [
             |bytes| bytes.truncate(39_000),
             |bytes| bytes.resize(50_000, 7),
             |bytes| bytes[40_000] ^= 1,
         ];
-        for damage in damages {
+        for corruption in corruptions {
             let disk = disk.after_crash(Keep::All);
-            disk.edit(Path::new(DATA_FILE), damage);
+            disk.edit(Path::new(DATA_FILE), corruption);
             let (store, _) = open(&disk, files_only()).await;
             borrow(&disk, &store, &data).await;
         }

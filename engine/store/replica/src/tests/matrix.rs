@@ -8,7 +8,7 @@ const LENGTH: u64 = 5000;
 
 /// Builds a store with one replica in each state: 1 is FINALIZED, 2 is TEMPORARY, 3 is RBW, 4 is
 /// RWR and 5 is RUR. All have generation stamp 10.
-async fn every_state(options: StoreOptions) -> Store {
+async fn store_with_all_states(options: StoreOptions) -> Store {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
     let data = content(0, LENGTH as usize);
@@ -56,7 +56,7 @@ fn outcome_label<T>(result: Result<T, StoreError>) -> &'static str {
 /// rejected operation must have no effect.
 #[test]
 fn operations_are_allowed_only_in_valid_states() {
-    let neither = "unfinalized and non-RBW";
+    let invalid_state = "unfinalized and non-RBW";
     // The columns are FINALIZED, TEMPORARY, RBW, RWR, RUR and absent.
     let rows: [(&str, [&str; 6]); 6] = [
         (
@@ -72,11 +72,25 @@ fn operations_are_allowed_only_in_valid_states() {
         ),
         (
             "recoverAppend",
-            ["ok", neither, "ok", neither, neither, "not found"],
+            [
+                "ok",
+                invalid_state,
+                "ok",
+                invalid_state,
+                invalid_state,
+                "not found",
+            ],
         ),
         (
             "recoverClose",
-            ["ok", neither, "ok", neither, neither, "not found"],
+            [
+                "ok",
+                invalid_state,
+                "ok",
+                invalid_state,
+                invalid_state,
+                "not found",
+            ],
         ),
         (
             "recoverRbw",
@@ -108,7 +122,7 @@ fn operations_are_allowed_only_in_valid_states() {
         for (operation, expected) in &rows {
             for (column, expected) in expected.iter().enumerate() {
                 block_on(async {
-                    let store = every_state(options).await;
+                    let store = store_with_all_states(options).await;
                     let n = column as u64 + 1;
                     let before = store.get(id(n));
                     let target = block(n, 10, LENGTH);
@@ -148,7 +162,7 @@ fn operations_are_allowed_only_in_valid_states() {
 #[test]
 fn temporary_replica_is_replaced_only_by_newer_stamp() {
     block_on(async {
-        let store = every_state(small()).await;
+        let store = store_with_all_states(small()).await;
         assert_eq!(
             outcome_label(store.create_temporary(id(6), gs(10), chunk(512)).await),
             "ok"
@@ -184,13 +198,13 @@ fn append_without_space_has_no_effect() {
         let data = content(1, 5000);
         put(&store, 1, 10, &data, chunk(512)).await;
         let before = store.get(id(1));
-        let refused = store
+        let rejected = store
             .append(block(1, 10, 5000), gs(11), 1 << 20)
             .await
             .err();
         assert!(
-            matches!(refused, Some(StoreError::OutOfSpace { .. })),
-            "{refused:?}"
+            matches!(rejected, Some(StoreError::OutOfSpace { .. })),
+            "{rejected:?}"
         );
         assert_eq!(store.get(id(1)), before);
         assert_eq!(read_all(&store, 1).await, Ok(data));
@@ -203,7 +217,7 @@ fn append_without_space_has_no_effect() {
 #[test]
 fn wrong_stamps_and_lengths_are_rejected() {
     block_on(async {
-        let store = every_state(small()).await;
+        let store = store_with_all_states(small()).await;
         let stale = |result: Result<Writer, StoreError>| {
             matches!(result, Err(StoreError::StaleStamp { .. }))
         };
@@ -255,7 +269,7 @@ fn wrong_stamps_and_lengths_are_rejected() {
 #[test]
 fn only_a_newer_recovery_preempts_a_running_one() {
     block_on(async {
-        let store = every_state(small()).await;
+        let store = store_with_all_states(small()).await;
         for (n, original_state) in [
             (1, ReplicaState::Finalized),
             (3, ReplicaState::Rbw),
@@ -274,9 +288,9 @@ fn only_a_newer_recovery_preempts_a_running_one() {
                 expected
             );
             for lower in [11, 12] {
-                let refused = store.init_recovery(id(n), gs(10), gs(lower)).await;
+                let rejected = store.init_recovery(id(n), gs(10), gs(lower)).await;
                 assert!(matches!(
-                    refused,
+                    rejected,
                     Err(StoreError::RecoveryInProgress {
                         running: GenerationStamp(12),
                         ..
@@ -292,7 +306,7 @@ fn only_a_newer_recovery_preempts_a_running_one() {
 #[test]
 fn ineligible_replicas_are_excluded_from_recovery() {
     block_on(async {
-        let store = every_state(small()).await;
+        let store = store_with_all_states(small()).await;
         let low = store.init_recovery(id(1), gs(9), gs(9)).await;
         assert!(
             matches!(low, Err(StoreError::StaleStamp { .. })),
@@ -327,10 +341,13 @@ fn completing_recovery_requires_matching_id_and_length() {
     ] {
         for new_length in [0, 1, 511, 512, 4096, 4999, LENGTH] {
             block_on(async {
-                let store = every_state(options).await;
+                let store = store_with_all_states(options).await;
                 let data = content(0, LENGTH as usize);
-                let none = store.update_recovered(id(1), gs(12), LENGTH, LENGTH).await;
-                assert!(matches!(none, Err(StoreError::NotUnderRecovery { .. })));
+                let not_started = store.update_recovered(id(1), gs(12), LENGTH, LENGTH).await;
+                assert!(matches!(
+                    not_started,
+                    Err(StoreError::NotUnderRecovery { .. })
+                ));
                 for n in [1, 3, 4, 5] {
                     store
                         .init_recovery(id(n), gs(10), gs(12))
@@ -342,8 +359,8 @@ fn completing_recovery_requires_matching_id_and_length() {
                         .await;
                     assert!(matches!(other, Err(StoreError::WrongRecovery { .. })));
                     for (old, new) in [(LENGTH - 1, 0), (LENGTH, LENGTH + 1)] {
-                        let wrong = store.update_recovered(id(n), gs(12), old, new).await;
-                        assert!(matches!(wrong, Err(StoreError::WrongLength { .. })));
+                        let result = store.update_recovered(id(n), gs(12), old, new).await;
+                        assert!(matches!(result, Err(StoreError::WrongLength { .. })));
                     }
                     let done = store
                         .update_recovered(id(n), gs(12), LENGTH, new_length)

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 /// Creates a disk with a FINALIZED replica of `data`. Also returns the replica's file and the
 /// offset of its first byte.
-async fn stored(options: StoreOptions, data: &[u8]) -> (TestDisk, PathBuf, usize) {
+async fn disk_with_replica(options: StoreOptions, data: &[u8]) -> (TestDisk, PathBuf, usize) {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
     put(&store, 1, 10, data, chunk(512)).await;
@@ -29,7 +29,7 @@ fn corruption_is_detected_without_a_store() {
     ] {
         block_on(async {
             let data = content(1, length);
-            let (disk, path, first) = stored(options, &data).await;
+            let (disk, path, first) = disk_with_replica(options, &data).await;
             let found = verify_file(&disk, &path)
                 .await
                 .expect("the file should be readable");
@@ -51,7 +51,7 @@ fn corruption_is_detected_without_a_store() {
 fn checksums_are_recomputed_from_current_data() {
     block_on(async {
         let mut data = content(2, 50_000);
-        let (disk, path, first) = stored(files_only(), &data).await;
+        let (disk, path, first) = disk_with_replica(files_only(), &data).await;
         disk.flip(&path, first + 100, 1);
         data[100] ^= 1;
         let out = Path::new("/d1/replicas/copy");
@@ -59,8 +59,8 @@ fn checksums_are_recomputed_from_current_data() {
             .await
             .expect("recompute the checksums");
         assert_eq!(copied, Some(block(1, 10, 50_000)));
-        let again = compute_checksums(&disk, &path, out).await;
-        assert!(again.is_err(), "the output file already exists");
+        let second_attempt = compute_checksums(&disk, &path, out).await;
+        assert!(second_attempt.is_err(), "the output file already exists");
         let meta = meta_path(&path);
         disk.rename(out, &meta)
             .await

@@ -5,14 +5,14 @@ use crate::testing::{Keep, block_on};
 use hadal_types::{CrcType, WriterCrc};
 use std::path::{Path, PathBuf};
 
-fn file_of(disk: &TestDisk, prefix: &str) -> PathBuf {
-    let named = |path: &PathBuf| {
+fn find_file(disk: &TestDisk, prefix: &str) -> PathBuf {
+    let has_prefix = |path: &PathBuf| {
         path.file_name()
             .is_some_and(|name| name.to_str().unwrap().starts_with(prefix))
     };
     disk.files()
         .into_iter()
-        .find(named)
+        .find(has_prefix)
         .expect("a file with this prefix should exist")
 }
 
@@ -59,18 +59,18 @@ fn rbw_becomes_rwr_with_flushed_length_after_restart() {
 #[test]
 fn writer_crc_survives_restart() {
     for options in [small(), files_only()] {
-        let chosen = [
+        let crc_settings = [
             (CrcType::Crc32, 1),
             (CrcType::Crc32c, 1 << 20),
             (CrcType::Null, 512),
         ];
-        let chosen = chosen.map(|(crc_type, bytes_per_crc)| {
+        let crc_settings = crc_settings.map(|(crc_type, bytes_per_crc)| {
             Some(WriterCrc {
                 crc_type,
                 bytes_per_crc,
             })
         });
-        for writer_crc in chosen.into_iter().chain([None]) {
+        for writer_crc in crc_settings.into_iter().chain([None]) {
             block_on(async {
                 let disk = TestDisk::default();
                 let (store, _) = open(&disk, options).await;
@@ -93,15 +93,15 @@ fn writer_crc_survives_restart() {
 #[test]
 fn synced_bytes_survive_a_kill_and_then_a_power_failure() {
     for keep in [Keep::Mask(0), Keep::Torn(1), Keep::Torn(2), Keep::Torn(3)] {
-        for grown in [20_000, 70_000, 140_000] {
+        for final_len in [20_000, 70_000, 140_000] {
             block_on(async {
                 let disk = TestDisk::default();
                 let (store, _) = open(&disk, small()).await;
-                let data = content(1, grown);
+                let data = content(1, final_len);
                 let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
                 send(&mut writer, &data, 0, 1531).await.unwrap();
                 writer.sync().await.unwrap();
-                send(&mut writer, &data, 1531, grown).await.unwrap();
+                send(&mut writer, &data, 1531, final_len).await.unwrap();
                 writer.flush().await.unwrap();
                 let disk = disk.after_crash(Keep::Cached);
                 drop(open(&disk, small()).await);
@@ -110,7 +110,7 @@ fn synced_bytes_survive_a_kill_and_then_a_power_failure() {
                 let length = store.get(id(1)).expect("the replica exists").block.length;
                 assert!(
                     length >= 1531,
-                    "only {length} of {grown} bytes survived with {keep:?}"
+                    "only {length} of {final_len} bytes survived with {keep:?}"
                 );
             });
         }
@@ -159,9 +159,9 @@ fn rbw_with_corrupt_tail_is_truncated_to_last_valid_chunk() {
         for options in [small(), files_only()] {
             let disk = disk_after_kill(options, &data, 512).await;
             let path = if options.small_bytes > 0 {
-                file_of(&disk, "x")
+                find_file(&disk, "x")
             } else {
-                file_of(&disk, "blk_1.meta")
+                find_file(&disk, "blk_1.meta")
             };
             disk.edit(&path, |bytes| {
                 let at = bytes
@@ -186,7 +186,7 @@ fn chunk_without_checksum_is_discarded() {
         let data = content(1, 32_768);
         let disk = disk_after_kill(files_only(), &data, 4096).await;
         let geometry = crate::Geometry::new(4096, small().group_bytes).unwrap();
-        disk.edit(&file_of(&disk, "blk_1.meta"), |bytes| {
+        disk.edit(&find_file(&disk, "blk_1.meta"), |bytes| {
             let entry = geometry.head_offset(1) as usize + 3 * 4;
             bytes[entry..entry + 4].fill(0);
         });
@@ -228,12 +228,15 @@ fn leftovers_are_removed_and_finalized_replicas_stay() {
         for n in 1..=4 {
             assert_eq!(read_all(&store, n).await, Ok(content(n, n as usize * 9000)));
         }
-        let left = disk
+        let remaining_files = disk
             .files()
             .iter()
             .filter(|path| path.parent() == Some(Path::new("/d1/replicas")))
             .count();
-        assert_eq!(left, 6, "expected two files each for blocks 2, 3 and 4");
+        assert_eq!(
+            remaining_files, 6,
+            "expected two files each for blocks 2, 3 and 4"
+        );
     });
 }
 
@@ -241,7 +244,7 @@ fn leftovers_are_removed_and_finalized_replicas_stay() {
 #[test]
 fn synced_bytes_survive_loss_of_unsynced_writes() {
     for options in [small(), files_only()] {
-        for (synced, more) in [
+        for (synced, flushed) in [
             (1, 600),
             (515, 516),
             (4096, 9000),
@@ -252,25 +255,25 @@ fn synced_bytes_survive_loss_of_unsynced_writes() {
             block_on(async {
                 let disk = TestDisk::default();
                 let (store, _) = open(&disk, options).await;
-                let data = content(1, more);
+                let data = content(1, flushed);
                 let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
                 send(&mut writer, &data, 0, synced).await.unwrap();
                 assert_eq!(writer.sync().await.unwrap(), synced as u64);
-                send(&mut writer, &data, synced, more).await.unwrap();
+                send(&mut writer, &data, synced, flushed).await.unwrap();
                 writer.flush().await.unwrap();
                 for keep in [Keep::Mask(0), Keep::All] {
                     let (store, report) = open(&disk.after_crash(keep), options).await;
                     assert_eq!(report.waiting, 1);
-                    let least = if matches!(keep, Keep::All) {
-                        more
+                    let min_len = if matches!(keep, Keep::All) {
+                        flushed
                     } else {
                         synced
                     };
-                    let got = read_recovered(&store, 1).await.unwrap();
+                    let actual = read_recovered(&store, 1).await.unwrap();
                     assert!(
-                        got.len() >= least && got == data[..got.len()],
-                        "{} of {least}",
-                        got.len()
+                        actual.len() >= min_len && actual == data[..actual.len()],
+                        "{} of {min_len}",
+                        actual.len()
                     );
                 }
             });
@@ -293,7 +296,7 @@ fn rbw_shorter_than_synced_length_is_corrupt() {
         send(&mut writer, &data, 20_000, 30_000).await.unwrap();
         writer.flush().await.unwrap();
         let disk = disk.after_crash(Keep::All);
-        disk.edit(&file_of(&disk, "blk_1"), |bytes| bytes[5000] ^= 1);
+        disk.edit(&find_file(&disk, "blk_1"), |bytes| bytes[5000] ^= 1);
         let (store, report) = open(&disk, files_only()).await;
         assert_eq!((report.waiting, report.corrupt.len()), (0, 1));
         assert_eq!(report.corrupt[0].id, id(1));
@@ -313,7 +316,7 @@ fn rbw_shorter_than_synced_length_is_corrupt() {
 #[test]
 fn truncated_bytes_never_reappear() {
     for options in [small(), files_only()] {
-        for (long, cut) in [
+        for (old_len, new_len) in [
             (15_000, 1),
             (15_000, 8192),
             (15_000, 8192 + 700),
@@ -324,7 +327,7 @@ fn truncated_bytes_never_reappear() {
             block_on(async {
                 let disk = TestDisk::default();
                 let (store, _) = open(&disk, options).await;
-                let old = content(1, long);
+                let old = content(1, old_len);
                 put(&store, 1, 10, &old, chunk(512)).await;
                 store
                     .init_recovery(id(1), gs(10), gs(11))
@@ -332,16 +335,16 @@ fn truncated_bytes_never_reappear() {
                     .unwrap()
                     .unwrap();
                 store
-                    .update_recovered(id(1), gs(11), long as u64, cut as u64)
+                    .update_recovered(id(1), gs(11), old_len as u64, new_len as u64)
                     .await
                     .unwrap();
-                let mut data = old[..cut].to_vec();
+                let mut data = old[..new_len].to_vec();
                 data.extend(content(2, 3000));
                 let mut writer = store
-                    .append(block(1, 11, cut as u64), gs(12), 1 << 20)
+                    .append(block(1, 11, new_len as u64), gs(12), 1 << 20)
                     .await
                     .unwrap();
-                let check = async |disk: &TestDisk, least: usize| {
+                let check = async |disk: &TestDisk, min_len: usize| {
                     for keep in [
                         Keep::All,
                         Keep::Mask(0),
@@ -350,22 +353,24 @@ fn truncated_bytes_never_reappear() {
                         Keep::Torn(3),
                     ] {
                         let (store, report) = open(&disk.after_crash(keep), options).await;
-                        let got = read_recovered(&store, 1).await;
-                        let got = got.unwrap_or_else(|e| {
-                            panic!("{e}, truncated at {cut}, {keep:?}: {report:?}")
+                        let actual = read_recovered(&store, 1).await;
+                        let actual = actual.unwrap_or_else(|e| {
+                            panic!("{e}, truncated at {new_len}, {keep:?}: {report:?}")
                         });
                         assert!(
-                            got.len() >= least && data.starts_with(&got),
-                            "{} of {least} bytes, truncated at {cut}",
-                            got.len()
+                            actual.len() >= min_len && data.starts_with(&actual),
+                            "{} of {min_len} bytes, truncated at {new_len}",
+                            actual.len()
                         );
                     }
                 };
-                check(&disk, cut).await;
-                send(&mut writer, &data, cut, cut + 1000).await.unwrap();
+                check(&disk, new_len).await;
+                send(&mut writer, &data, new_len, new_len + 1000)
+                    .await
+                    .unwrap();
                 writer.flush().await.unwrap();
-                check(&disk, cut).await;
-                send(&mut writer, &data, cut + 1000, data.len())
+                check(&disk, new_len).await;
+                send(&mut writer, &data, new_len + 1000, data.len())
                     .await
                     .unwrap();
                 writer.finish(true).await.unwrap();
@@ -381,33 +386,33 @@ fn foreign_or_locked_directory_is_rejected() {
     block_on(async {
         let disk = TestDisk::default();
         let (store, _) = open(&disk, small()).await;
-        let again = ReplicaStore::open(disk.clone(), vec![volume(1)], identity(), small())
+        let second_open = ReplicaStore::open(disk.clone(), vec![volume(1)], identity(), small())
             .await
             .err();
-        assert!(matches!(again, Some(StoreError::Disk(error)) if error.is_locked()));
+        assert!(matches!(second_open, Some(StoreError::Disk(error)) if error.is_locked()));
         drop(store);
         let mut other = identity();
         other.namespace.cluster_id = ClusterId("CID-other".to_owned());
-        let refused = ReplicaStore::open(disk.clone(), vec![volume(1)], other, small())
+        let rejected = ReplicaStore::open(disk.clone(), vec![volume(1)], other, small())
             .await
             .err();
         assert!(
             matches!(
-                refused,
+                rejected,
                 Some(StoreError::WrongIdentity {
                     field: "cluster id",
                     ..
                 })
             ),
-            "{refused:?}"
+            "{rejected:?}"
         );
         let mut other = identity();
         other.datanode = DatanodeUuid(10);
-        let refused = ReplicaStore::open(disk.clone(), vec![volume(1)], other, small())
+        let rejected = ReplicaStore::open(disk.clone(), vec![volume(1)], other, small())
             .await
             .err();
         assert!(matches!(
-            refused,
+            rejected,
             Some(StoreError::WrongIdentity {
                 field: "datanode uuid",
                 ..
@@ -435,7 +440,7 @@ fn foreign_or_locked_directory_is_rejected() {
 
 /// A failed write permanently fails its volume. The other volumes keep serving.
 #[test]
-fn a_failed_volume_leaves_the_others_serving() {
+fn other_volumes_keep_serving_after_volume_failure() {
     block_on(async {
         let disk = TestDisk::default();
         let specs = vec![volume(1), volume(2)];

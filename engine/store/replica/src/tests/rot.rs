@@ -16,23 +16,28 @@ pub(super) fn file_with(disk: &TestDisk, n: u64, options: StoreOptions) -> PathB
 }
 
 /// Returns every file that holds part of block 1.
-fn files_of(disk: &TestDisk, options: StoreOptions) -> Vec<PathBuf> {
+fn block_files(disk: &TestDisk, options: StoreOptions) -> Vec<PathBuf> {
     let path = file_with(disk, 1, options);
     let meta = (options.small_bytes == 0).then(|| meta_path(&path));
     meta.into_iter().chain([path]).collect()
 }
 
 /// Returns the path and offset of every byte in the files that hold block 1.
-fn bytes_of(disk: &TestDisk, options: StoreOptions) -> Vec<(PathBuf, usize)> {
-    let of_file = |path: PathBuf| (0..disk.content(&path).len()).map(move |at| (path.clone(), at));
-    files_of(disk, options)
+fn byte_positions(disk: &TestDisk, options: StoreOptions) -> Vec<(PathBuf, usize)> {
+    let positions_in_file =
+        |path: PathBuf| (0..disk.content(&path).len()).map(move |at| (path.clone(), at));
+    block_files(disk, options)
         .into_iter()
-        .flat_map(of_file)
+        .flat_map(positions_in_file)
         .collect()
 }
 
 /// Creates a disk with one FINALIZED replica of `data`.
-async fn with_replica(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> TestDisk {
+async fn disk_with_replica(
+    options: StoreOptions,
+    data: &[u8],
+    bytes_per_checksum: u32,
+) -> TestDisk {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
     put(&store, 1, 10, data, chunk(bytes_per_checksum)).await;
@@ -53,10 +58,10 @@ fn every_bit_flip_is_detected_on_read() {
         };
         block_on(async {
             let data = content(1, 65_536 - 100);
-            let disk = with_replica(options, &data, 4096).await;
+            let disk = disk_with_replica(options, &data, 4096).await;
             let (store, _) = open(&disk, options).await;
             let (mut detected, mut unchanged) = (0, 0);
-            for (path, byte) in bytes_of(&disk, options) {
+            for (path, byte) in byte_positions(&disk, options) {
                 for bit in 0..8 {
                     // Flip every bit in areas that may hold metadata, but only one bit per byte
                     // elsewhere.
@@ -65,8 +70,8 @@ fn every_bit_flip_is_detected_on_read() {
                     }
                     disk.flip(&path, byte, 1 << bit);
                     match read_all(&store, 1).await {
-                        Ok(got) => {
-                            assert!(got == data, "bit {bit} of byte {byte}: wrong data");
+                        Ok(actual) => {
+                            assert!(actual == data, "bit {bit} of byte {byte}: wrong data");
                             unchanged += 1;
                         }
                         Err(_) => detected += 1,
@@ -90,8 +95,8 @@ fn every_bit_flip_is_detected_after_restart() {
     for options in [small(), files_only()] {
         block_on(async {
             let data = content(1, 9000);
-            let disk = with_replica(options, &data, 512).await;
-            for (path, byte) in bytes_of(&disk, options) {
+            let disk = disk_with_replica(options, &data, 512).await;
+            for (path, byte) in byte_positions(&disk, options) {
                 let bits = if byte % 4096 < 512 {
                     0..8
                 } else {
@@ -102,14 +107,14 @@ fn every_bit_flip_is_detected_after_restart() {
                     let (store, _) = open(&disk.after_crash(Keep::All), options).await;
                     if state(&store, 1) == Some(ReplicaState::Finalized) {
                         assert_eq!(store.get(id(1)).unwrap().block, block(1, 10, 9000));
-                        let got = read_all(&store, 1).await;
+                        let actual = read_all(&store, 1).await;
                         assert!(
-                            got.is_err() || got.as_ref() == Ok(&data),
+                            actual.is_err() || actual.as_ref() == Ok(&data),
                             "a flip in byte {byte} returned wrong data"
                         );
                         let verified = store.verify(id(1)).await.unwrap();
                         assert_eq!(
-                            got.is_ok(),
+                            actual.is_ok(),
                             verified == VerifyOutcome::Ok { bytes: 9000 },
                             "byte {byte}"
                         );
@@ -127,7 +132,7 @@ fn every_bit_flip_is_detected_after_restart() {
 fn truncated_file_is_never_loaded_as_shorter_replica() {
     block_on(async {
         let data = content(1, 40_000);
-        let disk = with_replica(files_only(), &data, 512).await;
+        let disk = disk_with_replica(files_only(), &data, 512).await;
         let geometry =
             crate::layout::geometry::Geometry::new(512, files_only().group_bytes).unwrap();
         // The meta file ends with padding, and the data file ends with a redundant copy of the
@@ -136,26 +141,27 @@ fn truncated_file_is_never_loaded_as_shorter_replica() {
             Some(_) => (at as u64) < geometry.checksums_end(40_000),
             None => (at as u64) < geometry.whole(40_000),
         };
-        let cuts = bytes_of(&disk, files_only()).into_iter();
-        let cuts = cuts.filter(|(_, at)| at % 97 == 0 || at % 4096 == 4095);
-        for (path, cut) in cuts {
+        let truncation_points = byte_positions(&disk, files_only()).into_iter();
+        let truncation_points =
+            truncation_points.filter(|(_, at)| at % 97 == 0 || at % 4096 == 4095);
+        for (path, new_len) in truncation_points {
             let copy = disk.after_crash(Keep::All);
-            copy.edit(&path, |bytes| bytes.truncate(cut));
+            copy.edit(&path, |bytes| bytes.truncate(new_len));
             let (store, report) = open(&copy, files_only()).await;
-            if !is_needed(&path, cut) {
+            if !is_needed(&path, new_len) {
                 assert_eq!(
                     read_recovered(&store, 1).await.as_deref(),
                     Ok(&data[..]),
-                    "truncated at {cut}"
+                    "truncated at {new_len}"
                 );
                 continue;
             }
-            assert_eq!(store.get(id(1)), None, "truncated at {cut}");
-            let empty = cut == 0 && path.extension().is_some();
+            assert_eq!(store.get(id(1)), None, "truncated at {new_len}");
+            let empty = new_len == 0 && path.extension().is_some();
             assert_eq!(
                 (report.corrupt.len(), report.removed),
                 (usize::from(!empty), usize::from(empty)),
-                "truncated at {cut}"
+                "truncated at {new_len}"
             );
         }
     });
@@ -169,10 +175,10 @@ fn lost_and_misdirected_sectors_are_detected() {
         block_on(async {
             let data = content(1, 15_000);
             let (first, other) = (
-                with_replica(options, &data, 512).await,
-                with_replica(options, &content(2, 15_000), 512).await,
+                disk_with_replica(options, &data, 512).await,
+                disk_with_replica(options, &content(2, 15_000), 512).await,
             );
-            let sector_ends = bytes_of(&first, options)
+            let sector_ends = byte_positions(&first, options)
                 .into_iter()
                 .filter(|(_, at)| at % 512 == 511);
             for (path, end) in sector_ends {
@@ -190,14 +196,14 @@ fn lost_and_misdirected_sectors_are_detected() {
                     });
                     let (store, _) = open(&disk, options).await;
                     let open = state(&store, 1) == Some(ReplicaState::Rwr);
-                    if let Ok(got) = read_recovered(&store, 1).await {
-                        let right = if open {
-                            data.starts_with(&got)
+                    if let Ok(actual) = read_recovered(&store, 1).await {
+                        let is_correct = if open {
+                            data.starts_with(&actual)
                         } else {
-                            got == data
+                            actual == data
                         };
                         assert!(
-                            right,
+                            is_correct,
                             "wrong data after corrupting sector {sector} (kind {kind})"
                         );
                     }
@@ -266,10 +272,10 @@ fn corrupt_replica_is_excluded_from_recovery() {
                 bytes.windows(32).position(|part| part == needle).unwrap()
             });
             disk.flip(&path, at, 1);
-            let rotten = store.init_recovery(id(1), gs(10), gs(11)).await;
+            let result = store.init_recovery(id(1), gs(10), gs(11)).await;
             assert!(
-                matches!(rotten, Err(StoreError::Corrupt { .. })),
-                "{rotten:?}"
+                matches!(result, Err(StoreError::Corrupt { .. })),
+                "{result:?}"
             );
             disk.flip(&path, at, 1);
             let found = store.init_recovery(id(1), gs(10), gs(12)).await.unwrap();

@@ -82,8 +82,8 @@ fn changing_shard_count_moves_no_data() {
                     let data = content(n, n as usize * 700);
                     assert_eq!(read_all(store.store_for(n), n).await, Ok(data));
                 }
-                for one in &store.0 {
-                    let status = &one.volumes()[0];
+                for shard_store in &store.0 {
+                    let status = &shard_store.volumes()[0];
                     assert_eq!((status.replicas, status.used), (40, used));
                 }
             }
@@ -99,42 +99,42 @@ fn acked_data_survives_crashes_and_shard_count_changes() {
         block_on(async {
             let mut rng = Rng(seed);
             let mut disk = TestDisk::default();
-            let mut known: BTreeMap<u64, (u64, Vec<u8>)> = BTreeMap::new();
+            let mut expected: BTreeMap<u64, (u64, Vec<u8>)> = BTreeMap::new();
             let mut next = 1;
             for round in 0..6 {
                 let shards = 1 + rng.below(4) as u16;
                 let (store, report) = Shards::open(&disk, small(), shards).await;
-                let place = format!("seed {seed}, round {round}, {shards} shards");
-                assert!(report.corrupt.is_empty(), "{place}: {:?}", report.corrupt);
-                assert_eq!(store.replicas().len(), known.len(), "{place}");
-                for (n, (_, data)) in &known {
+                let context = format!("seed {seed}, round {round}, {shards} shards");
+                assert!(report.corrupt.is_empty(), "{context}: {:?}", report.corrupt);
+                assert_eq!(store.replicas().len(), expected.len(), "{context}");
+                for (n, (_, data)) in &expected {
                     assert_eq!(
                         read_all(store.store_for(*n), *n).await.as_ref(),
                         Ok(data),
-                        "{place}"
+                        "{context}"
                     );
                 }
                 for _ in 0..12 {
                     match rng.below(4) {
-                        0 if !known.is_empty() => {
-                            let at = rng.below(known.len() as u64) as usize;
-                            let n = *known.keys().nth(at).expect("the index is in range");
-                            let (stamp, _) = known
+                        0 if !expected.is_empty() => {
+                            let at = rng.below(expected.len() as u64) as usize;
+                            let n = *expected.keys().nth(at).expect("the index is in range");
+                            let (stamp, _) = expected
                                 .remove(&n)
                                 .expect("the key was just read from the map");
                             let deleted = store.store_for(n).delete(id(n), gs(stamp)).await;
                             store.store_for(n).collect(deleted.unwrap()).await.unwrap();
                         }
-                        1 if !known.is_empty() => {
-                            let at = rng.below(known.len() as u64) as usize;
+                        1 if !expected.is_empty() => {
+                            let at = rng.below(expected.len() as u64) as usize;
                             let (n, (stamp, data)) =
-                                known.iter_mut().nth(at).expect("the index is in range");
+                                expected.iter_mut().nth(at).expect("the index is in range");
                             let old = block(*n, *stamp, data.len() as u64);
                             let from = data.len();
                             data.extend(content(seed + next, rng.below(9_000) as usize));
                             *stamp += 1;
-                            let grown = data.len() as u64;
-                            let writer = store.store_for(*n).append(old, gs(*stamp), grown).await;
+                            let new_len = data.len() as u64;
+                            let writer = store.store_for(*n).append(old, gs(*stamp), new_len).await;
                             let mut writer = writer.unwrap();
                             send(&mut writer, data, from, data.len()).await.unwrap();
                             writer.finish(true).await.unwrap();
@@ -142,7 +142,7 @@ fn acked_data_survives_crashes_and_shard_count_changes() {
                         _ => {
                             let data = content(next, rng.below(30_000) as usize);
                             put(store.store_for(next), next, 10, &data, chunk(512)).await;
-                            known.insert(next, (10, data));
+                            expected.insert(next, (10, data));
                             next += 1;
                         }
                     }
@@ -178,9 +178,9 @@ fn a_volume_fails_for_all_shards_at_once() {
         assert!(reasons[0].is_some());
         assert!(reasons.iter().all(|reason| *reason == reasons[0]));
         assert!((1..=30).all(|n| store.store_for(n).get(id(n)).is_none()));
-        for one in &store.0 {
-            let refused = one.create_rbw(id(99), gs(10), chunk(512)).await;
-            assert!(matches!(refused, Err(StoreError::NoVolume)));
+        for shard_store in &store.0 {
+            let rejected = shard_store.create_rbw(id(99), gs(10), chunk(512)).await;
+            assert!(matches!(rejected, Err(StoreError::NoVolume)));
         }
     });
 }

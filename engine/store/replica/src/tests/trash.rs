@@ -81,7 +81,8 @@ fn rolling_back_truncation_restores_bytes() {
         for length in [9_000, 70_000] {
             // The namespace is rolled back to a point either before or after the truncation. In the
             // third case, the truncation happened after the rollback, while this disk was offline.
-            for (last_stamp, discarded, whole) in [(15, 90, true), (25, 90, false), (15, 19, false)]
+            for (last_stamp, discarded, expect_restored) in
+                [(15, 90, true), (25, 90, false), (15, 19, false)]
             {
                 block_on(async {
                     let disk = TestDisk::default();
@@ -93,12 +94,12 @@ fn rolling_back_truncation_restores_bytes() {
                     let disk = disk.after_crash(Keep::Mask(0));
                     let (store, _) = open(&disk, options).await;
                     assert_eq!(read_all(&store, 1).await, Ok(data[..700].to_vec()));
-                    let back = store
+                    let restored = store
                         .restore_from_trash(UPGRADE, gs(last_stamp), gs(discarded))
                         .await;
-                    assert_eq!(back, usize::from(whole));
-                    let kept = if whole { length } else { 700 };
-                    assert_eq!(read_all(&store, 1).await, Ok(data[..kept].to_vec()));
+                    assert_eq!(restored, usize::from(expect_restored));
+                    let expected_len = if expect_restored { length } else { 700 };
+                    assert_eq!(read_all(&store, 1).await, Ok(data[..expected_len].to_vec()));
                 });
             }
         }
@@ -137,18 +138,18 @@ fn emptying_trash_frees_space() {
             for n in 1..=3 {
                 put(&store, n, 10, &content(n, 9_000), chunk(512)).await;
             }
-            let all = used(&store);
+            let total_used = used(&store);
             set_aside(&store, 1, UPGRADE).await;
             set_aside(&store, 2, TxId(60)).await;
-            assert_eq!(used(&store), all, "the trash still takes up space");
+            assert_eq!(used(&store), total_used, "the trash still takes up space");
             assert_eq!(store.empty_trash(UPGRADE).await.unwrap(), 1);
-            assert_eq!(used(&store), all / 3 * 2);
+            assert_eq!(used(&store), total_used / 3 * 2);
             let disk = disk.after_crash(Keep::Mask(0));
             let (store, _) = open(&disk, options).await;
-            assert_eq!(used(&store), all / 3 * 2);
+            assert_eq!(used(&store), total_used / 3 * 2);
             assert_eq!(store.restore_from_trash(UPGRADE, gs(10), gs(90)).await, 0);
             assert_eq!(store.empty_trash(TxId(60)).await.unwrap(), 1);
-            assert_eq!(used(&store), all / 3);
+            assert_eq!(used(&store), total_used / 3);
             assert_eq!(read_all(&store, 3).await, Ok(content(3, 9_000)));
         });
     }

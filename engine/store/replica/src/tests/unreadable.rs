@@ -5,12 +5,12 @@ use crate::recovery::unreadable::UNREADABLE_MAX;
 use crate::testing::{Keep, block_on};
 use std::path::{Path, PathBuf};
 
-fn file_of(n: u64) -> PathBuf {
+fn meta_file(n: u64) -> PathBuf {
     format!("/d1/replicas/blk_{n}.meta").into()
 }
 
 /// Returns the disk state after a process stores `count` FINALIZED replicas and exits.
-async fn with_replicas(options: StoreOptions, count: u64, length: usize) -> TestDisk {
+async fn disk_with_replicas(options: StoreOptions, count: u64, length: usize) -> TestDisk {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
     for n in 1..=count {
@@ -26,8 +26,8 @@ async fn with_replicas(options: StoreOptions, count: u64, length: usize) -> Test
 fn unreadable_sector_affects_only_one_file() {
     for bytes in [0..512, 4096..4608, 4 * 4096..4 * 4096 + 1] {
         block_on(async {
-            let disk = with_replicas(files_only(), 4, 20_001).await;
-            disk.break_sector(&file_of(2), bytes.clone());
+            let disk = disk_with_replicas(files_only(), 4, 20_001).await;
+            disk.break_sector(&meta_file(2), bytes.clone());
             let (store, report) = open(&disk, files_only()).await;
             assert!(report.failed.is_empty(), "{:?}", report.failed);
             let found: Vec<_> = report.corrupt.iter().map(|corrupt| corrupt.id).collect();
@@ -52,7 +52,7 @@ fn unreadable_sector_affects_only_one_file() {
 #[test]
 fn unreadable_sector_affects_only_one_slot() {
     block_on(async {
-        let disk = with_replicas(small(), 6, 3_000).await;
+        let disk = disk_with_replicas(small(), 6, 3_000).await;
         let (path, data) = {
             let (store, _) = open(&disk, small()).await;
             store.locate(id(3)).expect("the replica is in a slot")
@@ -103,10 +103,10 @@ fn open_replica_with_unreadable_slot_data_is_corrupt() {
 #[test]
 fn many_unreadable_sectors_fail_the_volume() {
     block_on(async {
-        let many = u64::from(UNREADABLE_MAX) + 1;
-        let disk = with_replicas(files_only(), many + 3, 5_000).await;
-        for n in 1..=many {
-            disk.break_sector(&file_of(n), 0..1);
+        let bad_count = u64::from(UNREADABLE_MAX) + 1;
+        let disk = disk_with_replicas(files_only(), bad_count + 3, 5_000).await;
+        for n in 1..=bad_count {
+            disk.break_sector(&meta_file(n), 0..1);
         }
         let specs = vec![volume(1), volume(2)];
         let opened = ReplicaStore::open(disk.clone(), specs, identity(), files_only()).await;
@@ -115,8 +115,8 @@ fn many_unreadable_sectors_fail_the_volume() {
         assert_eq!(failed, [Path::new("/d1")]);
         assert_eq!(report.finalized, 0);
         assert!(store.volumes()[0].failed.is_some());
-        for n in 1..=many {
-            assert!(disk.files().contains(&file_of(n)), "{n} was renamed");
+        for n in 1..=bad_count {
+            assert!(disk.files().contains(&meta_file(n)), "{n} was renamed");
         }
     });
 }

@@ -15,14 +15,14 @@ pub(crate) struct GroupSync {
 #[derive(Debug, Default)]
 struct FlushState {
     started: u64,
-    done: u64,
+    completed: u64,
     running: bool,
     wakers: Vec<Waker>,
 }
 
-struct Running<'a>(&'a GroupSync);
+struct FlushGuard<'a>(&'a GroupSync);
 
-impl Drop for Running<'_> {
+impl Drop for FlushGuard<'_> {
     fn drop(&mut self) {
         let wakers = {
             let mut state = self.0.state.borrow_mut();
@@ -44,9 +44,9 @@ impl GroupSync {
     {
         let needed = self.state.borrow().started + 1;
         loop {
-            let lead = poll_fn(|cx| {
+            let is_leader = poll_fn(|cx| {
                 let mut state = self.state.borrow_mut();
-                if state.done >= needed {
+                if state.completed >= needed {
                     return Poll::Ready(false);
                 }
                 if !state.running {
@@ -60,13 +60,13 @@ impl GroupSync {
                 Poll::Pending
             })
             .await;
-            if !lead {
+            if !is_leader {
                 return Ok(());
             }
             let number = self.state.borrow().started;
-            let running = Running(self);
+            let running = FlushGuard(self);
             flush().await?;
-            self.state.borrow_mut().done = number;
+            self.state.borrow_mut().completed = number;
             drop(running);
         }
     }

@@ -56,17 +56,20 @@ pub(crate) struct Loans {
 
 impl Loans {
     pub(crate) fn add(&self, id: BlockId, borrower: &Arc<dyn Borrower>) {
-        let mut all = self.borrowers.borrow_mut();
+        let mut by_block = self.borrowers.borrow_mut();
         if self.until_sweep.get() == 0 {
-            all.retain(|_, borrowers| {
+            by_block.retain(|_, borrowers| {
                 borrowers.retain(|borrower| borrower.strong_count() > 0);
                 !borrowers.is_empty()
             });
             self.until_sweep
-                .set(all.values().map(Vec::len).sum::<usize>() + 64);
+                .set(by_block.values().map(Vec::len).sum::<usize>() + 64);
         }
         self.until_sweep.set(self.until_sweep.get() - 1);
-        all.entry(id).or_default().push(Arc::downgrade(borrower));
+        by_block
+            .entry(id)
+            .or_default()
+            .push(Arc::downgrade(borrower));
     }
 
     pub(crate) fn recall(&self, id: BlockId, reason: Recall) {

@@ -230,8 +230,8 @@ impl<D: Disk> Volume<D> {
             }
             // The process (EMFILE, 24) or the system (ENFILE, 23) has too many open files. That is
             // not the disk's fault.
-            let descriptors = matches!(error.source.raw_os_error(), Some(23 | 24));
-            if error.op != DiskOp::Read && !descriptors {
+            let out_of_descriptors = matches!(error.source.raw_os_error(), Some(23 | 24));
+            if error.op != DiskOp::Read && !out_of_descriptors {
                 self.shared.fail(|| error.to_string());
             }
             StoreError::Disk(error)
@@ -284,14 +284,14 @@ impl<D: Disk> Volume<D> {
         let wanted = range.len();
         let (start, end) = (range.start, range.end);
         let (result, mut buf) = file.read_at(buf, range, offset).await;
-        let got = self.check(result)?;
-        if got + PAGE <= wanted {
+        let bytes_read = self.check(result)?;
+        if bytes_read + PAGE <= wanted {
             return Err(StoreError::Corrupt {
                 id,
                 what: "unexpected end of file",
             });
         }
-        buf.as_mut()[start + got..end].fill(0);
+        buf.as_mut()[start + bytes_read..end].fill(0);
         Ok(buf)
     }
 

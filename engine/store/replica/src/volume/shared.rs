@@ -194,20 +194,20 @@ impl SharedVolumeState {
         let list = slots.free.entry(key).or_default();
         let before = list.len();
         list.extend(free);
-        let more = list.len() - before;
+        let added = list.len() - before;
         if list.is_empty() {
             slots.free.remove(&key);
         }
-        slots.free_bytes += class.slot() * more as u64;
+        slots.free_bytes += class.slot() * added as u64;
     }
 
     /// Returns an extent that has a free slot and whose home is `shard`.
     pub(crate) fn extent_with_room(&self, class: SlotClass, shard: u16) -> Option<u32> {
         let slots = self.slots();
-        let mut own = slots
+        let mut owned_extents = slots
             .free
             .range((class, shard, 0)..=(class, shard, u32::MAX));
-        own.next().map(|((.., extent), _)| *extent)
+        owned_extents.next().map(|((.., extent), _)| *extent)
     }
 
     /// Returns any extent that has a free slot, regardless of its home shard. Used when the disk
@@ -246,17 +246,17 @@ impl SharedVolumeState {
         trash.entry(trashed.upgrade).or_default().push(trashed);
     }
 
-    /// Removes and returns the trash entries of `upgrade` whose block IDs satisfy `chosen`.
+    /// Removes and returns the trash entries of `upgrade` whose block IDs satisfy `predicate`.
     pub(crate) fn take_trash(
         &self,
         upgrade: TxId,
-        chosen: impl Fn(BlockId) -> bool,
+        predicate: impl Fn(BlockId) -> bool,
     ) -> Vec<Trashed> {
         let mut trash = self.trash();
         let all = trash.remove(&upgrade).unwrap_or_default();
-        let (taken, rest): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| chosen(it.id));
-        if !rest.is_empty() {
-            trash.insert(upgrade, rest);
+        let (taken, retained): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| predicate(it.id));
+        if !retained.is_empty() {
+            trash.insert(upgrade, retained);
         }
         taken
     }
@@ -274,10 +274,10 @@ impl SharedVolumeState {
     }
 
     /// Returns the number of bytes that replicas can still reserve. `kept` is the number of bytes
-    /// that must stay free on the disk, and `allowed` is the maximum that replicas may use.
-    pub(crate) fn remaining(&self, kept: u64, allowed: u64) -> u64 {
+    /// that must stay free on the disk, and `limit` is the maximum that replicas may use.
+    pub(crate) fn remaining(&self, kept: u64, limit: u64) -> u64 {
         let free = self.slots().free_bytes;
-        self.space.remaining(kept, allowed, free)
+        self.space.remaining(kept, limit, free)
     }
 
     pub(crate) fn reserve(&self, bytes: u64) {

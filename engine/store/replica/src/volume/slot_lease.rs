@@ -5,7 +5,7 @@ use super::extent::Extent;
 use super::group_sync::GroupSync;
 use super::{EXTENTS, Volume};
 use crate::StoreError;
-use crate::layout::format::{SlotHeader, SlotPlace};
+use crate::layout::format::{SlotHeader, SlotLocation};
 use crate::layout::geometry::{PAGE, SLOT_FIXED, SlotClass};
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{BlockId, TxId};
@@ -15,12 +15,12 @@ use std::rc::Rc;
 
 /// The writes covered by a flush in progress. If the flush is canceled, they are marked as
 /// unflushed again.
-struct Covered<'a> {
+struct FlushBatch<'a> {
     sequences: Vec<u64>,
     written: &'a RefCell<Vec<u64>>,
 }
 
-impl Drop for Covered<'_> {
+impl Drop for FlushBatch<'_> {
     fn drop(&mut self) {
         self.written.borrow_mut().append(&mut self.sequences);
     }
@@ -68,8 +68,8 @@ impl<D: Disk> Extent<D> {
     }
 
     /// Returns the location that the header of `slot` must record.
-    pub(crate) fn place(&self, volume: &Volume<D>, slot: u32) -> SlotPlace {
-        SlotPlace {
+    pub(crate) fn slot_location(&self, volume: &Volume<D>, slot: u32) -> SlotLocation {
+        SlotLocation {
             storage: volume.storage,
             class: self.class.0,
             extent: self.number,
@@ -82,7 +82,7 @@ impl<D: Disk> Extent<D> {
         self.sync
             .run(|| async {
                 volume.alive()?;
-                let mut covered = Covered {
+                let mut batch = FlushBatch {
                     sequences: self.written.take(),
                     written: &self.written,
                 };
@@ -90,7 +90,7 @@ impl<D: Disk> Extent<D> {
                 volume.check(self.file.sync_data().await)?;
                 volume
                     .shared
-                    .slots_durable(&std::mem::take(&mut covered.sequences));
+                    .slots_durable(&std::mem::take(&mut batch.sequences));
                 Ok(())
             })
             .await
@@ -161,8 +161,8 @@ impl<D: Disk> SlotLease<D> {
         self
     }
 
-    pub(crate) fn place(&self) -> SlotPlace {
-        self.extent.place(&self.volume, self.slot)
+    pub(crate) fn slot_location(&self) -> SlotLocation {
+        self.extent.slot_location(&self.volume, self.slot)
     }
 
     pub(crate) fn offset(&self) -> u64 {
@@ -240,7 +240,7 @@ pub(crate) async fn take_slot<D: Disk>(
 
 /// Adds an extent, unless another task has already done so.
 async fn grow<D: Disk>(volume: &Rc<Volume<D>>, class: SlotClass) -> Result<(), StoreError> {
-    let _growing = volume.growing.lock().await;
+    let _guard = volume.growing.lock().await;
     let (shared, shard) = (&volume.shared, volume.shard);
     if shared.extent_with_room(class, shard).is_some() {
         return Ok(());

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::AsyncReadExt;
 
 /// Number of files to process concurrently.
-const FILES_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_FILES: usize = 16;
 /// Number of bytes to read from a local file at a time.
 const PIECE: usize = 1 << 20;
 /// Path of the generated file.
@@ -24,7 +24,7 @@ where
     let files = 0..tree.files.len();
     stream::iter(files)
         .map(|at| work(Arc::clone(tree), at))
-        .buffer_unordered(FILES_AT_ONCE)
+        .buffer_unordered(MAX_CONCURRENT_FILES)
         .try_collect()
         .await
 }
