@@ -83,9 +83,9 @@ async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixList
                 tokio::time::timeout(TICKET_TIMEOUT, send_descriptors(&clock, &reads, stream))
                     .await;
             if let Ok(Err(error)) = handed
-                && let Some(left_out) = limit.admit(clock.now())
+                && let Some(suppressed) = limit.admit(clock.now())
             {
-                tracing::info!("rejected a local reader: {error:#}{left_out}");
+                tracing::info!("rejected a local reader: {error:#}{suppressed}");
             }
             served.set(served.get() - 1);
             gone.notify();

@@ -52,8 +52,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         {
             let now = shared.runtime.now();
             let status = client.call(&Request::GetStatus);
-            let answer = until(&shared.runtime, now.after_ms(LIVENESS_CHECK_MS), status).await;
-            if !matches!(answer, Some(Ok(_))) {
+            let reply = until(&shared.runtime, now.after_ms(LIVENESS_CHECK_MS), status).await;
+            if !matches!(reply, Some(Ok(_))) {
                 break;
             }
             let next = now.after_ms(LIVENESS_CHECK_MS);
@@ -180,8 +180,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         };
         let attempt = async {
             let conn = shared.peers.connect(address, &expect).await?;
-            let answer = CallClient::<QjournalProtocol>::call_once(&conn, &request).await;
-            Ok::<_, AttemptError>(answer?)
+            let reply = CallClient::<QjournalProtocol>::call_once(&conn, &request).await;
+            Ok::<_, AttemptError>(reply?)
         };
         let reason = match until(&shared.runtime, deadline, attempt).await {
             Some(Ok(qjournal::Response::State { state })) => return Ok(state),

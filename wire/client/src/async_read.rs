@@ -36,9 +36,9 @@ impl AsyncRead for DfsInputStream<TokioRuntime> {
             return Poll::Ready(Ok(()));
         }
         let bytes = ready!(self.as_mut().poll_fill_buf(context))?;
-        let taken = bytes.len().min(buffer.remaining());
-        buffer.put_slice(&bytes[..taken]);
-        self.consume(taken);
+        let len_read = bytes.len().min(buffer.remaining());
+        buffer.put_slice(&bytes[..len_read]);
+        self.consume(len_read);
         Poll::Ready(Ok(()))
     }
 }

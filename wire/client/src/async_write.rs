@@ -69,11 +69,11 @@ enum Operation {
 impl DfsOutputStream<TokioRuntime> {
     /// Starts an operation that keeps its progress even if the caller stops polling.
     fn begin(&mut self, operation: Operation) {
-        let writing = match &operation {
+        let write_len = match &operation {
             Operation::Write(bytes) => bytes.len() as u64,
             Operation::Flush | Operation::Close => 0,
         };
-        let placeholder = self.placeholder(writing);
+        let placeholder = self.placeholder(write_len);
         let mut stream = std::mem::replace(self, placeholder);
         self.polled.begin(async move {
             let outcome = match operation {

@@ -21,16 +21,16 @@ pub(crate) fn verify(pieces: &[Bytes], chunk: usize, checksums: &[u8]) -> Result
     if checksums.len() != length.div_ceil(chunk) * 4 {
         return Err(0);
     }
-    let mut bad = None;
+    let mut first_mismatch = None;
     for_each_chunk(pieces, chunk, |index, crc| {
-        if checksums[index * 4..index * 4 + 4] != crc.to_le_bytes() && bad.is_none() {
-            bad = Some(index);
+        if checksums[index * 4..index * 4 + 4] != crc.to_le_bytes() && first_mismatch.is_none() {
+            first_mismatch = Some(index);
         }
     });
-    bad.map_or(Ok(()), Err)
+    first_mismatch.map_or(Ok(()), Err)
 }
 
-fn for_each_chunk(pieces: &[Bytes], chunk: usize, mut each: impl FnMut(usize, u32)) {
+fn for_each_chunk(pieces: &[Bytes], chunk: usize, mut on_chunk: impl FnMut(usize, u32)) {
     let (mut crc, mut filled, mut index) = (0, 0, 0);
     for piece in pieces {
         let mut rest: &[u8] = piece;
@@ -40,13 +40,13 @@ fn for_each_chunk(pieces: &[Bytes], chunk: usize, mut each: impl FnMut(usize, u3
             rest = &rest[take..];
             filled += take;
             if filled == chunk {
-                each(index, crc);
+                on_chunk(index, crc);
                 (crc, filled, index) = (0, 0, index + 1);
             }
         }
     }
     if filled > 0 {
-        each(index, crc);
+        on_chunk(index, crc);
     }
 }
 
@@ -57,18 +57,18 @@ mod tests {
     #[test]
     fn checksums_are_independent_of_buffer_boundaries() {
         let data: Bytes = (0..5000u32).map(|n| (n * 7) as u8).collect();
-        let whole = compute(std::slice::from_ref(&data), 512);
-        assert_eq!(whole.len(), 10 * 4);
+        let expected = compute(std::slice::from_ref(&data), 512);
+        assert_eq!(expected.len(), 10 * 4);
         let mut pieces = Vec::new();
         let mut rest = data.clone();
         while !rest.is_empty() {
             pieces.push(rest.split_to(rest.len().min(333)));
         }
-        assert_eq!(compute(&pieces, 512), whole);
-        assert_eq!(verify(&pieces, 512, &whole), Ok(()));
-        let mut wrong = data.to_vec();
-        wrong[1030] ^= 1;
-        assert_eq!(verify(&[Bytes::from(wrong)], 512, &whole), Err(2));
-        assert_eq!(verify(&pieces, 512, &whole[4..]), Err(0));
+        assert_eq!(compute(&pieces, 512), expected);
+        assert_eq!(verify(&pieces, 512, &expected), Ok(()));
+        let mut corrupted = data.to_vec();
+        corrupted[1030] ^= 1;
+        assert_eq!(verify(&[Bytes::from(corrupted)], 512, &expected), Err(2));
+        assert_eq!(verify(&pieces, 512, &expected[4..]), Err(0));
     }
 }

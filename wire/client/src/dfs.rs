@@ -3,7 +3,7 @@
 use crate::background::{Background, OPEN_QUEUE};
 use crate::error::ClientError;
 use crate::input::DfsInputStream;
-use crate::local::Refusals;
+use crate::local::SkipList;
 use crate::namenode::Namenodes;
 use crate::options::{ClientOptions, CreateOptions};
 use crate::output::DfsOutputStream;
@@ -39,7 +39,7 @@ pub(crate) struct ClientInner<R: Runtime> {
     pub(crate) namenodes: Namenodes<R>,
     pub(crate) peers: Peers<R>,
     /// Local DataNodes that do not allow short-circuit reads.
-    pub(crate) refusals: Refusals,
+    pub(crate) skip_list: SkipList,
     defaults: OnceLock<ServerDefaults>,
     pub(crate) writers: Arc<Writers>,
     /// Held while a task reclaims a file from a dropped or failed stream.
@@ -122,7 +122,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
                 opens.clone(),
             ),
             peers: Peers::new(runtime.clone(), opens),
-            refusals: Refusals::default(),
+            skip_list: SkipList::default(),
             runtime: runtime.clone(),
             options,
             defaults: OnceLock::new(),
@@ -296,12 +296,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
         while remaining > 0 {
             let Some(last) = all.last() else { break };
             let after = last.name.clone();
-            let (page, left) = self.list_page(path, &after).await?;
+            let (page, still_remaining) = self.list_page(path, &after).await?;
             if page.is_empty() {
                 break;
             }
             all.extend(page);
-            remaining = left;
+            remaining = still_remaining;
         }
         Ok(all)
     }
@@ -417,7 +417,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
 
     /// Lists the files under `path` that are open for writing.
     pub async fn list_open_files(&self, path: &str) -> Result<Vec<OpenFile>, ClientError> {
-        self.open_files_by(|after| Request::ListOpenFiles {
+        self.collect_open_files(|after| Request::ListOpenFiles {
             after,
             path: path.into(),
         })
@@ -429,14 +429,14 @@ impl<R: Runtime> DistributedFileSystem<R> {
         &self,
         path: &str,
     ) -> Result<Vec<OpenFile>, ClientError> {
-        self.open_files_by(|after| Request::ListFilesBlockingDecommission {
+        self.collect_open_files(|after| Request::ListFilesBlockingDecommission {
             after,
             path: path.into(),
         })
         .await
     }
 
-    async fn open_files_by(
+    async fn collect_open_files(
         &self,
         page: impl Fn(InodeId) -> Request,
     ) -> Result<Vec<OpenFile>, ClientError> {
@@ -505,10 +505,13 @@ impl<R: Runtime> DistributedFileSystem<R> {
         {
             // Look up the next page by inode, because the path may refer to a different file by
             // now.
-            let more = page(inode_path(all.inode), next).await?;
-            page_len = more.blocks.len();
-            let blocks = all.blocks.into_iter().chain(more.blocks).collect();
-            all = LocatedBlocks { blocks, ..more };
+            let next_page = page(inode_path(all.inode), next).await?;
+            page_len = next_page.blocks.len();
+            let blocks = all.blocks.into_iter().chain(next_page.blocks).collect();
+            all = LocatedBlocks {
+                blocks,
+                ..next_page
+            };
         }
         Ok(all)
     }

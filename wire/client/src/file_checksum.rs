@@ -46,14 +46,14 @@ impl FileChecksum {
             [] | [_] => 0,
             [first, ..] => first.crcs_per_block,
         };
-        let mut sums: Vec<u8> = blocks
+        let mut block_md5s: Vec<u8> = blocks
             .iter()
             .flat_map(|block| block.value.clone())
             .collect();
-        sums.resize(sums.len().next_power_of_two().max(BUFFER_MIN), 0);
+        block_md5s.resize(block_md5s.len().next_power_of_two().max(BUFFER_MIN), 0);
         let mut bytes = chunk.to_be_bytes().to_vec();
         bytes.extend_from_slice(&per_block.to_be_bytes());
-        bytes.extend_from_slice(&Md5::digest(&sums));
+        bytes.extend_from_slice(&Md5::digest(&block_md5s));
         Some(Self {
             algorithm: format!("MD5-of-{per_block}MD5-of-{chunk}{kind}"),
             bytes,
@@ -120,8 +120,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
             Ok(checksum) => return Ok(checksum),
             Err(error) => error,
         };
-        let same_file = inode_path(file.inode);
-        let fresh = self.locations(&same_file, block.offset, 1).await?;
+        let file_by_inode = inode_path(file.inode);
+        let fresh = self.locations(&file_by_inode, block.offset, 1).await?;
         match fresh.blocks.iter().find(|it| it.block == block.block) {
             Some(block) => self.query_replicas(path, &file.pool, block).await,
             None => Err(error),

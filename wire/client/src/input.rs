@@ -289,12 +289,12 @@ impl<R: Runtime> DfsInputStream<R> {
     /// # Errors
     /// Returns the same errors as [`DfsInputStream::read_chunk`].
     pub async fn read_to_end(&mut self) -> Result<Vec<u8>, ClientError> {
-        let room = usize::try_from(self.length.saturating_sub(self.position)).unwrap_or(0);
-        let mut all = Vec::with_capacity(room.min(64 << 20));
+        let remaining = usize::try_from(self.length.saturating_sub(self.position)).unwrap_or(0);
+        let mut contents = Vec::with_capacity(remaining.min(64 << 20));
         while let Some(bytes) = self.read_chunk().await? {
-            all.extend_from_slice(&bytes);
+            contents.extend_from_slice(&bytes);
         }
-        Ok(all)
+        Ok(contents)
     }
 
     /// Tries to buffer more bytes. This may return without buffering any, because a replica failure
@@ -305,8 +305,8 @@ impl<R: Runtime> DfsInputStream<R> {
             let (shared, pool) = (&self.dfs.shared, &self.located.pool);
             let read = self.local.read(shared, pool, &block, self.position).await;
             if let Some((mut bytes, chunk)) = read {
-                let left = self.length - self.position;
-                bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+                let remaining = self.length - self.position;
+                bytes.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
                 self.ready.push_back(bytes);
                 self.chunk = Some(chunk);
                 self.choice.handle_progress();
@@ -402,9 +402,9 @@ impl<R: Runtime> DfsInputStream<R> {
     ) -> Result<(), (ReplicaTarget, ReadFailure)> {
         // Ignore any bytes that were appended after the file was opened.
         let end = block.block.length.min(self.length - block.offset);
-        let wanted = self.position - block.offset..end;
+        let range_in_block = self.position - block.offset..end;
         let (shared, pool) = (&self.dfs.shared, &self.located.pool);
-        match Source::open(shared, pool, block, &node, wanted).await {
+        match Source::open(shared, pool, block, &node, range_in_block).await {
             Ok(source) => {
                 self.chunk = Some(source.bytes_per_checksum);
                 self.source = Some(source);
@@ -431,10 +431,10 @@ impl<R: Runtime> DfsInputStream<R> {
             let visible = length.min(source.end.saturating_sub(at));
             let skipped = first.saturating_sub(at);
             if skipped < visible {
-                let inside =
+                let to_index =
                     |at: u64| usize::try_from(at).expect("the offset is within the buffer");
-                piece.truncate(inside(visible));
-                self.ready.push_back(piece.split_off(inside(skipped)));
+                piece.truncate(to_index(visible));
+                self.ready.push_back(piece.split_off(to_index(skipped)));
             }
             at += length;
         }
@@ -445,12 +445,12 @@ impl<R: Runtime> DfsInputStream<R> {
         if !source.is_at_end() {
             self.source = Some(source);
         }
-        self.report_bad(bad).await;
+        self.report_bad_replicas(bad).await;
         Ok(())
     }
 
     /// Reports corrupt replicas to the NameNode.
-    async fn report_bad(&mut self, blocks: Vec<BadReplica>) {
+    async fn report_bad_replicas(&mut self, blocks: Vec<BadReplica>) {
         if blocks.is_empty() {
             return;
         }
@@ -503,7 +503,7 @@ impl<R: Runtime> DfsInputStream<R> {
             node.name
         );
         if is_bad {
-            self.report_bad(vec![bad]).await;
+            self.report_bad_replicas(vec![bad]).await;
         }
         if self
             .choice

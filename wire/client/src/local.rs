@@ -33,21 +33,21 @@ const SKIP_LIST_MAX: usize = 1_024;
 /// The local DataNodes that do not allow short-circuit reads. Maps each address to the time at
 /// which it may be tried again.
 #[derive(Default)]
-pub(crate) struct Refusals(Mutex<BTreeMap<SocketAddr, Tick>>);
+pub(crate) struct SkipList(Mutex<BTreeMap<SocketAddr, Tick>>);
 
-impl Refusals {
-    fn is_refusing(&self, now: Tick, address: SocketAddr) -> bool {
-        let refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        refused.get(&address).is_some_and(|until| now < *until)
+impl SkipList {
+    fn should_skip(&self, now: Tick, address: SocketAddr) -> bool {
+        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.get(&address).is_some_and(|until| now < *until)
     }
 
     fn add(&self, now: Tick, address: SocketAddr) {
-        let mut refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if refused.len() >= SKIP_LIST_MAX {
-            refused.retain(|_, until| now < *until);
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if entries.len() >= SKIP_LIST_MAX {
+            entries.retain(|_, until| now < *until);
         }
-        if refused.len() < SKIP_LIST_MAX {
-            refused.insert(address, now.after_ms(SKIP_DURATION_MS));
+        if entries.len() < SKIP_LIST_MAX {
+            entries.insert(address, now.after_ms(SKIP_DURATION_MS));
         }
     }
 }
@@ -102,7 +102,7 @@ impl LocalReads {
         if self
             .open
             .as_ref()
-            .is_none_or(|open| !open.replica.is_of(block.block))
+            .is_none_or(|open| !open.replica.matches_block(block.block))
         {
             self.open = None;
             if block.block.length - at < MIN_READ_BYTES {
@@ -144,7 +144,7 @@ async fn open<R: Runtime>(
             continue;
         };
         if !shared.runtime.is_local_address(address.ip())
-            || shared.refusals.is_refusing(shared.runtime.now(), address)
+            || shared.skip_list.should_skip(shared.runtime.now(), address)
         {
             continue;
         }
@@ -186,7 +186,7 @@ async fn open_on<R: Runtime>(
             if let AttemptError::Fault(fault) = &attempt
                 && fault.class == FaultClass::Unsupported
             {
-                shared.refusals.add(shared.runtime.now(), address);
+                shared.skip_list.add(shared.runtime.now(), address);
             }
             return Err(attempt.to_string());
         }
@@ -204,7 +204,7 @@ async fn open_on<R: Runtime>(
         Err(error) => {
             // The address is local, but the socket is unreachable. Either the DataNode is in a
             // different network namespace, or this process lacks permission.
-            shared.refusals.add(shared.runtime.now(), address);
+            shared.skip_list.add(shared.runtime.now(), address);
             Err(error)
         }
     }

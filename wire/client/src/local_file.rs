@@ -98,7 +98,7 @@ fn set_direct(file: &OwnedFd, direct: bool) -> Result<(), Errno> {
 
 fn read_at(file: &OwnedFd, buffers: &Buffers, offset: u64, length: usize) -> Result<Bytes, Errno> {
     read_with_cache_fallback(
-        || buffers.fill(offset, length, |into, at| pread(file, into, at)),
+        || buffers.fill(offset, length, |buffer, at| pread(file, buffer, at)),
         || set_direct(file, false),
     )
 }
@@ -106,11 +106,11 @@ fn read_at(file: &OwnedFd, buffers: &Buffers, offset: u64, length: usize) -> Res
 /// Falls back to the page cache on file systems that accept `O_DIRECT` but then reject the reads.
 fn read_with_cache_fallback<T>(
     read: impl Fn() -> Result<T, Errno>,
-    leave_direct: impl FnOnce() -> Result<(), Errno>,
+    disable_direct_io: impl FnOnce() -> Result<(), Errno>,
 ) -> Result<T, Errno> {
     match read() {
         Err(Errno::INVAL) => {
-            leave_direct()?;
+            disable_direct_io()?;
             read()
         }
         read => read,
@@ -148,14 +148,14 @@ mod tests {
             0, 1, 4_095, 4_096, 4_097, 65_537, 1_048_576, 1_299_999, 1_300_007, 2_000_000,
         ];
         for from in edges {
-            for wanted in edges {
-                let end = (from + wanted).min(content.len());
+            for read_len in edges {
+                let end = (from + read_len).min(content.len());
                 let expected = content.get(from..end).unwrap_or_default();
                 for file in [&file, &cached] {
-                    let found = read_at(file, &buffers, from as u64, wanted).unwrap();
+                    let actual = read_at(file, &buffers, from as u64, read_len).unwrap();
                     assert!(
-                        found == expected,
-                        "wrong contents when reading {wanted} bytes at offset {from}"
+                        actual == expected,
+                        "wrong contents when reading {read_len} bytes at offset {from}"
                     );
                 }
             }
@@ -167,8 +167,8 @@ mod tests {
         let expected = std::fs::read("/proc/version").unwrap();
         let file = OwnedFd::from(File::open("/proc/version").unwrap());
         assert_eq!(set_direct(&file, true), Err(Errno::INVAL));
-        let found = read_at(&file, &Buffers::default(), 0, 100_000).unwrap();
-        assert!(found == expected);
+        let actual = read_at(&file, &Buffers::default(), 0, 100_000).unwrap();
+        assert!(actual == expected);
     }
 
     #[test]

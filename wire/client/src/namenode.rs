@@ -23,9 +23,9 @@ use std::sync::{Mutex, OnceLock};
 /// The close code for a connection that the client no longer needs.
 pub(crate) const CLOSED: u64 = 0;
 /// How long other calls may reuse the result of a probe for the active NameNode.
-const PROBE_SHARED_MS: u64 = 40;
+const PROBE_CACHE_MS: u64 = 40;
 /// How long a probe waits for the other NameNodes to report whether they are active.
-const PROBE_MAX_MS: u64 = 1_000;
+const PROBE_TIMEOUT_MS: u64 = 1_000;
 /// The interval between liveness checks, and the timeout for each check. A node is checked when a
 /// call to it is still pending after the retry window has ended.
 pub(crate) const LIVENESS_CHECK_MS: u64 = 1_000;
@@ -40,14 +40,14 @@ const DELETE_RETRIES_MAX: u32 = 2;
 
 /// Returns an error if the active NameNode has failed too many times while handling a call that may
 /// walk a large tree.
-fn retry_limit_error(request: &Request, lost: u32) -> Option<ClientError> {
+fn retry_limit_error(request: &Request, losses: u32) -> Option<ClientError> {
     let (action, path) = match request {
-        Request::GetContentSummary { path } if lost > SUMMARY_RETRIES_MAX => ("counted", path),
-        Request::Delete { path, .. } if lost > DELETE_RETRIES_MAX => ("deleted", path),
+        Request::GetContentSummary { path } if losses > SUMMARY_RETRIES_MAX => ("counted", path),
+        Request::Delete { path, .. } if losses > DELETE_RETRIES_MAX => ("deleted", path),
         _ => return None,
     };
     let message = format!(
-        "the active NameNode was lost {lost} times while it {action} the contents of {path}; not \
+        "the active NameNode was lost {losses} times while it {action} the contents of {path}; not \
          retrying, because this call may be the cause"
     );
     Some(ClientError::Fault(Fault::new(FaultClass::Retry, message)))
@@ -114,7 +114,7 @@ impl<R: Runtime> Namenodes<R> {
     pub(crate) async fn call(&self, request: Request) -> Result<Response, ClientError> {
         if self.options.read_from != ReadFrom::Active
             && request.is_standby_read()
-            && let Some(outcome) = Box::pin(self.read_elsewhere(&request)).await
+            && let Some(outcome) = Box::pin(self.read_from_standby(&request)).await
         {
             return outcome;
         }
@@ -134,26 +134,27 @@ impl<R: Runtime> Namenodes<R> {
             // The simulator uses these counts to check that it exercises every mutation.
             self.runtime.count_event(request.name());
         }
-        let call = self.numbered(request);
-        let mut began = self.runtime.now();
+        let call = self.new_call(request);
+        let mut attempt_start = self.runtime.now();
         let mut failover = Failover::new(
             self.options.failover.clone(),
             self.streams.len(),
             self.current.load(Ordering::Relaxed),
             mutation,
-            began,
+            attempt_start,
         );
-        let mut lost = 0;
+        let mut losses = 0;
         loop {
             let target = failover.current();
             let connected = OnceLock::new();
             // Count each loss of the active NameNode only once. During a single failover, several
             // attempts may fail on NameNodes that are dead or not active. After the first loss, a
             // failed attempt therefore counts only if its NameNode reported being active.
-            let mut was_active = lost == 0;
+            let mut was_active = losses == 0;
             let outcome = {
-                let attempt = pin!(self.attempt_or_switch(&call, &mut failover, began, &connected));
-                if lost == 0 {
+                let attempt =
+                    pin!(self.attempt_or_switch(&call, &mut failover, attempt_start, &connected));
+                if losses == 0 {
                     attempt.await
                 } else {
                     match select(Box::pin(self.is_active(target)), attempt).await {
@@ -173,8 +174,8 @@ impl<R: Runtime> Namenodes<R> {
                 Some(Either::Left(Ok(_))) | None => false,
             };
             if is_lost && call.request.cost() == Cost::Walk {
-                lost += 1;
-                if let Some(error) = retry_limit_error(&call.request, lost) {
+                losses += 1;
+                if let Some(error) = retry_limit_error(&call.request, losses) {
                     return Err(error);
                 }
             }
@@ -202,7 +203,7 @@ impl<R: Runtime> Namenodes<R> {
                 Some(Either::Right(active)) => {
                     self.current.store(active, Ordering::Relaxed);
                     failover.handle_active(active);
-                    began = self.runtime.now();
+                    attempt_start = self.runtime.now();
                     continue;
                 }
                 None => {
@@ -219,7 +220,7 @@ impl<R: Runtime> Namenodes<R> {
                 }
                 Verdict::Retry { .. } => {}
             }
-            began = self.runtime.now();
+            attempt_start = self.runtime.now();
         }
     }
 
@@ -229,14 +230,14 @@ impl<R: Runtime> Namenodes<R> {
         &self,
         call: &ClientCall,
         failover: &mut Failover,
-        began: Tick,
+        attempt_start: Tick,
         connected: &OnceLock<Tick>,
     ) -> Option<Either<Result<Reply, AttemptError>, usize>> {
         let target = failover.current();
-        let attempt = pin!(self.attempt(target, call, began, connected));
-        let watch = pin!(self.watch(failover, began, connected));
+        let attempt = pin!(self.attempt(target, call, attempt_start, connected));
+        let watch = pin!(self.watch(failover, attempt_start, connected));
         match select(attempt, watch).await {
-            Either::Left((answer, _)) => Some(Either::Left(answer)),
+            Either::Left((result, _)) => Some(Either::Left(result)),
             Either::Right((active, _)) => active.map(Either::Right),
         }
     }
@@ -256,7 +257,7 @@ impl<R: Runtime> Namenodes<R> {
         self.pool.close_all(CLOSED, "the client is closed");
     }
 
-    pub(crate) fn numbered(&self, request: Request) -> ClientCall {
+    pub(crate) fn new_call(&self, request: Request) -> ClientCall {
         ClientCall {
             client: self.client,
             call: CallId(self.next_call.fetch_add(1, Ordering::Relaxed)),
@@ -319,17 +320,17 @@ impl<R: Runtime> Namenodes<R> {
         }
     }
 
-    /// Makes one attempt on one NameNode. `began` is the current time. Sets `connected` to the time
+    /// Makes one attempt on one NameNode. `attempt_start` is the current time. Sets `connected` to the time
     /// at which the call was sent.
     pub(crate) async fn attempt(
         &self,
         index: usize,
         call: &ClientCall,
-        began: Tick,
+        attempt_start: Tick,
         connected: &OnceLock<Tick>,
     ) -> Result<Reply, AttemptError> {
         let (client, since) = match self.streams[index].get() {
-            Some(client) => (client, began),
+            Some(client) => (client, attempt_start),
             None => (Box::pin(self.connect(index)).await?, self.runtime.now()),
         };
         let _ = connected.set(since);
@@ -349,14 +350,14 @@ impl<R: Runtime> Namenodes<R> {
     async fn watch(
         &self,
         failover: &mut Failover,
-        began: Tick,
+        attempt_start: Tick,
         connected: &OnceLock<Tick>,
     ) -> Option<usize> {
         let (target, deadline) = (failover.current(), failover.deadline());
-        let mut now = began;
+        let mut now = attempt_start;
         loop {
             let at = failover
-                .probe_at(began, connected.get().copied())
+                .probe_at(attempt_start, connected.get().copied())
                 .map_or(deadline, |at| at.min(deadline));
             if at > now {
                 self.runtime.sleep_until(at).await;
@@ -383,19 +384,19 @@ impl<R: Runtime> Namenodes<R> {
     /// Probes all other NameNodes to find the active one. Concurrent calls share a single probe.
     async fn find_active(&self, target: usize) -> Option<usize> {
         let mut last_probe = self.last_probe.lock().await;
-        let fresh = last_probe.filter(|(at, _)| self.runtime.now().ms_since(*at) < PROBE_SHARED_MS);
+        let fresh = last_probe.filter(|(at, _)| self.runtime.now().ms_since(*at) < PROBE_CACHE_MS);
         if let Some((_, active)) = fresh {
             return active.filter(|active| *active != target);
         }
-        let deadline = self.runtime.now().after_ms(PROBE_MAX_MS);
+        let deadline = self.runtime.now().after_ms(PROBE_TIMEOUT_MS);
         let others = (0..self.streams.len()).filter(|index| *index != target);
-        let mut answers: FuturesUnordered<_> = others
+        let mut probes: FuturesUnordered<_> = others
             .map(|index| async move { self.is_active(index).await.then_some(index) })
             .collect();
         let first = async {
-            while let Some(answer) = answers.next().await {
-                if answer.is_some() {
-                    return answer;
+            while let Some(result) = probes.next().await {
+                if result.is_some() {
+                    return result;
                 }
             }
             None
@@ -407,15 +408,17 @@ impl<R: Runtime> Namenodes<R> {
 
     async fn is_still_active(&self, index: usize) -> bool {
         let deadline = self.runtime.now().after_ms(LIVENESS_CHECK_MS);
-        let answer = until(&self.runtime, deadline, self.is_active(index)).await;
-        answer.unwrap_or(false)
+        let result = until(&self.runtime, deadline, self.is_active(index)).await;
+        result.unwrap_or(false)
     }
 
     async fn is_active(&self, index: usize) -> bool {
-        let call = self.numbered(Request::GetServiceState);
-        let began = self.runtime.now();
-        let answer = self.attempt(index, &call, began, &OnceLock::new()).await;
-        let response = answer.map(|reply| reply.response);
+        let call = self.new_call(Request::GetServiceState);
+        let attempt_start = self.runtime.now();
+        let result = self
+            .attempt(index, &call, attempt_start, &OnceLock::new())
+            .await;
+        let response = result.map(|reply| reply.response);
         matches!(
             response,
             Ok(Response::ServiceState {

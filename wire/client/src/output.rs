@@ -34,7 +34,7 @@ enum BlockCursor<R: Runtime> {
     /// Before a preallocated first block that cannot be used, because it is being abandoned or has
     /// no DataNodes. The block may no longer belong to the file, so the stream allocates a new
     /// block before writing.
-    Returning(Block),
+    Abandoning(Block),
     /// In the middle of a block.
     Inside(Box<Pipeline<R>>),
 }
@@ -44,7 +44,7 @@ enum Lease {
     /// The stream is open, and the client is renewing the lease.
     Held(OpenWriter),
     /// The file was closed successfully.
-    Returned,
+    Released,
     /// The stream failed.
     Lost,
 }
@@ -101,7 +101,7 @@ impl<R: Runtime> DfsOutputStream<R> {
     pub async fn write_bytes(&mut self, data: Bytes) -> Result<(), ClientError> {
         self.ready().await?;
         let outcome = self.write_inner(data).await;
-        self.shut_on_error(outcome)
+        self.invalidate_on_error(outcome)
     }
 
     async fn write_inner(&mut self, mut data: Bytes) -> Result<(), ClientError> {
@@ -110,9 +110,11 @@ impl<R: Runtime> DfsOutputStream<R> {
             if self.block_is_full() {
                 self.end_block().await?;
             }
-            let room = self.file.block_size - self.packetizer.position();
-            let mut part =
-                data.split_to(data.len().min(usize::try_from(room).unwrap_or(usize::MAX)));
+            let remaining = self.file.block_size - self.packetizer.position();
+            let mut part = data.split_to(
+                data.len()
+                    .min(usize::try_from(remaining).unwrap_or(usize::MAX)),
+            );
             while !part.is_empty() {
                 self.packetizer.fill(&mut part);
                 if self.packetizer.is_full() {
@@ -147,7 +149,7 @@ impl<R: Runtime> DfsOutputStream<R> {
                 let (dfs, file) = (self.dfs.clone(), self.file.clone());
                 Box::new(Pipeline::allocated(dfs, file, first))
             }
-            BlockCursor::Returning(_) => self.allocate(None).await?,
+            BlockCursor::Abandoning(_) => self.allocate(None).await?,
             BlockCursor::Between { last } => {
                 self.cursor = BlockCursor::Between { last };
                 self.allocate(last).await?
@@ -176,7 +178,7 @@ impl<R: Runtime> DfsOutputStream<R> {
     pub async fn hflush(&mut self) -> Result<(), ClientError> {
         self.ready().await?;
         let outcome = self.flush_inner(Flush::ToPageCaches).await;
-        self.shut_on_error(outcome)
+        self.invalidate_on_error(outcome)
     }
 
     /// Like [`hflush`](Self::hflush), but also waits until every DataNode in the pipeline has
@@ -191,7 +193,7 @@ impl<R: Runtime> DfsOutputStream<R> {
     pub async fn hsync(&mut self) -> Result<(), ClientError> {
         self.ready().await?;
         let outcome = self.flush_inner(Flush::ToDisks).await;
-        self.shut_on_error(outcome)
+        self.invalidate_on_error(outcome)
     }
 
     /// Like [`hsync`](Self::hsync), but can also record the length on the NameNode or end the
@@ -212,7 +214,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             Ok(())
         }
         .await;
-        self.shut_on_error(outcome)
+        self.invalidate_on_error(outcome)
     }
 
     async fn flush_inner(&mut self, flush: Flush) -> Result<(), ClientError> {
@@ -224,17 +226,17 @@ impl<R: Runtime> DfsOutputStream<R> {
     async fn send_all(&mut self, flush: Flush) -> Result<(), ClientError> {
         self.syncing |= flush == Flush::ToDisks;
         self.finish_ending_block().await?;
-        self.push_rest().await?;
+        self.push_partial_packet().await?;
         match &mut self.cursor {
             BlockCursor::Inside(pipeline) => pipeline.flush(flush).await,
             // Abandon the preallocated block. Readers cannot determine the length of a file that
             // has a block with no replicas.
-            _ => self.return_first_block().await,
+            _ => self.abandon_first_block().await,
         }
     }
 
     /// Pushes any buffered bytes to the pipeline as a partial packet.
-    async fn push_rest(&mut self) -> Result<(), ClientError> {
+    async fn push_partial_packet(&mut self) -> Result<(), ClientError> {
         if self.packetizer.unsent() > 0 {
             let (pipeline, packetizer) = self.pipeline().await?;
             if let Some(rest) = packetizer.flush() {
@@ -268,7 +270,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         if length == 0 && !matches!(self.cursor, BlockCursor::Inside(_)) {
             return Ok(());
         }
-        self.push_rest().await?;
+        self.push_partial_packet().await?;
         let durable = self.syncing;
         let (pipeline, _) = self.pipeline().await?;
         pipeline.finish(length, durable).await?;
@@ -294,26 +296,26 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.ready().await?;
         let outcome = async {
             self.end_block().await?;
-            self.return_first_block().await?;
+            self.abandon_first_block().await?;
             self.complete().await
         }
         .await;
-        self.shut_on_error(outcome)?;
-        self.shut();
-        self.lease = Lease::Returned;
+        self.invalidate_on_error(outcome)?;
+        self.invalidate();
+        self.lease = Lease::Released;
         Ok(())
     }
 
     /// Abandons the preallocated first block of an empty file. The block is marked as unusable
     /// before the call is sent, because if this future is dropped, the stream cannot tell whether
     /// the block still belongs to the file.
-    async fn return_first_block(&mut self) -> Result<(), ClientError> {
+    async fn abandon_first_block(&mut self) -> Result<(), ClientError> {
         let block = match &self.cursor {
             BlockCursor::BeforeFirst(first) => first.block,
-            BlockCursor::Returning(block) => *block,
+            BlockCursor::Abandoning(block) => *block,
             BlockCursor::Between { .. } | BlockCursor::Inside(_) => return Ok(()),
         };
-        self.cursor = BlockCursor::Returning(block);
+        self.cursor = BlockCursor::Abandoning(block);
         self.file.abandon(&self.dfs, block).await?;
         self.cursor = BlockCursor::Between { last: None };
         Ok(())
@@ -385,14 +387,14 @@ impl<R: Runtime> DfsOutputStream<R> {
         match &self.cursor {
             BlockCursor::Between { last } => *last,
             BlockCursor::BeforeFirst(first) => Some(first.block),
-            BlockCursor::Returning(block) => Some(*block),
+            BlockCursor::Abandoning(block) => Some(*block),
             BlockCursor::Inside(pipeline) => Some(pipeline.block()),
         }
     }
 
     /// Returns whether [`close`](Self::close) has succeeded.
     pub(crate) fn is_closed(&self) -> bool {
-        matches!(self.lease, Lease::Returned)
+        matches!(self.lease, Lease::Released)
     }
 
     /// Finishes any poll-based operation that the caller abandoned, then checks that the stream is
@@ -407,25 +409,25 @@ impl<R: Runtime> DfsOutputStream<R> {
         match &self.lease {
             Lease::Held(writer) if writer.is_newest() => Ok(()),
             Lease::Held(_) => {
-                self.shut();
+                self.invalidate();
                 let message = format!(
                     "{path}: this stream lost its lease, and another stream of the same client is now writing the file"
                 );
                 Err(Fault::new(FaultClass::LeaseExpired, message).into())
             }
-            Lease::Returned | Lease::Lost => Err(ClientError::StreamClosed { path }),
+            Lease::Released | Lease::Lost => Err(ClientError::StreamClosed { path }),
         }
     }
 
-    fn shut_on_error(&mut self, outcome: Result<(), ClientError>) -> Result<(), ClientError> {
+    fn invalidate_on_error(&mut self, outcome: Result<(), ClientError>) -> Result<(), ClientError> {
         if outcome.is_err() {
-            self.shut();
+            self.invalidate();
         }
         outcome
     }
 
     /// Marks the stream as unusable and aborts its pipeline.
-    fn shut(&mut self) {
+    fn invalidate(&mut self) {
         self.lease = Lease::Lost;
         if let BlockCursor::Inside(pipeline) = &mut self.cursor {
             pipeline.abort();
@@ -435,9 +437,9 @@ impl<R: Runtime> DfsOutputStream<R> {
     }
 
     /// Returns the placeholder that the caller holds while a poll-based operation owns the stream.
-    /// `writing` is the number of bytes that the operation writes. The placeholder only supports
+    /// `pending_bytes` is the number of bytes that the operation writes. The placeholder only supports
     /// the getters.
-    pub(crate) fn placeholder(&self, writing: u64) -> Self {
+    pub(crate) fn placeholder(&self, pending_bytes: u64) -> Self {
         Self {
             dfs: self.dfs.clone(),
             file: self.file.clone(),
@@ -446,7 +448,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             cursor: BlockCursor::Between {
                 last: self.last_block(),
             },
-            finished: self.position() + writing,
+            finished: self.position() + pending_bytes,
             avoided: AvoidedNodes::default(),
             syncing: self.syncing,
             lease: Lease::Lost,
@@ -470,6 +472,6 @@ impl<R: Runtime> DfsOutputStream<R> {
 
 impl<R: Runtime> Drop for DfsOutputStream<R> {
     fn drop(&mut self) {
-        self.shut();
+        self.invalidate();
     }
 }

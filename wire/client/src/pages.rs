@@ -37,13 +37,13 @@ impl Buffers {
         let skip = (offset % ALIGN as u64) as usize;
         let first = offset - skip as u64;
         let mut pages = self.take((skip + length).next_multiple_of(ALIGN));
-        let into = pages.as_mut();
+        let buffer = pages.as_mut();
         let mut filled = 0;
         while filled < skip + length {
             // Resume at the start of the page, even if part of it was already read. A page is only
             // incomplete at the end of the file.
             let at = filled / ALIGN * ALIGN;
-            match read(&mut into[at..], first + at as u64) {
+            match read(&mut buffer[at..], first + at as u64) {
                 Ok(read) if at + read <= filled => break,
                 Ok(read) => filled = at + read,
                 Err(Errno::INTR) => {}
@@ -111,18 +111,18 @@ mod tests {
 
     /// Returns a fake `pread` that reads at most `step` bytes per call and, like direct I/O,
     /// rejects unaligned arguments.
-    fn strict(
+    fn strict_pread(
         content: &[u8],
         step: usize,
     ) -> impl FnMut(&mut [u8], u64) -> Result<usize, Errno> + '_ {
-        move |into, at| {
+        move |buffer, at| {
             let aligned = |value: usize| value.is_multiple_of(ALIGN);
-            if !aligned(into.as_ptr().addr()) || !aligned(into.len()) || !aligned(at as usize) {
+            if !aligned(buffer.as_ptr().addr()) || !aligned(buffer.len()) || !aligned(at as usize) {
                 return Err(Errno::INVAL);
             }
             let from = content.get(at as usize..).unwrap_or_default();
-            let read = from.len().min(into.len()).min(step);
-            into[..read].copy_from_slice(&from[..read]);
+            let read = from.len().min(buffer.len()).min(step);
+            buffer[..read].copy_from_slice(&from[..read]);
             Ok(read)
         }
     }
@@ -141,15 +141,15 @@ mod tests {
             let content = content(length);
             for step in [4096, 12_288, usize::MAX] {
                 for &from in &edges {
-                    for &wanted in &edges {
-                        let found = buffers
-                            .fill(from as u64, wanted, strict(&content, step))
+                    for &read_len in &edges {
+                        let actual = buffers
+                            .fill(from as u64, read_len, strict_pread(&content, step))
                             .unwrap();
-                        let end = (from + wanted).min(length);
+                        let end = (from + read_len).min(length);
                         let expected = content.get(from..end).unwrap_or_default();
                         assert!(
-                            found == expected,
-                            "{wanted} bytes at offset {from} of {length}, {step} per call"
+                            actual == expected,
+                            "{read_len} bytes at offset {from} of {length}, {step} per call"
                         );
                     }
                 }
@@ -161,17 +161,17 @@ mod tests {
     fn interruptions_are_retried_and_errors_are_returned() {
         let buffers = Buffers::default();
         let content = content(10_000);
-        let mut inner = strict(&content, 4096);
+        let mut inner = strict_pread(&content, 4096);
         let mut calls = 0;
-        let found = buffers.fill(100, 9_000, |into, at| {
+        let actual = buffers.fill(100, 9_000, |buffer, at| {
             calls += 1;
             if calls % 2 == 1 {
                 Err(Errno::INTR)
             } else {
-                inner(into, at)
+                inner(buffer, at)
             }
         });
-        assert!(found.unwrap() == content[100..9_100]);
+        assert!(actual.unwrap() == content[100..9_100]);
         let failed = buffers.fill(0, 10, |_, _| Err(Errno::IO));
         assert_eq!(failed, Err(Errno::IO));
     }
@@ -182,7 +182,7 @@ mod tests {
         let content = content(200_000);
         let read = || {
             buffers
-                .fill(0, 200_000, strict(&content, usize::MAX))
+                .fill(0, 200_000, strict_pread(&content, usize::MAX))
                 .unwrap()
         };
         let idle = || buffers.0.lock().unwrap().len();
@@ -192,12 +192,14 @@ mod tests {
         assert_eq!(idle(), 0, "a reader still holds part of the buffer");
         drop(part);
         assert_eq!(idle(), 1);
-        let again = read();
+        let reused = read();
         assert_eq!(idle(), 0);
-        let many: Vec<_> = (0..2 * IDLE_MAX).map(|_| read()).collect();
-        drop((again, many));
+        let batch: Vec<_> = (0..2 * IDLE_MAX).map(|_| read()).collect();
+        drop((reused, batch));
         assert_eq!(idle(), IDLE_MAX);
-        let small = buffers.fill(0, 100, strict(&content, usize::MAX)).unwrap();
+        let small = buffers
+            .fill(0, 100, strict_pread(&content, usize::MAX))
+            .unwrap();
         assert_eq!(
             idle(),
             IDLE_MAX,

@@ -82,11 +82,11 @@ pub(crate) async fn open<C, T>(
     make_request: impl FnOnce(oneshot::Sender<Result<T, AttemptError>>) -> Open<C>,
 ) -> Result<T, AttemptError> {
     let (reply, response) = oneshot::channel();
-    let gone = || AttemptError::Net("the client's background task is not running".into());
+    let task_stopped = || AttemptError::Net("the client's background task is not running".into());
     opens
         .clone()
         .send(make_request(reply))
         .await
-        .map_err(|_| gone())?;
-    response.await.map_err(|_| gone())?
+        .map_err(|_| task_stopped())?;
+    response.await.map_err(|_| task_stopped())?
 }

@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The timeout for one attempt to reach a restarting node.
-const RESTART_TRY_MS: u64 = 2_000;
+const RESTART_ATTEMPT_TIMEOUT_MS: u64 = 2_000;
 
 /// The level of durability that a flush waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +36,7 @@ pub(crate) enum Flush {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Goal {
     /// All pushed packets have been sent, and the window of unacknowledged bytes is not full.
-    Room,
+    WindowOpen,
     /// All pushed packets have been flushed to the given level.
     Flushed(Flush),
     /// The end of the block has been acknowledged. If `durable` is set, the block is also on disk,
@@ -184,7 +184,7 @@ impl<R: Runtime> Pipeline<R> {
 
     /// Sends all queued packets, and waits until the window of unacknowledged bytes has room.
     pub(crate) async fn send(&mut self) -> Result<(), ClientError> {
-        self.drive(Goal::Room).await
+        self.drive(Goal::WindowOpen).await
     }
 
     /// Waits until every node has all pushed data.
@@ -224,16 +224,16 @@ impl<R: Runtime> Pipeline<R> {
         if std::mem::replace(&mut self.in_call, true) {
             self.abort();
             let next = self.state.handle_interrupted();
-            self.recover_by(next).await?;
+            self.run_recovery(next).await?;
         }
-        while let Err(failure) = self.reach(goal).await {
+        while let Err(failure) = self.try_drive(goal).await {
             self.recover(failure).await?;
         }
         self.in_call = false;
         // The first node has just sent acknowledgments, so record that its connection is alive.
         let first = self.state.nodes().first();
-        if goal != Goal::Room
-            && let Some(address) = first.and_then(|it| it.address_for(self.state.block().id))
+        if goal != Goal::WindowOpen
+            && let Some(address) = first.and_then(|node| node.address_for(self.state.block().id))
         {
             self.dfs.shared.peers.pool.note_answer(address);
         }
@@ -241,23 +241,23 @@ impl<R: Runtime> Pipeline<R> {
     }
 
     /// Drives the stream until `goal` is reached or the stream fails.
-    async fn reach(&mut self, goal: Goal) -> Result<(), Failure> {
+    async fn try_drive(&mut self, goal: Goal) -> Result<(), Failure> {
         if self.stream.is_none() {
             self.set_up(WriteStage::Create, false).await?;
         }
         let stream = self.stream.as_mut().expect("the stream was set up above");
         let state = &mut self.state;
-        stream.take_arrived(state)?;
+        stream.drain_acks(state)?;
         while let Some(packet) = state.poll_send() {
             let frame = OutFrame::data(packet, self.file.bytes_per_checksum as usize);
             stream.send(state, frame).await?;
-            stream.take_arrived(state)?;
+            stream.drain_acks(state)?;
         }
         match goal {
-            Goal::Room => {
+            Goal::WindowOpen => {
                 let window = self.dfs.shared.options.write_window_bytes;
                 stream
-                    .acknowledged(state, |_, block| block.in_flight() <= window)
+                    .wait_for_acks(state, |_, block| block.in_flight() <= window)
                     .await
             }
             Goal::Flushed(flush) => {
@@ -267,7 +267,7 @@ impl<R: Runtime> Pipeline<R> {
                 };
                 let flush = stream.send(state, OutFrame::bare(kind, 0)).await?;
                 stream
-                    .acknowledged(state, |stream, _| stream.has_acked(flush))
+                    .wait_for_acks(state, |stream, _| stream.has_acked(flush))
                     .await?;
                 state.handle_flushed();
                 Ok(())
@@ -277,7 +277,7 @@ impl<R: Runtime> Pipeline<R> {
                     stream.send_end(state, length, durable).await?;
                 }
                 stream
-                    .acknowledged(state, |_, block| block.is_finished())
+                    .wait_for_acks(state, |_, block| block.is_finished())
                     .await
             }
         }
@@ -287,7 +287,7 @@ impl<R: Runtime> Pipeline<R> {
     /// pipeline is set up.
     async fn set_up(&mut self, stage: WriteStage, wait: bool) -> Result<(), Failure> {
         let Some(first) = self.state.nodes().first().cloned() else {
-            return Err(Failure::of_first("no DataNode in the pipeline".into()));
+            return Err(Failure::at_first_node("no DataNode in the pipeline".into()));
         };
         let block = self.state.block();
         let header = WriteBlock {
@@ -307,13 +307,13 @@ impl<R: Runtime> Pipeline<R> {
         };
         let address = first.address_for(block.id).ok_or_else(|| {
             let (name, address) = (&first.name, &first.address);
-            Failure::of_first(format!("{name} has a malformed address: {address}"))
+            Failure::at_first_node(format!("{name} has a malformed address: {address}"))
         })?;
         let shared = Arc::clone(&self.dfs.shared);
         let expect = Expect::node(Role::Datanode, first.name.clone());
-        let mut timeout_ms = self.silence_ms();
+        let mut timeout_ms = self.stall_timeout_ms();
         if self.state.awaits_restart() {
-            timeout_ms = timeout_ms.min(RESTART_TRY_MS);
+            timeout_ms = timeout_ms.min(RESTART_ATTEMPT_TIMEOUT_MS);
         }
         let deadline = shared.runtime.now().after_ms(timeout_ms);
         let open = self.open_stream(&header, address, &expect, wait);
@@ -321,7 +321,7 @@ impl<R: Runtime> Pipeline<R> {
             .await
             .unwrap_or_else(|| {
                 let reason = format!("timed out waiting for {} to respond", first.name);
-                Err(Failure::of_first(reason))
+                Err(Failure::at_first_node(reason))
             })?;
         self.stream = Some(stream);
         Ok(())
@@ -338,11 +338,11 @@ impl<R: Runtime> Pipeline<R> {
         let shared = &self.dfs.shared;
         let opened = shared.peers.pool.open_pipeline(address, expect, header);
         let opened = opened.await.map_err(|error| Failure::net(&error))?;
-        let has_answered = opened.first_ack.is_some();
-        let (runtime, silence_ms) = (shared.runtime.clone(), self.silence_ms());
-        let mut stream = AppendStream::new(runtime, silence_ms, opened, &mut self.state)?;
-        if wait && !has_answered {
-            stream.established(&mut self.state).await?;
+        let has_acked = opened.first_ack.is_some();
+        let (runtime, stall_timeout_ms) = (shared.runtime.clone(), self.stall_timeout_ms());
+        let mut stream = AppendStream::new(runtime, stall_timeout_ms, opened, &mut self.state)?;
+        if wait && !has_acked {
+            stream.wait_for_setup(&mut self.state).await?;
             shared.peers.pool.note_answer(address);
         }
         Ok(stream)
@@ -351,7 +351,7 @@ impl<R: Runtime> Pipeline<R> {
     /// Returns how long the pipeline may be silent before it is considered failed. The timeout
     /// grows with the number of nodes, so that the node just upstream of a faulty node times out
     /// first and reports which node failed.
-    fn silence_ms(&self) -> u64 {
+    fn stall_timeout_ms(&self) -> u64 {
         let options = &self.dfs.shared.options;
         ack_timeout_ms(options.stream_timeout_ms, self.state.nodes().len())
     }

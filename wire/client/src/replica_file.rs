@@ -16,11 +16,11 @@ const TAIL_CHECKSUMS: usize = 64;
 const PART_MAX: u64 = 16 << 20;
 
 /// Validates the layout that a DataNode reported. Must be called before computing anything from it.
-pub(crate) fn check(layout: &LocalReplica, wanted: Block) -> Result<(), String> {
+pub(crate) fn check(layout: &LocalReplica, expected: Block) -> Result<(), String> {
     let chunk = u64::from(layout.bytes_per_checksum);
     let (group, head) = (u64::from(layout.group), u64::from(layout.head));
     let length = layout.block.length;
-    let fits = (64..=65_536).contains(&chunk)
+    let is_valid = (64..=65_536).contains(&chunk)
         && (chunk..=PART_MAX).contains(&group)
         && group.is_multiple_of(chunk)
         && (group / chunk * 4..=PART_MAX).contains(&head)
@@ -31,12 +31,12 @@ pub(crate) fn check(layout: &LocalReplica, wanted: Block) -> Result<(), String> 
         && layout.first_head <= 1 << 40
         && layout.tail <= 1 << 40
         && length <= 1 << 50;
-    if !fits {
+    if !is_valid {
         return Err(format!("invalid replica layout: {layout:?}"));
     }
-    if layout.block.id != wanted.id
-        || layout.block.generation_stamp < wanted.generation_stamp
-        || length < wanted.length
+    if layout.block.id != expected.id
+        || layout.block.generation_stamp < expected.generation_stamp
+        || length < expected.length
     {
         return Err(format!("the local file holds {} instead", layout.block));
     }
@@ -52,7 +52,7 @@ pub(crate) struct ReplicaFile {
     end: u64,
     read_ahead: ReadAhead,
     /// The parts that are being read. They are contiguous and sorted by offset.
-    ahead: VecDeque<Part>,
+    in_flight: VecDeque<Part>,
 }
 
 /// A run of consecutive chunks that is being read.
@@ -101,11 +101,11 @@ impl ReplicaFile {
             read_ahead: ReadAhead::new(layout.cached, u64::from(layout.group)),
             layout,
             end,
-            ahead: VecDeque::new(),
+            in_flight: VecDeque::new(),
         }
     }
 
-    pub(crate) fn is_of(&self, block: Block) -> bool {
+    pub(crate) fn matches_block(&self, block: Block) -> bool {
         self.layout.block.id == block.id && self.end == block.length
     }
 
@@ -115,25 +115,29 @@ impl ReplicaFile {
     /// The error is only meant for logging. The client determines whether the replica is really
     /// corrupt by reading it over the network.
     pub(crate) async fn read(&mut self, at: u64) -> Result<Bytes, String> {
-        let holds = |part: &Part| part.from <= at && at < part.to;
-        while self.ahead.front().is_some_and(|part| !holds(part)) {
-            self.ahead.pop_front();
+        let contains_offset = |part: &Part| part.from <= at && at < part.to;
+        while self
+            .in_flight
+            .front()
+            .is_some_and(|part| !contains_offset(part))
+        {
+            self.in_flight.pop_front();
         }
-        if self.ahead.is_empty() {
+        if self.in_flight.is_empty() {
             let cached = self.read_ahead.cached();
             self.read_ahead.handle_seek(at);
             if self.read_ahead.cached() != cached {
                 self.files.data.bypass_cache(false);
             }
         }
-        let mut next = self.ahead.back().map_or(at, |part| part.to);
-        while self.ahead.len() < self.read_ahead.parts() && next < self.end {
+        let mut next = self.in_flight.back().map_or(at, |part| part.to);
+        while self.in_flight.len() < self.read_ahead.parts() && next < self.end {
             let part = self.part(next);
             next = part.to;
             self.read_ahead.handle_begun(part.from, part.to);
-            self.ahead.push_back(part);
+            self.in_flight.push_back(part);
         }
-        let first = self.ahead.front_mut();
+        let first = self.in_flight.front_mut();
         let part = first.ok_or("past the end of the block")?;
         let data = part.data.get().await?;
         let head = match &mut part.head {
@@ -141,14 +145,14 @@ impl ReplicaFile {
             Some(head) => head.get().await?,
         };
         let part = self
-            .ahead
+            .in_flight
             .pop_front()
             .expect("the first part was accessed above");
         self.read_ahead.handle_consumed();
         let length = (part.to - part.from) as usize;
-        let data = part_of(&data, part.data_at, length)?;
+        let data = checked_slice(&data, part.data_at, length)?;
         let chunk = self.layout.bytes_per_checksum as usize;
-        let checksums = part_of(&head, part.checksums_at, length.div_ceil(chunk) * 4)?;
+        let checksums = checked_slice(&head, part.checksums_at, length.div_ceil(chunk) * 4)?;
         let first = part.from / chunk as u64;
         let id = self.layout.block.id;
         for (index, (bytes, stored)) in data.chunks(chunk).zip(checksums.chunks(4)).enumerate() {
@@ -201,7 +205,7 @@ impl ReplicaFile {
     }
 }
 
-fn part_of(bytes: &Bytes, at: usize, length: usize) -> Result<Bytes, String> {
+fn checked_slice(bytes: &Bytes, at: usize, length: usize) -> Result<Bytes, String> {
     if bytes.len() < at + length {
         return Err("unexpected end of file".into());
     }
@@ -223,18 +227,18 @@ mod tests {
     const TAIL: usize = 8192;
     /// The number of bytes before the tail, which is three and a half groups. The tail has one full
     /// and one partial chunk.
-    const WHOLE: usize = 3 * GROUP + 4096;
-    const LENGTH: usize = WHOLE + 700;
+    const TAIL_START: usize = 3 * GROUP + 4096;
+    const LENGTH: usize = TAIL_START + 700;
     const ID: BlockId = BlockId(77);
 
     /// An in-memory replica file that records how it was read.
-    struct Fake {
+    struct FakeFile {
         content: Vec<u8>,
         bypasses: Mutex<Vec<bool>>,
         reads: Mutex<Vec<u64>>,
     }
 
-    impl LocalFile for Fake {
+    impl LocalFile for FakeFile {
         fn read(&self, offset: u64, length: usize) -> Reading {
             self.reads.lock().unwrap().push(offset);
             let from = self.content.get(offset as usize..).unwrap_or_default();
@@ -258,13 +262,13 @@ mod tests {
     fn meta() -> Vec<u8> {
         let block = block();
         let mut meta = vec![0; FIRST_HEAD + 4 * HEAD];
-        meta[TAIL + TAIL_PAGE..][..LENGTH - WHOLE].copy_from_slice(&block[WHOLE..]);
+        meta[TAIL + TAIL_PAGE..][..LENGTH - TAIL_START].copy_from_slice(&block[TAIL_START..]);
         for (number, chunk) in block.chunks(CHUNK).enumerate() {
             let at = number * CHUNK;
-            let file_offset = if at < WHOLE {
+            let file_offset = if at < TAIL_START {
                 FIRST_HEAD + at / GROUP * HEAD + at % GROUP / CHUNK * 4
             } else {
-                TAIL + TAIL_CHECKSUMS + (at - WHOLE) / CHUNK * 4
+                TAIL + TAIL_CHECKSUMS + (at - TAIL_START) / CHUNK * 4
             };
             let sum = crc32c::crc32c(chunk) ^ chunk_salt(ID, number as u64);
             meta[file_offset..file_offset + 4].copy_from_slice(&sum.to_le_bytes());
@@ -273,9 +277,9 @@ mod tests {
     }
 
     /// Creates a replica with the given contents, and returns it along with its data file.
-    fn replica(content: Vec<u8>, cached: bool) -> (ReplicaFile, Arc<Fake>) {
+    fn replica(content: Vec<u8>, cached: bool) -> (ReplicaFile, Arc<FakeFile>) {
         let [file, meta] = [content, meta()].map(|content| {
-            Arc::new(Fake {
+            Arc::new(FakeFile {
                 content,
                 bypasses: Mutex::default(),
                 reads: Mutex::default(),
@@ -290,7 +294,7 @@ mod tests {
                 length: LENGTH as u64,
             },
             bytes_per_checksum: CHUNK as u32,
-            whole: WHOLE as u64,
+            whole: TAIL_START as u64,
             first_head: FIRST_HEAD as u64,
             head: HEAD as u32,
             group: GROUP as u32,
@@ -302,32 +306,32 @@ mod tests {
         (replica, file)
     }
 
-    async fn rest(replica: &mut ReplicaFile, from: usize) -> Result<Vec<u8>, String> {
-        let mut found = Vec::new();
-        while from + found.len() < LENGTH {
-            found.extend_from_slice(&replica.read((from + found.len()) as u64).await?);
+    async fn read_to_end(replica: &mut ReplicaFile, from: usize) -> Result<Vec<u8>, String> {
+        let mut actual = Vec::new();
+        while from + actual.len() < LENGTH {
+            actual.extend_from_slice(&replica.read((from + actual.len()) as u64).await?);
         }
-        Ok(found)
+        Ok(actual)
     }
 
     #[tokio::test]
     async fn reads_from_any_offset_return_correct_bytes() {
         let block = block();
-        let (mut kept, _) = replica(block.clone(), true);
+        let (mut reused, _) = replica(block.clone(), true);
         let starts = (0..LENGTH).step_by(97);
         let edges = [
             GROUP - 1,
             GROUP,
-            WHOLE - 1,
-            WHOLE,
-            WHOLE + CHUNK,
+            TAIL_START - 1,
+            TAIL_START,
+            TAIL_START + CHUNK,
             LENGTH - 1,
         ];
         for from in starts.chain(edges) {
-            for replica in [&mut replica(block.clone(), false).0, &mut kept] {
-                let found = rest(replica, from).await.unwrap();
+            for replica in [&mut replica(block.clone(), false).0, &mut reused] {
+                let actual = read_to_end(replica, from).await.unwrap();
                 assert!(
-                    found == block[from..],
+                    actual == block[from..],
                     "wrong bytes when reading from offset {from}"
                 );
             }
@@ -355,49 +359,55 @@ mod tests {
             assert_eq!(replica.read(from as u64).now_or_never(), None);
             replica.read(from as u64).await.unwrap();
         }
-        let found = rest(&mut replica, 2 * GROUP).await.unwrap();
-        assert!(found == block()[2 * GROUP..]);
+        let actual = read_to_end(&mut replica, 2 * GROUP).await.unwrap();
+        assert!(actual == block()[2 * GROUP..]);
         let mut reads = file.reads.lock().unwrap().clone();
-        let all = reads.len();
+        let total = reads.len();
         reads.sort_unstable();
         reads.dedup();
-        assert_eq!(reads.len(), all, "each offset should be read only once");
+        assert_eq!(reads.len(), total, "each offset should be read only once");
         assert_eq!(*file.bypasses.lock().unwrap(), [true]);
     }
 
     #[tokio::test]
     async fn only_first_pass_bypasses_page_cache() {
         let (mut replica, file) = replica(block(), false);
-        rest(&mut replica, 0).await.unwrap();
+        read_to_end(&mut replica, 0).await.unwrap();
         assert_eq!(*file.bypasses.lock().unwrap(), [true]);
-        rest(&mut replica, 5).await.unwrap();
-        rest(&mut replica, 0).await.unwrap();
+        read_to_end(&mut replica, 5).await.unwrap();
+        read_to_end(&mut replica, 0).await.unwrap();
         assert_eq!(*file.bypasses.lock().unwrap(), [true, false]);
     }
 
     #[tokio::test]
     async fn recently_read_block_uses_page_cache() {
         let (mut replica, file) = replica(block(), true);
-        rest(&mut replica, 0).await.unwrap();
-        rest(&mut replica, 0).await.unwrap();
+        read_to_end(&mut replica, 0).await.unwrap();
+        read_to_end(&mut replica, 0).await.unwrap();
         assert_eq!(*file.bypasses.lock().unwrap(), [false]);
     }
 
     #[tokio::test]
     async fn seeking_to_in_flight_part_does_not_reread_it() {
         let (mut replica, file) = replica(block(), false);
-        let two = 2 * GROUP;
+        let third_group = 2 * GROUP;
         // Read-ahead starts with two parts and then grows to four.
         replica.read(0).await.unwrap();
         replica.read(GROUP as u64).await.unwrap();
-        let begun = file.reads.lock().unwrap().len();
-        assert_eq!(begun, 4, "all groups should be in flight");
+        let reads_started = file.reads.lock().unwrap().len();
+        assert_eq!(reads_started, 4, "all groups should be in flight");
         assert_eq!(
-            replica.read((two + GROUP + 9) as u64).await.unwrap(),
-            block()[two + GROUP + 9..WHOLE]
+            replica
+                .read((third_group + GROUP + 9) as u64)
+                .await
+                .unwrap(),
+            block()[third_group + GROUP + 9..TAIL_START]
         );
-        assert_eq!(replica.read(WHOLE as u64).await.unwrap(), block()[WHOLE..]);
-        assert_eq!(file.reads.lock().unwrap().len(), begun);
+        assert_eq!(
+            replica.read(TAIL_START as u64).await.unwrap(),
+            block()[TAIL_START..]
+        );
+        assert_eq!(file.reads.lock().unwrap().len(), reads_started);
         assert_eq!(*file.bypasses.lock().unwrap(), [true]);
     }
 }

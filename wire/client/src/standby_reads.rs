@@ -13,15 +13,15 @@ use std::sync::OnceLock;
 impl<R: Runtime> Namenodes<R> {
     /// Fetches the txid of the active NameNode's last committed edit.
     pub(crate) async fn msync(&self) -> Result<(), ClientError> {
-        let began = self.runtime.now();
+        let started = self.runtime.now();
         // There is no need to inspect the reply, because every call records the reply's txid.
         self.call_active(Request::Msync).await?;
-        self.with_observers(|observers| observers.handle_synced(began));
+        self.with_observers(|observers| observers.handle_synced(started));
         Ok(())
     }
 
     /// Sends a read to a standby or an observer. Returns `None` if none of them can serve it.
-    pub(crate) async fn read_elsewhere(
+    pub(crate) async fn read_from_standby(
         &self,
         request: &Request,
     ) -> Option<Result<Response, ClientError>> {
@@ -34,23 +34,23 @@ impl<R: Runtime> Namenodes<R> {
         self.refresh_states().await;
         let now = self.runtime.now();
         for namenode in self.with_observers(|observers| observers.candidates(now)) {
-            let mut call = self.numbered(request.clone());
+            let mut call = self.new_call(request.clone());
             call.from_standby = true;
-            let (began, connected) = (self.runtime.now(), OnceLock::new());
-            let attempt = self.attempt(namenode, &call, began, &connected);
-            let deadline = began.after_ms(self.options.failover.standby_read_ms);
+            let (started, connected) = (self.runtime.now(), OnceLock::new());
+            let attempt = self.attempt(namenode, &call, started, &connected);
+            let deadline = started.after_ms(self.options.failover.standby_read_ms);
             match until(&self.runtime, deadline, attempt).await {
                 Some(Ok(reply)) => {
                     self.record_txid(reply.txid);
-                    self.with_observers(|observers| observers.handle_answered(namenode));
+                    self.with_observers(|observers| observers.handle_served(namenode));
                     return Some(Ok(reply.response));
                 }
                 Some(Err(AttemptError::Fault(fault))) if !fault.is_retriable() => {
-                    self.with_observers(|observers| observers.handle_answered(namenode));
+                    self.with_observers(|observers| observers.handle_served(namenode));
                     return Some(Err(ClientError::Fault(fault)));
                 }
                 Some(Err(AttemptError::Fault(_))) => {
-                    self.with_observers(|observers| observers.handle_refused(namenode));
+                    self.with_observers(|observers| observers.handle_rejected(namenode));
                 }
                 Some(Err(AttemptError::Net(_))) | None => {
                     let now = self.runtime.now();
@@ -69,7 +69,7 @@ impl<R: Runtime> Namenodes<R> {
         let mut responses: FuturesUnordered<_> = unknown
             .into_iter()
             .map(|namenode| async move {
-                let call = self.numbered(Request::GetServiceState);
+                let call = self.new_call(Request::GetServiceState);
                 let reply = self.attempt(namenode, &call, now, &OnceLock::new()).await;
                 (namenode, reply.map(|reply| reply.response))
             })
@@ -78,10 +78,10 @@ impl<R: Runtime> Namenodes<R> {
             return;
         }
         let deadline = now.after_ms(self.options.failover.head_start_ms);
-        let all = async {
-            while let Some((namenode, answer)) = responses.next().await {
+        let collect_states = async {
+            while let Some((namenode, result)) = responses.next().await {
                 let now = self.runtime.now();
-                self.with_observers(|observers| match answer {
+                self.with_observers(|observers| match result {
                     Ok(Response::ServiceState { state, .. }) => {
                         observers.handle_state(now, namenode, state);
                     }
@@ -90,7 +90,7 @@ impl<R: Runtime> Namenodes<R> {
             }
         };
         // NameNodes that respond too late are queried again after `STATE_MS`.
-        let _ = until(&self.runtime, deadline, all).await;
+        let _ = until(&self.runtime, deadline, collect_states).await;
     }
 
     fn with_observers<T>(&self, f: impl FnOnce(&mut Observers) -> T) -> T {

@@ -77,14 +77,14 @@ impl Runtime for TokioRuntime {
     }
 
     fn is_local_address(&self, address: IpAddr) -> bool {
-        let mut known = self.is_local.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(is_local) = known.get(&address) {
+        let mut cache = self.is_local.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(is_local) = cache.get(&address) {
             return *is_local;
         }
         // Binding succeeds only for this machine's own addresses.
         let is_local = UdpSocket::bind((address, 0)).is_ok();
-        if known.len() < LOCAL_ADDRESSES_MAX {
-            known.insert(address, is_local);
+        if cache.len() < LOCAL_ADDRESSES_MAX {
+            cache.insert(address, is_local);
         }
         is_local
     }
@@ -135,9 +135,9 @@ pub fn connect_on(
     identity: &Identity,
     runtime: Arc<dyn quinn::Runtime>,
 ) -> Result<DistributedFileSystem<TokioRuntime>, ClientError> {
-    let setup = |what: &str, error: &dyn std::fmt::Display| {
+    let setup = |step: &str, error: &dyn std::fmt::Display| {
         ClientError::Setup(format!(
-            "cannot create the client endpoint: {what}: {error}"
+            "cannot create the client endpoint: {step}: {error}"
         ))
     };
     // Bind to the wildcard address in the NameNodes' address family.
@@ -145,12 +145,12 @@ pub fn connect_on(
         .namenodes
         .first()
         .is_some_and(|namenode| namenode.address.is_ipv6());
-    let any: SocketAddr = if v6 {
+    let wildcard: SocketAddr = if v6 {
         (std::net::Ipv6Addr::UNSPECIFIED, 0).into()
     } else {
         (Ipv4Addr::UNSPECIFIED, 0).into()
     };
-    let socket = UdpSocket::bind(any).map_err(|error| setup("bind", &error))?;
+    let socket = UdpSocket::bind(wildcard).map_err(|error| setup("bind", &error))?;
     let sizes = socket2::SockRef::from(&socket);
     // Ignore errors, because smaller buffers only reduce throughput. `hadal doctor` explains how to
     // raise the limit.

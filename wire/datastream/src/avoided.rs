@@ -23,8 +23,8 @@ impl AvoidedNodes {
     pub fn handle_failed(&mut self, now: Tick, failed: &[DatanodeUuid]) {
         self.nodes.retain(|(node, _)| !failed.contains(node));
         self.nodes.extend(failed.iter().map(|node| (*node, now)));
-        let over = self.nodes.len().saturating_sub(AVOIDED_MAX);
-        self.nodes.drain(..over);
+        let excess = self.nodes.len().saturating_sub(AVOIDED_MAX);
+        self.nodes.drain(..excess);
     }
 
     /// Forgets all nodes except the one that failed most recently, since the rest may have

@@ -106,7 +106,7 @@ pub struct BlockStream {
     failures: Failures,
     /// Whether readers may rely on the block's data, because the block was flushed or reopened for
     /// append.
-    relied_on: bool,
+    is_visible: bool,
     slow: SlowNodes,
     options: ReplaceOptions,
 }
@@ -137,7 +137,7 @@ impl BlockStream {
             unacked: Unacked::default(),
             nodes,
             failures: Failures::default(),
-            relied_on: false,
+            is_visible: false,
             slow: SlowNodes::default(),
             options: ReplaceOptions::default(),
         }
@@ -160,7 +160,7 @@ impl BlockStream {
                 acked: block.length,
                 ..Failures::default()
             },
-            relied_on: true,
+            is_visible: true,
             ..Self::new(block, nodes)
         }
     }
@@ -310,7 +310,7 @@ impl BlockStream {
 
     /// Records that the bytes acknowledged so far were flushed, so readers may see them.
     pub fn handle_flushed(&mut self) {
-        self.relied_on |= self.acked() > 0;
+        self.is_visible |= self.acked() > 0;
     }
 
     /// Processes the slow-node bitmask from an acknowledgment. If a node has reported itself as
@@ -512,14 +512,14 @@ impl BlockStream {
     /// failure.
     #[must_use]
     pub fn wants_replacement(&self, replication: u16) -> bool {
-        let begun = self.acked() > 0 || !self.failures.nodes.is_empty();
-        begun
+        let has_started = self.acked() > 0 || !self.failures.nodes.is_empty();
+        has_started
             && !self.is_closing()
             && !self.awaits_restart()
             && self
                 .options
                 .policy
-                .wants(replication, self.nodes.len(), self.relied_on)
+                .wants(replication, self.nodes.len(), self.is_visible)
     }
 
     /// Removes nodes from the failed list if the stream has made progress since they failed,

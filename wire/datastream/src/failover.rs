@@ -102,7 +102,7 @@ pub struct Failover {
     next_probe: Tick,
     outcomes: Vec<Option<Outcome>>,
     /// The NameNode that was tried most recently.
-    newest: usize,
+    last_tried: usize,
 }
 
 impl Failover {
@@ -130,7 +130,7 @@ impl Failover {
             probes: 0,
             next_probe: now,
             outcomes: (0..namenodes).map(|_| None).collect(),
-            newest: 0,
+            last_tried: 0,
         }
     }
 
@@ -154,12 +154,12 @@ impl Failover {
 
     /// Returns when to probe whether another NameNode is active, or `None` if there are no others.
     ///
-    /// `began` is when the current attempt started, and `connected` is when it obtained a
+    /// `attempt_start` is when the current attempt started, and `connected` is when it obtained a
     /// connection.
     #[must_use]
-    pub fn probe_at(&self, began: Tick, connected: Option<Tick>) -> Option<Tick> {
+    pub fn probe_at(&self, attempt_start: Tick, connected: Option<Tick>) -> Option<Tick> {
         let earliest = match connected {
-            None => began.after_ms(self.options.head_start_ms),
+            None => attempt_start.after_ms(self.options.head_start_ms),
             Some(since) => since.after_ms(self.options.silence_ms),
         };
         (self.outcomes.len() > 1).then(|| earliest.max(self.next_probe))
@@ -237,10 +237,10 @@ impl Failover {
     /// considered, so a fault is ignored if its NameNode later became unreachable.
     #[must_use]
     pub fn final_error(&self) -> FinalError {
-        let order = core::iter::once(self.newest).chain(0..self.outcomes.len());
-        let fault = |wanted: fn(&Fault) -> bool| {
+        let order = core::iter::once(self.last_tried).chain(0..self.outcomes.len());
+        let fault = |predicate: fn(&Fault) -> bool| {
             order.clone().find_map(|index| match &self.outcomes[index] {
-                Some(Outcome::Fault(fault)) if wanted(fault) => Some(fault.clone()),
+                Some(Outcome::Fault(fault)) if predicate(fault) => Some(fault.clone()),
                 _ => None,
             })
         };
@@ -274,7 +274,7 @@ impl Failover {
     }
 
     fn record(&mut self, outcome: Outcome) {
-        self.newest = self.current;
+        self.last_tried = self.current;
         self.outcomes[self.current] = Some(outcome);
     }
 
@@ -469,8 +469,8 @@ mod tests {
         }
         call.handle_active(1);
         assert_eq!(call.current(), 1);
-        let mut alone = Failover::new(FailoverOptions::default(), 1, 0, false, Tick(0));
-        assert_eq!(alone.probe_at(Tick(0), None), None);
-        alone.handle_probed(Tick(0), 0);
+        let mut single_namenode = Failover::new(FailoverOptions::default(), 1, 0, false, Tick(0));
+        assert_eq!(single_namenode.probe_at(Tick(0), None), None);
+        single_namenode.handle_probed(Tick(0), 0);
     }
 }

@@ -34,8 +34,8 @@ struct NamenodeInfo {
 pub struct Observers {
     from: ReadFrom,
     auto_msync_ms: Option<u64>,
-    synced: Option<Tick>,
-    known: Vec<NamenodeInfo>,
+    last_msync: Option<Tick>,
+    info: Vec<NamenodeInfo>,
     /// The NameNode that most recently served a read.
     current: usize,
 }
@@ -47,8 +47,8 @@ impl Observers {
         Self {
             from,
             auto_msync_ms,
-            synced: None,
-            known: (0..namenodes).map(|_| NamenodeInfo::default()).collect(),
+            last_msync: None,
+            info: (0..namenodes).map(|_| NamenodeInfo::default()).collect(),
             current: 0,
         }
     }
@@ -56,28 +56,28 @@ impl Observers {
     /// Returns whether a read that starts at `now` must be preceded by an msync.
     #[must_use]
     pub fn wants_msync(&self, now: Tick) -> bool {
-        match (self.synced, self.auto_msync_ms) {
+        match (self.last_msync, self.auto_msync_ms) {
             (None, _) => true,
             (Some(_), None) => false,
             (Some(at), Some(period)) => at.after_ms(period) <= now,
         }
     }
 
-    /// Records a successful msync that started at `began`.
-    pub fn handle_synced(&mut self, began: Tick) {
-        self.synced = self.synced.max(Some(began));
+    /// Records a successful msync that started at `started`.
+    pub fn handle_synced(&mut self, started: Tick) {
+        self.last_msync = self.last_msync.max(Some(started));
     }
 
     /// Returns the NameNodes whose state must be queried, and marks them as queried.
     pub fn take_unknown(&mut self, now: Tick) -> Vec<usize> {
         let mut unknown = Vec::new();
-        for (index, known) in self.known.iter_mut().enumerate() {
-            let fresh = known
+        for (index, info) in self.info.iter_mut().enumerate() {
+            let fresh = info
                 .state
                 .is_some_and(|(at, _)| now < at.after_ms(STATE_MS));
-            if !fresh && known.skip_until <= now {
-                let before = known.state.and_then(|(_, state)| state);
-                known.state = Some((now, before));
+            if !fresh && info.skip_until <= now {
+                let previous = info.state.and_then(|(_, state)| state);
+                info.state = Some((now, previous));
                 unknown.push(index);
             }
         }
@@ -86,20 +86,20 @@ impl Observers {
 
     /// Records the state that a NameNode reported.
     pub fn handle_state(&mut self, now: Tick, namenode: usize, state: HaState) {
-        self.known[namenode].state = Some((now, Some(state)));
+        self.info[namenode].state = Some((now, Some(state)));
     }
 
     /// Returns the NameNodes to try, in order of preference. Observers come before standbys, and
     /// within each group, the one that served the last read comes first.
     #[must_use]
     pub fn candidates(&self, now: Tick) -> Vec<usize> {
-        let count = self.known.len();
-        let in_state = |wanted: HaState| {
-            let in_turn = (0..count).map(move |at| (self.current + at) % count);
-            in_turn.filter(move |index| {
-                let known = &self.known[*index];
-                let has_state = known.state.is_some_and(|(_, state)| state == Some(wanted));
-                has_state && known.skip_until <= now
+        let count = self.info.len();
+        let in_state = |role: HaState| {
+            let rotation = (0..count).map(move |at| (self.current + at) % count);
+            rotation.filter(move |index| {
+                let info = &self.info[*index];
+                let has_state = info.state.is_some_and(|(_, state)| state == Some(role));
+                has_state && info.skip_until <= now
             })
         };
         match self.from {
@@ -112,19 +112,19 @@ impl Observers {
     }
 
     /// Records that a NameNode served a read.
-    pub fn handle_answered(&mut self, namenode: usize) {
+    pub fn handle_served(&mut self, namenode: usize) {
         self.current = namenode;
     }
 
     /// Records that a NameNode could not serve a read, because it is lagging or lacks the necessary
     /// information. Its state is queried again before the next read.
-    pub fn handle_refused(&mut self, namenode: usize) {
-        self.known[namenode].state = None;
+    pub fn handle_rejected(&mut self, namenode: usize) {
+        self.info[namenode].state = None;
     }
 
     /// Records that a NameNode is unreachable or unresponsive.
     pub fn handle_failed(&mut self, now: Tick, namenode: usize) {
-        self.known[namenode] = NamenodeInfo {
+        self.info[namenode] = NamenodeInfo {
             state: None,
             skip_until: now.after_ms(SKIP_FAILED_MS),
         };
@@ -169,7 +169,7 @@ mod tests {
     fn state_is_refreshed_after_expiry_rejection_or_failure() {
         let mut observers = one_of_each_role(ReadFrom::Observer);
         assert!(observers.take_unknown(at_ms(9_000)).is_empty());
-        observers.handle_refused(2);
+        observers.handle_rejected(2);
         assert_eq!(observers.take_unknown(at_ms(9_000)), [2]);
         assert!(observers.candidates(at_ms(9_000)).is_empty());
         observers.handle_failed(at_ms(9_000), 1);
@@ -182,7 +182,7 @@ mod tests {
         let mut observers = one_of_each_role(ReadFrom::Standby);
         observers.handle_failed(at_ms(10), 2);
         assert_eq!(observers.candidates(at_ms(11)), [1]);
-        observers.handle_answered(1);
+        observers.handle_served(1);
         let later = at_ms(6_000);
         assert_eq!(observers.take_unknown(later), [2]);
         observers.handle_state(later, 2, HaState::Observer);

@@ -141,18 +141,18 @@ impl Packetizer {
 }
 
 fn last_bytes(pieces: &[Bytes], count: usize) -> Vec<Bytes> {
-    let mut kept = Vec::new();
-    let mut left = count;
+    let mut tail = Vec::new();
+    let mut remaining = count;
     for piece in pieces.iter().rev() {
-        let take = piece.len().min(left);
-        kept.push(piece.slice(piece.len() - take..));
-        left -= take;
-        if left == 0 {
+        let take = piece.len().min(remaining);
+        tail.push(piece.slice(piece.len() - take..));
+        remaining -= take;
+        if remaining == 0 {
             break;
         }
     }
-    kept.reverse();
-    kept
+    tail.reverse();
+    tail
 }
 
 #[cfg(test)]
@@ -182,18 +182,18 @@ mod tests {
             }
             packets.extend(packetizer.flush());
             assert!(packetizer.flush().is_none());
-            let mut all = Vec::new();
+            let mut reassembled = Vec::new();
             for packet in &packets {
                 assert_eq!(packet.offset % 512, 0);
-                assert_eq!(packet.offset, all.len() as u64);
-                all.extend(joined(packet));
+                assert_eq!(packet.offset, reassembled.len() as u64);
+                reassembled.extend(joined(packet));
             }
-            assert_eq!(all, data);
+            assert_eq!(reassembled, data);
         }
     }
 
     #[test]
-    fn an_append_continues_inside_the_last_chunk() {
+    fn append_resends_last_partial_chunk() {
         let mut packetizer = Packetizer::resume(4, 8, 6, Bytes::from_static(b"ef"));
         assert_eq!((packetizer.position(), packetizer.unsent()), (6, 0));
         assert!(packetizer.flush().is_none(), "there are no new bytes");

@@ -4,12 +4,12 @@ use alloc::vec::Vec;
 
 /// The number of parts to read ahead after a seek. This is also the limit for reads through the
 /// page cache, where the kernel does its own read-ahead.
-const PARTS_FIRST: usize = 2;
+const INITIAL_PARTS: usize = 2;
 /// The maximum number of previously read byte ranges to remember. The oldest is forgotten first.
 const RANGES_MAX: usize = 16;
 /// The number of bytes to read ahead with direct I/O. The kernel does no read-ahead in that mode,
 /// and a fast device needs this much in flight to stay busy.
-const AHEAD_BYTES: u64 = 8 << 20;
+const READ_AHEAD_BYTES: u64 = 8 << 20;
 
 /// The read-ahead state for one reader of a replica file.
 ///
@@ -32,13 +32,13 @@ impl ReadAhead {
     /// page cache from the start. `part_bytes` is the maximum size of a part.
     #[must_use]
     pub fn new(cached: bool, part_bytes: u64) -> Self {
-        let most = AHEAD_BYTES / part_bytes.max(1);
+        let limit = READ_AHEAD_BYTES / part_bytes.max(1);
         Self {
             cached,
-            parts: PARTS_FIRST,
-            parts_max: usize::try_from(most)
-                .unwrap_or(PARTS_FIRST)
-                .clamp(PARTS_FIRST, 64),
+            parts: INITIAL_PARTS,
+            parts_max: usize::try_from(limit)
+                .unwrap_or(INITIAL_PARTS)
+                .clamp(INITIAL_PARTS, 64),
             read: Vec::new(),
         }
     }
@@ -52,7 +52,11 @@ impl ReadAhead {
     /// Returns the number of parts that may be in flight.
     #[must_use]
     pub fn parts(&self) -> usize {
-        if self.cached { PARTS_FIRST } else { self.parts }
+        if self.cached {
+            INITIAL_PARTS
+        } else {
+            self.parts
+        }
     }
 
     /// Records a seek to block offset `at`, which is outside all in-flight parts. Read-ahead is
@@ -62,7 +66,7 @@ impl ReadAhead {
             .read
             .iter()
             .any(|(from, to)| (*from..*to).contains(&at));
-        self.parts = PARTS_FIRST;
+        self.parts = INITIAL_PARTS;
     }
 
     /// Records that a read of the block range `from..to` has started.
@@ -105,12 +109,12 @@ mod tests {
 
     #[test]
     fn read_ahead_is_limited_by_bytes_and_part_count() {
-        for (part_bytes, most) in [(16 << 20, 2), (2 << 20, 4), (64, 64), (0, 64)] {
+        for (part_bytes, limit) in [(16 << 20, 2), (2 << 20, 4), (64, 64), (0, 64)] {
             let mut read_ahead = ReadAhead::new(false, part_bytes);
             for _ in 0..100 {
                 read_ahead.handle_consumed();
             }
-            assert_eq!(read_ahead.parts(), most, "parts of {part_bytes} bytes");
+            assert_eq!(read_ahead.parts(), limit, "parts of {part_bytes} bytes");
         }
     }
 

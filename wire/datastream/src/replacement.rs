@@ -50,10 +50,10 @@ impl Default for ReplaceOptions {
 
 impl ReplacePolicy {
     /// Returns whether a pipeline with `live` remaining nodes needs a replacement, given the file's
-    /// `replication` factor. `relied_on` indicates that the block was flushed or reopened for
+    /// `replication` factor. `is_visible` indicates that the block was flushed or reopened for
     /// append.
     #[must_use]
-    pub fn wants(self, replication: u16, live: usize, relied_on: bool) -> bool {
+    pub fn wants(self, replication: u16, live: usize, is_visible: bool) -> bool {
         let replication = usize::from(replication);
         if live == 0 || live >= replication {
             return false;
@@ -61,7 +61,7 @@ impl ReplacePolicy {
         match self {
             Self::Never => false,
             Self::Always => true,
-            Self::Default => replication >= 3 && (relied_on || live <= replication / 2),
+            Self::Default => replication >= 3 && (is_visible || live <= replication / 2),
         }
     }
 }
@@ -94,23 +94,23 @@ impl SlowNodes {
         if pipeline.len() < 2 {
             return None;
         }
-        let before = core::mem::take(&mut self.scores);
-        let mut over = None;
+        let previous = core::mem::take(&mut self.scores);
+        let mut too_slow = None;
         for (index, node) in pipeline.enumerate().take(64) {
-            let known = before.iter().find(|(known, _)| *known == node);
+            let known = previous.iter().find(|(known, _)| *known == node);
             let score = known.map_or(0, |(_, score)| *score);
             let score = match slow & (1 << index) {
                 0 => score.saturating_sub(1),
                 _ => score.saturating_add(2),
             };
-            if score >= threshold.saturating_mul(2) && over.is_none() {
-                over = Some(index);
+            if score >= threshold.saturating_mul(2) && too_slow.is_none() {
+                too_slow = Some(index);
             }
             if score > 0 {
                 self.scores.push((node, score));
             }
         }
-        over
+        too_slow
     }
 }
 
@@ -122,16 +122,16 @@ mod tests {
     fn default_policy_replaces_after_flush_or_loss_of_half_the_nodes() {
         for replication in 1..=5u16 {
             for live in 0..=5usize {
-                for relied_on in [false, true] {
-                    let wanted = ReplacePolicy::Default.wants(replication, live, relied_on);
+                for is_visible in [false, true] {
+                    let actual = ReplacePolicy::Default.wants(replication, live, is_visible);
                     let expected = live > 0
                         && live < usize::from(replication)
                         && replication >= 3
-                        && (relied_on || live <= usize::from(replication) / 2);
-                    assert_eq!(wanted, expected, "{replication} {live} {relied_on}");
-                    assert!(!ReplacePolicy::Never.wants(replication, live, relied_on));
+                        && (is_visible || live <= usize::from(replication) / 2);
+                    assert_eq!(actual, expected, "{replication} {live} {is_visible}");
+                    assert!(!ReplacePolicy::Never.wants(replication, live, is_visible));
                     assert_eq!(
-                        ReplacePolicy::Always.wants(replication, live, relied_on),
+                        ReplacePolicy::Always.wants(replication, live, is_visible),
                         live > 0 && live < usize::from(replication)
                     );
                 }
@@ -152,8 +152,8 @@ mod tests {
             assert_eq!(slow.handle_ack(nodes.into_iter(), 0b100, 3), None);
         }
         assert_eq!(slow.handle_ack(nodes.into_iter(), 0b110, 3), Some(2));
-        let alone = [DatanodeUuid(3)];
-        assert_eq!(slow.handle_ack(alone.into_iter(), 1, 3), None);
+        let single_node = [DatanodeUuid(3)];
+        assert_eq!(slow.handle_ack(single_node.into_iter(), 1, 3), None);
     }
 
     /// Acknowledgments alternate between fast and slow, because data is acknowledged as soon as it

@@ -101,16 +101,16 @@ mod tests {
     #[test]
     fn backoff_grows_and_has_jitter() {
         let mut choice = ReplicaChoice::default();
-        let mut before = 0;
+        let mut previous = 0;
         for _ in 0..3 {
             choice.next_round();
-            let (least, most) = (choice.wait_ms(0), choice.wait_ms(u64::MAX));
-            assert!(least > before && most > least && most < 2 * least);
-            before = least;
+            let (min_wait, max_wait) = (choice.wait_ms(0), choice.wait_ms(u64::MAX));
+            assert!(min_wait > previous && max_wait > min_wait && max_wait < 2 * min_wait);
+            previous = min_wait;
         }
         choice.handle_progress();
         assert!(
-            choice.wait_ms(0) < before,
+            choice.wait_ms(0) < previous,
             "progress should reset the backoff"
         );
     }

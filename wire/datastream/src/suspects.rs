@@ -19,7 +19,7 @@ const SUSPECTS_MAX: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub struct SuspectReplicas {
     /// Each suspect replica, with the block offset of the chunk that failed verification.
-    open: VecDeque<(BadReplica, u64)>,
+    pending: VecDeque<(BadReplica, u64)>,
 }
 
 impl SuspectReplicas {
@@ -31,14 +31,14 @@ impl SuspectReplicas {
         if locations <= 1 {
             return true;
         }
-        let known = |(other, from): &(BadReplica, u64)| {
+        let is_duplicate = |(other, from): &(BadReplica, u64)| {
             other.block == replica.block && other.datanode == replica.datanode && *from == at
         };
-        if !self.open.iter().any(known) {
-            if self.open.len() == SUSPECTS_MAX {
-                self.open.pop_front();
+        if !self.pending.iter().any(is_duplicate) {
+            if self.pending.len() == SUSPECTS_MAX {
+                self.pending.pop_front();
             }
-            self.open.push_back((replica.clone(), at));
+            self.pending.push_back((replica.clone(), at));
         }
         false
     }
@@ -54,7 +54,7 @@ impl SuspectReplicas {
         bytes: &Range<u64>,
     ) -> Vec<BadReplica> {
         let mut bad: Vec<BadReplica> = Vec::new();
-        self.open.retain(|(replica, at)| {
+        self.pending.retain(|(replica, at)| {
             let compared = replica.block.id == block && bytes.contains(at);
             let listed = bad.iter().any(|listed| listed.datanode == replica.datanode);
             if compared && replica.datanode != node && !listed {
@@ -141,6 +141,6 @@ mod tests {
                 }
             }
         }
-        assert_eq!(suspects.open.len(), SUSPECTS_MAX);
+        assert_eq!(suspects.pending.len(), SUSPECTS_MAX);
     }
 }

@@ -35,13 +35,13 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Returns the origin of a connection from `peer` to the local address `own`.
+    /// Returns the origin of a connection from `peer` to the local address `local`.
     #[must_use]
-    pub fn of(peer: IpAddr, own: IpAddr) -> Self {
+    pub fn from_addresses(peer: IpAddr, local: IpAddr) -> Self {
         let address = peer.to_canonical();
         Self {
             address,
-            is_here: address.is_loopback() || address == own.to_canonical(),
+            is_here: address.is_loopback() || address == local.to_canonical(),
         }
     }
 
@@ -150,8 +150,8 @@ mod tests {
     use super::*;
 
     fn admit(access: &Access, peer: &str, user: &str) -> Result<ProxiedUser, Refusal> {
-        let own = "192.0.2.2".parse().unwrap();
-        let client = Origin::of(peer.parse().unwrap(), own);
+        let local = "192.0.2.2".parse().unwrap();
+        let client = Origin::from_addresses(peer.parse().unwrap(), local);
         access.admit(client, HadoopProtocol::Rpc, user, None)
     }
 

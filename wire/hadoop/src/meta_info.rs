@@ -75,9 +75,10 @@ struct Signature {
 pub fn answer(call: &Call, protocols: &[&Protocol]) -> Result<Option<Vec<u8>>, RpcError> {
     let find = || {
         let query: ProtocolQuery = call.request()?;
-        let is_ours = query.rpc_kind.is_none_or(|kind| kind == RPC_KIND);
-        let mut protocols = protocols.iter().filter(|_| is_ours);
-        Ok(protocols.find(|it| [it.interface, it.name].contains(&&*query.protocol)))
+        let is_supported_kind = query.rpc_kind.is_none_or(|kind| kind == RPC_KIND);
+        let mut protocols = protocols.iter().filter(|_| is_supported_kind);
+        Ok(protocols
+            .find(|candidate| [candidate.interface, candidate.name].contains(&&*query.protocol)))
     };
     Ok(match &*call.method.method_name {
         "getProtocolVersions" => {

@@ -80,10 +80,10 @@ pub enum RpcError {
     #[error("{0}")]
     Header(String),
     /// A protobuf message failed to decode.
-    #[error("Error decoding {what}: {detail}")]
+    #[error("Error decoding {item}: {detail}")]
     Malformed {
         /// The name of the message.
-        what: &'static str,
+        item: &'static str,
         /// The decoder's error message.
         detail: String,
     },
@@ -95,7 +95,7 @@ impl RpcError {
     pub fn final_response(&self) -> Bytes {
         let code = match self {
             Self::Http => return Bytes::from_static(HTTP_RESPONSE),
-            Self::Version { found } if *found < VERSION => return self.to_old_client(*found),
+            Self::Version { found } if *found < VERSION => return self.legacy_response(*found),
             Self::Version { .. } => RpcErrorCode::FatalVersionMismatch,
             Self::Authentication { .. } => RpcErrorCode::FatalUnauthorized,
             Self::TooLong { .. } | Self::Header(_) => RpcErrorCode::FatalInvalidRpcHeader,
@@ -113,7 +113,7 @@ impl RpcError {
 
     /// Encodes the error in the format that Hadoop 1 clients (versions 3 to 8) expect. Older
     /// clients and other protocols get no response.
-    fn to_old_client(&self, version: u8) -> Bytes {
+    fn legacy_response(&self, version: u8) -> Bytes {
         let mut out = BytesMut::new();
         if (3..VERSION).contains(&version) {
             out.put_i32(INVALID_CALL);
@@ -249,14 +249,14 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, RpcError> {
 
 fn take_message<M: Message + Default>(
     frame: &mut Bytes,
-    what: &'static str,
+    item: &'static str,
 ) -> Result<M, RpcError> {
-    M::decode_length_delimited(frame).map_err(malformed(what))
+    M::decode_length_delimited(frame).map_err(malformed(item))
 }
 
-fn malformed(what: &'static str) -> impl Fn(prost::DecodeError) -> RpcError {
+fn malformed(item: &'static str) -> impl Fn(prost::DecodeError) -> RpcError {
     move |error| RpcError::Malformed {
-        what,
+        item,
         detail: error.to_string(),
     }
 }
@@ -265,13 +265,13 @@ fn malformed(what: &'static str) -> impl Fn(prost::DecodeError) -> RpcError {
 /// `state` is the state ID, which clients later pass to standbys to avoid reading stale data.
 pub fn put_success(
     out: &mut BytesMut,
-    to: &RpcRequestHeaderProto,
+    request: &RpcRequestHeaderProto,
     state: Option<i64>,
     body: &[u8],
 ) {
     let header = RpcResponseHeaderProto {
         state_id: state,
-        ..response_header(to, RpcStatus::Success)
+        ..response_header(request, RpcStatus::Success)
     };
     put_response(out, &header, body);
 }
@@ -279,7 +279,7 @@ pub fn put_success(
 /// Appends the response to a failed call. `class` is the name of a Java exception.
 pub fn put_failure(
     out: &mut BytesMut,
-    to: &RpcRequestHeaderProto,
+    request: &RpcRequestHeaderProto,
     code: RpcErrorCode,
     class: &str,
     message: &str,
@@ -288,7 +288,7 @@ pub fn put_failure(
         exception_class_name: Some(class.into()),
         error_msg: Some(message.into()),
         error_detail: Some(code.into()),
-        ..response_header(to, RpcStatus::Error)
+        ..response_header(request, RpcStatus::Error)
     };
     put_response(out, &header, &[]);
 }

@@ -81,18 +81,18 @@ impl HadalStore {
         match location.as_ref() {
             "" if self.root.is_empty() => "/".to_owned(),
             "" => self.root.clone(),
-            below => format!("{}/{below}", self.root),
+            relative => format!("{}/{relative}", self.root),
         }
     }
 
     /// Fetches an object's status. Directories are not objects, so they are reported as not found.
     async fn object(&self, location: &Path) -> Result<FileStatus> {
         let file = self.file(location);
-        let found = match self.dfs.try_file_status(&file).await {
+        let lookup = match self.dfs.try_file_status(&file).await {
             Err(error) if error.class() == Some(FaultClass::ParentNotDirectory) => None,
-            found => found.map_err(|error| store_error(location, error))?,
+            lookup => lookup.map_err(|error| store_error(location, error))?,
         };
-        found
+        lookup
             .filter(|status| !status.is_dir)
             .ok_or_else(|| Error::NotFound {
                 path: location.to_string(),
@@ -260,7 +260,7 @@ impl ObjectStore for HadalStore {
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         let mut listing = Listing::new(self.clone(), prefix.cloned().unwrap_or_default());
         while listing.read_page().await? {}
-        let (objects, common_prefixes) = listing.into_found();
+        let (objects, common_prefixes) = listing.into_entries();
         Ok(ListResult {
             common_prefixes,
             objects,

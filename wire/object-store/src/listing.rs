@@ -48,11 +48,11 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    pub(crate) fn new(store: HadalStore, top: Path) -> Self {
+    pub(crate) fn new(store: HadalStore, root: Path) -> Self {
         Self {
             store,
             page: Some(Page {
-                directory: top,
+                directory: root,
                 after: String::new(),
             }),
             objects: VecDeque::new(),
@@ -93,7 +93,7 @@ impl Listing {
             }
             let location = match directory.as_ref() {
                 "" => Path::parse(&entry.name)?,
-                above => Path::parse(format!("{above}/{}", entry.name))?,
+                parent => Path::parse(format!("{parent}/{}", entry.name))?,
             };
             if entry.is_dir {
                 self.directories.push(location);
@@ -122,7 +122,7 @@ impl Listing {
     }
 
     /// Returns the objects and directories found so far.
-    pub(crate) fn into_found(self) -> (Vec<ObjectMeta>, Vec<Path>) {
+    pub(crate) fn into_entries(self) -> (Vec<ObjectMeta>, Vec<Path>) {
         (self.objects.into(), self.directories)
     }
 }

@@ -56,10 +56,10 @@ impl Upload {
 
     async fn take(&mut self) -> Result<Staged> {
         let staged = self.parts.file.lock().await.staged.take();
-        staged.ok_or_else(|| self.ended())
+        staged.ok_or_else(|| self.already_finished())
     }
 
-    fn ended(&self) -> Error {
+    fn already_finished(&self) -> Error {
         Error::Generic {
             store: STORE,
             source: format!(
@@ -86,22 +86,22 @@ impl Parts {
             start,
         } = &mut *self.file.lock().await;
         // The upload has already been completed or aborted. The error for that is reported
-        // elsewhere, by [`Upload::ended`].
+        // elsewhere, by [`Upload::already_finished`].
         let Some(staged) = staged else {
             return Ok(());
         };
         while staged.position() < length {
             let written = staged.position() - *start;
-            let mut rest = piece.clone();
-            rest.advance(
+            let mut remaining = piece.clone();
+            remaining.advance(
                 usize::try_from(written).expect("the position is within the current piece"),
             );
-            if rest.is_empty() {
+            if remaining.is_empty() {
                 *start += piece.len() as u64;
                 *piece = self.next().expect("every submitted part is queued");
                 continue;
             }
-            staged.write(rest).await?;
+            staged.write(remaining).await?;
         }
         Ok(())
     }

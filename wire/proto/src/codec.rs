@@ -66,10 +66,10 @@ pub enum DecodeError {
         readable: FormatRange,
     },
     /// There are extra bytes after the end of the message.
-    #[error("{left} trailing bytes after the message")]
+    #[error("{remaining} trailing bytes after the message")]
     Trailing {
         /// The number of extra bytes.
-        left: usize,
+        remaining: usize,
     },
 }
 
@@ -172,7 +172,7 @@ impl Input {
 
     /// The number of unread bytes.
     #[must_use]
-    pub fn left(&self) -> usize {
+    pub fn remaining(&self) -> usize {
         self.bytes.len()
     }
 
@@ -254,9 +254,9 @@ pub fn encode<T: Wire>(value: &T, version: FormatVersion) -> Bytes {
 pub fn decode<T: Wire>(bytes: Bytes, version: FormatVersion) -> Result<T, DecodeError> {
     let mut input = Input::new(bytes, version);
     let value = T::decode(&mut input)?;
-    match input.left() {
+    match input.remaining() {
         0 => Ok(value),
-        left => Err(DecodeError::Trailing { left }),
+        remaining => Err(DecodeError::Trailing { remaining }),
     }
 }
 

@@ -121,9 +121,9 @@ wire_enum! {
         /// Unlinks a large directory from the tree. Later [`Self::Reclaim`] edits remove the inodes
         /// and blocks under it.
         40 => Detach { inode: InodeId },
-        /// Removes inodes and blocks under detached directories. `most` caps the combined number of
+        /// Removes inodes and blocks under detached directories. `limit` caps the combined number of
         /// inodes and blocks that are removed.
-        41 => Reclaim { most: u64 },
+        41 => Reclaim { limit: u64 },
         /// Marks the metadata as stale because DataNodes have seen newer state than this namespace
         /// has. Until [`EditOp::KeepOlder`] is applied, the namespace is read-only and no replicas
         /// are deleted. If only the epoch is newer, the edit just ensures that the next epoch

@@ -26,15 +26,18 @@ pub fn inode_path(inode: InodeId) -> String {
 pub fn check_new_path(path: &str) -> Result<(), Fault> {
     let invalid = |reason: &str| {
         // Truncate the path, so that a malicious client cannot cause a huge error message.
-        let shown: String = path.chars().take(256).collect();
-        let message = format!("Invalid path name {shown} ({reason})");
+        let display_path: String = path.chars().take(256).collect();
+        let message = format!("Invalid path name {display_path} ({reason})");
         Err(Fault::new(FaultClass::InvalidArgument, message).thrown_as(JavaException::InvalidPath))
     };
     if !path.starts_with('/') {
         return invalid("it must start with /");
     }
     // Names are short, so plain byte loops are faster than the `str` search methods.
-    if path.bytes().fold(false, |any, byte| any | (byte == b':')) {
+    if path
+        .bytes()
+        .fold(false, |has_colon, byte| has_colon | (byte == b':'))
+    {
         return invalid("a name cannot contain a colon");
     }
     let trimmed = path.trim_end_matches('/').as_bytes();

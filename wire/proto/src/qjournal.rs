@@ -207,7 +207,7 @@ impl Wire for TracedHead {
 
     fn decode(input: &mut Input) -> Result<Self, DecodeError> {
         let head = BatchHead::decode(input)?;
-        let count = input.left() / TraceContext::MIN_LEN;
+        let count = input.remaining() / TraceContext::MIN_LEN;
         let traces = (0..count)
             .map(|_| TraceContext::decode(input))
             .collect::<Result<_, _>>()?;
@@ -476,8 +476,8 @@ impl Records {
 
     /// The number of unread bytes.
     #[must_use]
-    pub fn left(&self) -> usize {
-        self.0.left()
+    pub fn remaining(&self) -> usize {
+        self.0.remaining()
     }
 
     fn read(&mut self) -> Result<Record, DecodeError> {
@@ -502,7 +502,7 @@ impl Iterator for Records {
     type Item = Result<Record, DecodeError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.0.left() == 0 {
+        if self.0.remaining() == 0 {
             return None;
         }
         let read = self.read();
@@ -557,8 +557,8 @@ mod tests {
             payload.extend_from_slice(op);
         }
         let payload = Bytes::from(payload);
-        let mut walk = Records::new(payload.clone());
-        let first = walk
+        let mut records = Records::new(payload.clone());
+        let first = records
             .next()
             .expect("the payload should contain a record")
             .expect("the first record should decode");
@@ -567,15 +567,15 @@ mod tests {
             (TxId(5), Epoch(2), 0xabcd)
         );
         assert_eq!(first.op.as_ptr(), payload[RECORD_HEAD_LEN..].as_ptr());
-        assert_eq!(walk.left(), payload.len() - RECORD_HEAD_LEN - 5);
-        assert_eq!(walk.filter(Result::is_ok).count(), 2);
+        assert_eq!(records.remaining(), payload.len() - RECORD_HEAD_LEN - 5);
+        assert_eq!(records.filter(Result::is_ok).count(), 2);
         // Truncating the payload anywhere yields a single error at the end, or none if the cut
         // falls on a record boundary.
         for length in 0..payload.len() {
-            let walked: Vec<_> = Records::new(payload.slice(..length)).collect();
-            let errors = walked.iter().filter(|record| record.is_err()).count();
-            assert!(errors <= 1 && walked.len() <= 3);
-            assert!(errors == 0 || walked.last().is_some_and(Result::is_err));
+            let decoded: Vec<_> = Records::new(payload.slice(..length)).collect();
+            let errors = decoded.iter().filter(|record| record.is_err()).count();
+            assert!(errors <= 1 && decoded.len() <= 3);
+            assert!(errors == 0 || decoded.last().is_some_and(Result::is_err));
         }
     }
 
@@ -584,7 +584,7 @@ mod tests {
         let mut payload = Vec::new();
         payload.extend_from_slice(&(RECORD_CAP as u32 + 1).to_le_bytes());
         payload.resize(64, 0);
-        let walked: Vec<_> = Records::new(Bytes::from(payload)).collect();
-        assert!(matches!(walked[..], [Err(DecodeError::TooLong { .. })]));
+        let decoded: Vec<_> = Records::new(Bytes::from(payload)).collect();
+        assert!(matches!(decoded[..], [Err(DecodeError::TooLong { .. })]));
     }
 }

@@ -28,13 +28,13 @@ impl Protocol for TransferProtocol {
 /// because it may have been killed and restarted in the meantime.
 pub const CONNECTION_TRUSTED_MS: u64 = 1_000;
 
-/// Returns how long a pipeline node with `nodes_behind` downstream nodes waits for the next
+/// Returns how long a pipeline node with `downstream_nodes` downstream nodes waits for the next
 /// acknowledgment. The timeout grows with the number of nodes, so that the node just upstream of a
 /// stalled node times out first and the right node is blamed. HDFS uses 60 s plus 5 s per node.
 #[must_use]
-pub fn ack_timeout_ms(stream_timeout_ms: u64, nodes_behind: usize) -> u64 {
-    let more = (stream_timeout_ms / 12).saturating_mul(nodes_behind as u64);
-    stream_timeout_ms.saturating_add(more)
+pub fn ack_timeout_ms(stream_timeout_ms: u64, downstream_nodes: usize) -> u64 {
+    let extra_ms = (stream_timeout_ms / 12).saturating_mul(downstream_nodes as u64);
+    stream_timeout_ms.saturating_add(extra_ms)
 }
 
 /// Returns how long a pause-tolerant connection may be silent, in milliseconds. This is longer than

@@ -43,7 +43,7 @@ impl Rng {
 fn try_decode<T: Wire + PartialEq + std::fmt::Debug>(bytes: &Bytes) -> Option<T> {
     let mut input = Input::new(bytes.clone(), VERSION);
     let value = T::decode(&mut input).ok()?;
-    let used = bytes.len() - input.left();
+    let used = bytes.len() - input.remaining();
     assert_eq!(encode(&value, VERSION), bytes[..used], "{value:?}");
     assert!(
         used >= T::MIN_LEN,
@@ -54,7 +54,7 @@ fn try_decode<T: Wire + PartialEq + std::fmt::Debug>(bytes: &Bytes) -> Option<T>
 }
 
 /// Decodes `count` random inputs and returns how many were valid.
-fn feed<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u32) -> u32 {
+fn fuzz<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u32) -> u32 {
     let mut rng = Rng(seed);
     let inputs = (0..count).map(|_| Bytes::from(rng.bytes()));
     let decoded = inputs.filter_map(|bytes| try_decode::<T>(&bytes));
@@ -66,7 +66,7 @@ const WITH_ADDRESSES: [&str; 3] = ["Register", "ReplaceBlock", "TriggerBlockRepo
 
 /// Decodes random values of every variant. Then corrupts each value's encoding by flipping every
 /// bit in turn, and by truncating it at every length.
-fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)]) {
+fn fuzz_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)]) {
     let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
     for (tag, name) in variants {
         let mut decoded = 0;
@@ -82,15 +82,15 @@ fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)])
             let Some(value) = try_decode::<T>(&Bytes::from(bytes)) else {
                 continue;
             };
-            let good = encode(&value, VERSION);
-            for at in 0..good.len() {
+            let encoded = encode(&value, VERSION);
+            for at in 0..encoded.len() {
                 assert!(
-                    hadal_proto::decode::<T>(good.slice(..at), VERSION).is_err(),
+                    hadal_proto::decode::<T>(encoded.slice(..at), VERSION).is_err(),
                     "{name} still decodes when truncated to {at} of {} bytes",
-                    good.len()
+                    encoded.len()
                 );
                 for bit in 0..8 {
-                    let mut flipped = good.to_vec();
+                    let mut flipped = encoded.to_vec();
                     flipped[at] ^= 1 << bit;
                     let other = try_decode::<T>(&Bytes::from(flipped));
                     assert_ne!(
@@ -116,7 +116,7 @@ macro_rules! every_variant {
     ($($name:ident: $ty:ty),* $(,)?) => {$(
         #[test]
         fn $name() {
-            feed_variants::<$ty>(<$ty>::VARIANTS);
+            fuzz_variants::<$ty>(<$ty>::VARIANTS);
         }
     )*};
 }
@@ -150,7 +150,7 @@ macro_rules! hostile {
     ($($name:ident: $ty:ty),* $(,)?) => {$(
         #[test]
         fn $name() {
-            let decoded = feed::<$ty>(0x9e37_79b9_7f4a_7c15, 400_000);
+            let decoded = fuzz::<$ty>(0x9e37_79b9_7f4a_7c15, 400_000);
             assert!(decoded > 20, "only {decoded} inputs decoded; the generator does not cover this type");
         }
     )*};
@@ -192,23 +192,29 @@ hostile! {
 #[test]
 fn records_stay_within_their_batch() {
     let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
-    let mut walked = 0;
+    let mut decoded_count = 0;
     for _ in 0..60_000 {
         let bytes = Bytes::from(rng.bytes());
-        let mut left = bytes.len();
-        let mut walk = qjournal::Records::new(bytes);
-        while let Some(Ok(_)) = walk.next() {
-            assert!(walk.left() < left, "every record must consume input");
-            left = walk.left();
-            walked += 1;
+        let mut remaining = bytes.len();
+        let mut records = qjournal::Records::new(bytes);
+        while let Some(Ok(_)) = records.next() {
+            assert!(
+                records.remaining() < remaining,
+                "every record must consume input"
+            );
+            remaining = records.remaining();
+            decoded_count += 1;
         }
     }
-    assert!(walked > 100, "only {walked} records were decoded");
+    assert!(
+        decoded_count > 100,
+        "only {decoded_count} records were decoded"
+    );
 }
 
 #[test]
 fn prelude_requires_magic_number() {
-    assert_eq!(feed::<Prelude>(7, 60_000), 0);
+    assert_eq!(fuzz::<Prelude>(7, 60_000), 0);
 }
 
 #[test]

@@ -118,9 +118,9 @@ fn older_versions_omit_new_fields_and_variants() {
     let mut bytes = Vec::new();
     let mut out = Output::new(&mut bytes, FIRST);
     note.encode(&mut out);
-    let missing = out.check().expect_err("version 1 has no such edit");
+    let unsupported = out.check().expect_err("version 1 has no such edit");
     assert_eq!(
-        (missing.what, missing.since),
+        (unsupported.what, unsupported.since),
         ("EditOp::Note", FormatVersion::NEXT)
     );
     let read: Result<EditOp, _> = decode(encode(&note, FormatVersion::NEXT), FIRST);

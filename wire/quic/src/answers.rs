@@ -4,7 +4,7 @@ use crate::call_frame::{FrameError, read_call_frame};
 use crate::calls::{CALLS_IN_FLIGHT, QUEUE_BYTES};
 use crate::code;
 use crate::reader::Reader;
-use crate::refusals::Refusals;
+use crate::refusals::RejectionLog;
 use bytes::Bytes;
 use hadal_env::{Conn, SendStream};
 use hadal_proto::codec::{NotInVersion, Wire};
@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 /// A call stream opened by a peer, before it has been split into requests and responses.
 pub struct CallStream<C: Conn> {
     pub(crate) version: FormatVersion,
-    pub(crate) refusals: Refusals,
+    pub(crate) refusals: RejectionLog,
     pub(crate) protocol: hadal_proto::ProtocolId,
     pub(crate) send: C::Send,
     pub(crate) reader: Reader<C::Recv>,
@@ -44,13 +44,13 @@ impl<C: Conn> CallStream<C> {
         self.split_with(CALLS_IN_FLIGHT)
     }
 
-    /// Like [`CallStream::split`], but allows at most `unanswered` outstanding requests.
+    /// Like [`CallStream::split`], but allows at most `outstanding` outstanding requests.
     ///
     /// # Panics
     /// See [`CallStream::split`].
     pub fn split_with<P: Protocol>(
         self,
-        unanswered: usize,
+        outstanding: usize,
     ) -> (CallRequests<P, C>, impl Future<Output = ()> + use<P, C>) {
         assert_eq!(
             self.protocol,
@@ -58,7 +58,7 @@ impl<C: Conn> CallStream<C> {
             "a call stream must be split with the protocol it was opened for"
         );
         let shared = Arc::new(ResponseQueue {
-            bound: unanswered,
+            max_outstanding: outstanding,
             version: self.version,
             refusals: self.refusals,
             state: Mutex::new(QueueState {
@@ -72,7 +72,7 @@ impl<C: Conn> CallStream<C> {
             read_bytes: 0,
             protocol: PhantomData,
         };
-        (requests, write(DeadOnDrop(shared), self.send))
+        (requests, write(WriterGuard(shared), self.send))
     }
 }
 
@@ -93,7 +93,7 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
     /// safe.
     pub async fn next(&mut self) -> Option<(P::Request, Responder<P>)> {
         loop {
-            if !poll_fn(|cx| self.shared.poll_room(cx)).await {
+            if !poll_fn(|cx| self.shared.poll_capacity(cx)).await {
                 return None;
             }
             let (id, body) = match read_call_frame(&mut self.reader, P::REQUEST_CAP).await {
@@ -109,7 +109,7 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
                 }
             };
             self.read_bytes = self.read_bytes.saturating_add(body.len());
-            self.shared.lock().unanswered += 1;
+            self.shared.lock().outstanding += 1;
             let responder = Responder {
                 caller: Some(Caller::Stream(Arc::clone(&self.shared))),
                 id,
@@ -206,14 +206,14 @@ impl<P: Protocol> Responder<P> {
             shared.refusals.log(fault);
         }
         let mut state = shared.lock();
-        state.unanswered -= 1;
-        if !state.dead {
+        state.outstanding -= 1;
+        if !state.writer_stopped {
             let start = state.out.len();
             let put = put_response(&mut state.out, shared.version, self.id, &outcome);
             // The frame length, excluding the length field itself.
             let length = state.out.len() - start - 4;
             let encode_fault = match put {
-                Err(missing) => Some(Fault::from(missing)),
+                Err(unsupported) => Some(Fault::from(unsupported)),
                 Ok(()) if length > CALL_FRAME_CAP => Some(Fault::new(
                     FaultClass::Internal,
                     format!(
@@ -283,9 +283,9 @@ fn put_response<T: Wire>(
 }
 
 struct ResponseQueue {
-    bound: usize,
+    max_outstanding: usize,
     version: FormatVersion,
-    refusals: Refusals,
+    refusals: RejectionLog,
     state: Mutex<QueueState>,
 }
 
@@ -294,7 +294,7 @@ struct QueueState {
     /// Encoded responses, which the writer takes as one batch.
     out: Vec<u8>,
     /// The number of requests that have been read but not yet responded to.
-    unanswered: usize,
+    outstanding: usize,
     /// The writer's waker, set while there is nothing to send.
     writer: Option<Waker>,
     /// The reader's waker, set while there is no room for more requests.
@@ -302,9 +302,9 @@ struct QueueState {
     /// Whether more requests may arrive.
     reading: bool,
     /// If set, the response stream is reset with this code.
-    refused: Option<u64>,
+    reset_code: Option<u64>,
     /// Whether the writer has stopped, so that no more responses can be sent.
-    dead: bool,
+    writer_stopped: bool,
 }
 
 impl ResponseQueue {
@@ -313,25 +313,25 @@ impl ResponseQueue {
     }
 
     /// Waits until another request may be read. Returns `false` if no more requests will be read.
-    fn poll_room(&self, cx: &Context<'_>) -> Poll<bool> {
+    fn poll_capacity(&self, cx: &Context<'_>) -> Poll<bool> {
         let mut state = self.lock();
-        if state.dead || !state.reading {
+        if state.writer_stopped || !state.reading {
             return Poll::Ready(false);
         }
-        if state.unanswered < self.bound && state.out.len() < QUEUE_BYTES {
+        if state.outstanding < self.max_outstanding && state.out.len() < QUEUE_BYTES {
             return Poll::Ready(true);
         }
         state.reader = Some(cx.waker().clone());
         Poll::Pending
     }
 
-    fn end_reading(&self, refused: Option<u64>) {
+    fn end_reading(&self, reset_code: Option<u64>) {
         let mut state = self.lock();
         if !state.reading {
             return;
         }
         state.reading = false;
-        state.refused = refused;
+        state.reset_code = reset_code;
         let writer = state.writer.take();
         drop(state);
         writer.into_iter().for_each(Waker::wake);
@@ -339,18 +339,18 @@ impl ResponseQueue {
 
     fn poll_batch(&self, cx: &Context<'_>) -> Poll<Batch> {
         let mut state = self.lock();
-        if let Some(code) = state.refused {
-            return Poll::Ready(Batch::Refuse(code));
+        if let Some(code) = state.reset_code {
+            return Poll::Ready(Batch::Reset(code));
         }
         if !state.out.is_empty() {
-            let room = state.out.len().clamp(1024, 64 << 10);
-            let batch = mem::replace(&mut state.out, Vec::with_capacity(room));
+            let capacity = state.out.len().clamp(1024, 64 << 10);
+            let batch = mem::replace(&mut state.out, Vec::with_capacity(capacity));
             let reader = state.reader.take();
             drop(state);
             reader.into_iter().for_each(Waker::wake);
-            return Poll::Ready(Batch::Answers(Bytes::from(batch)));
+            return Poll::Ready(Batch::Responses(Bytes::from(batch)));
         }
-        if !state.reading && state.unanswered == 0 {
+        if !state.reading && state.outstanding == 0 {
             return Poll::Ready(Batch::End);
         }
         state.writer = Some(cx.waker().clone());
@@ -359,17 +359,17 @@ impl ResponseQueue {
 }
 
 enum Batch {
-    Answers(Bytes),
+    Responses(Bytes),
     End,
-    Refuse(u64),
+    Reset(u64),
 }
 
-struct DeadOnDrop(Arc<ResponseQueue>);
+struct WriterGuard(Arc<ResponseQueue>);
 
-impl Drop for DeadOnDrop {
+impl Drop for WriterGuard {
     fn drop(&mut self) {
         let mut state = self.0.lock();
-        state.dead = true;
+        state.writer_stopped = true;
         state.out = Vec::new();
         let reader = state.reader.take();
         drop(state);
@@ -377,10 +377,10 @@ impl Drop for DeadOnDrop {
     }
 }
 
-async fn write<S: SendStream>(guard: DeadOnDrop, mut send: S) {
+async fn write<S: SendStream>(guard: WriterGuard, mut send: S) {
     loop {
         match poll_fn(|cx| guard.0.poll_batch(cx)).await {
-            Batch::Answers(batch) => {
+            Batch::Responses(batch) => {
                 if let Err(error) = send.write_chunk(batch).await {
                     tracing::debug!(%error, "failed to send responses");
                     return;
@@ -390,7 +390,7 @@ async fn write<S: SendStream>(guard: DeadOnDrop, mut send: S) {
                 send.finish();
                 return;
             }
-            Batch::Refuse(code) => {
+            Batch::Reset(code) => {
                 send.reset(code);
                 return;
             }

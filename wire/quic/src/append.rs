@@ -7,7 +7,7 @@
 //! stream window.
 
 use crate::reader::Reader;
-use crate::refusals::Refusals;
+use crate::refusals::RejectionLog;
 use bytes::{BufMut, Bytes, BytesMut};
 use hadal_env::{Conn, NetError, NetErrorKind, RecvStream, SendStream};
 use hadal_proto::codec::{Output, Wire};
@@ -42,7 +42,7 @@ pub enum StreamError {
     Malformed(DecodeError),
     /// The header and `aux` do not match their checksum.
     #[error(
-        "checksum mismatch in the header of frame {sequence}: computed CRC32C {found:#010x}, expected {carried:#010x}"
+        "checksum mismatch in the header of frame {sequence}: computed CRC32C {found:#010x}, expected {stored:#010x}"
     )]
     Checksum {
         /// The sequence number in the frame's header.
@@ -50,7 +50,7 @@ pub enum StreamError {
         /// The computed checksum.
         found: u32,
         /// The checksum in the frame's header.
-        carried: u32,
+        stored: u32,
     },
     /// A frame is missing or duplicated.
     #[error("expected frame {expected}, but received frame {found}")]
@@ -99,8 +99,9 @@ pub(crate) async fn open<C: Conn, H: Wire>(
     let mut first = Vec::with_capacity(256);
     Prelude { kind, protocol }.encode(&mut Output::new(&mut first, version));
     let header = prefixed(header, version);
-    let header =
-        header.map_err(|missing| NetError::new(NetErrorKind::Incompatible, missing.to_string()))?;
+    let header = header.map_err(|unsupported| {
+        NetError::new(NetErrorKind::Incompatible, unsupported.to_string())
+    })?;
     let length = header.len() - 4;
     if length > STREAM_HEADER_CAP {
         // This must not panic, because parts of the header, such as the downstream nodes, can come
@@ -249,7 +250,7 @@ pub(crate) fn malformed(what: &str, error: &dyn std::error::Error) -> NetError {
 /// An append stream opened by a peer.
 pub struct AppendReceiver<C: Conn> {
     pub(crate) version: FormatVersion,
-    pub(crate) refusals: Refusals,
+    pub(crate) refusals: RejectionLog,
     pub(crate) header: Bytes,
     pub(crate) send: C::Send,
     pub(crate) reader: Reader<C::Recv>,
@@ -369,7 +370,7 @@ impl<C: Conn> FrameReceiver<C> {
             return Err(StreamError::Checksum {
                 sequence: head.sequence,
                 found,
-                carried: head.crc,
+                stored: head.crc,
             });
         }
         if head.sequence != self.next_sequence {
@@ -410,7 +411,7 @@ impl<C: Conn> FrameReceiver<C> {
 pub struct AckSender<C: Conn> {
     send: C::Send,
     version: FormatVersion,
-    refusals: Refusals,
+    refusals: RejectionLog,
     scratch: BytesMut,
 }
 

@@ -141,7 +141,7 @@ impl<P: Protocol> CallClient<P> {
                 ..CallTableState::default()
             }),
         });
-        let driver = drive(EndOnDrop(Arc::clone(&shared)), send, recv);
+        let driver = drive(DriverGuard(Arc::clone(&shared)), send, recv);
         let client = Self {
             handle: Arc::new(Handle { shared }),
             protocol: PhantomData,
@@ -173,7 +173,7 @@ impl<P: Protocol> CallClient<P> {
     ) -> Result<P::Response, CallError> {
         let (client, driver) = Self::open(conn).await?;
         match select(pin!(client.call(request)), pin!(driver)).await {
-            Either::Left((answer, _)) => answer,
+            Either::Left((result, _)) => result,
             // The stream has ended, so the call now fails with the reason.
             Either::Right((_, call)) => call.await,
         }
@@ -272,7 +272,7 @@ struct Slot {
 enum Progress {
     Free,
     Waiting(Option<Waker>),
-    Answered(Bytes),
+    Responded(Bytes),
     /// The caller stopped waiting. The slot stays in use until the response arrives, because the
     /// peer is still working on the call.
     Abandoned,
@@ -286,8 +286,8 @@ impl CallTable {
     fn poll_batch(&self, cx: &Context<'_>) -> Poll<Option<Bytes>> {
         let mut state = self.lock();
         if !state.queue.is_empty() {
-            let room = state.queue.len().clamp(1024, 64 << 10);
-            let batch = mem::replace(&mut state.queue, Vec::with_capacity(room));
+            let capacity = state.queue.len().clamp(1024, 64 << 10);
+            let batch = mem::replace(&mut state.queue, Vec::with_capacity(capacity));
             let next = state.next_admissible(self.in_flight);
             drop(state);
             wake(next);
@@ -313,7 +313,7 @@ impl CallTable {
         }
         match mem::replace(&mut slot.progress, Progress::Free) {
             Progress::Waiting(waker) => {
-                slot.progress = Progress::Answered(body);
+                slot.progress = Progress::Responded(body);
                 drop(state);
                 wake(waker);
             }
@@ -322,7 +322,7 @@ impl CallTable {
                 drop(state);
                 wake(next);
             }
-            other @ (Progress::Free | Progress::Answered(_)) => {
+            other @ (Progress::Free | Progress::Responded(_)) => {
                 slot.progress = other;
                 return false;
             }
@@ -359,13 +359,13 @@ impl CallTableState {
         self.waiting.pop_first().map(|(_, waker)| waker)
     }
 
-    fn has_room(&self, in_flight: usize) -> bool {
+    fn has_capacity(&self, in_flight: usize) -> bool {
         self.used < in_flight && self.queue.len() < QUEUE_BYTES
     }
 
     /// Returns the waker of the next waiting call, if there is room for it.
     fn next_admissible(&mut self, in_flight: usize) -> Option<Waker> {
-        if !self.has_room(in_flight) {
+        if !self.has_capacity(in_flight) {
             return None;
         }
         self.waiting.pop_first().map(|(_, waker)| waker)
@@ -419,7 +419,7 @@ impl Admission<'_> {
                 .is_none_or(|(first, _)| *first >= ticket),
             None => state.waiting.is_empty(),
         };
-        if !state.has_room(self.shared.in_flight) || !first_in_line {
+        if !state.has_capacity(self.shared.in_flight) || !first_in_line {
             let ticket = *self.ticket.get_or_insert_with(|| {
                 state.next_ticket += 1;
                 state.next_ticket
@@ -434,7 +434,7 @@ impl Admission<'_> {
         // The frame length, excluding the length field itself.
         let length = state.queue.len() - start - 4;
         let encode_fault = match put {
-            Err(missing) => Some(Fault::from(missing)),
+            Err(unsupported) => Some(Fault::from(unsupported)),
             Ok(()) if length > cap => Some(Fault::new(
                 FaultClass::BadRequest,
                 format!(
@@ -491,7 +491,7 @@ impl Pending<'_> {
         let index = self.id.expect("polled after completion") as u32;
         let mut state = self.shared.lock();
         let slot = &mut state.slots[index as usize];
-        if let Progress::Answered(body) = &mut slot.progress {
+        if let Progress::Responded(body) = &mut slot.progress {
             let body = mem::take(body);
             let next = state.release(index);
             self.id = None;
@@ -516,7 +516,7 @@ impl Drop for Pending<'_> {
         let mut state = self.shared.lock();
         let slot = &mut state.slots[id as u32 as usize];
         let next = match slot.progress {
-            Progress::Answered(_) => state.release(id as u32),
+            Progress::Responded(_) => state.release(id as u32),
             _ => {
                 slot.progress = Progress::Abandoned;
                 None
@@ -528,9 +528,9 @@ impl Drop for Pending<'_> {
 }
 
 /// Fails all pending calls if the driver is dropped before it completes.
-struct EndOnDrop(Arc<CallTable>);
+struct DriverGuard(Arc<CallTable>);
 
-impl Drop for EndOnDrop {
+impl Drop for DriverGuard {
     fn drop(&mut self) {
         self.0.end(NetError::new(
             NetErrorKind::Closed,
@@ -539,7 +539,7 @@ impl Drop for EndOnDrop {
     }
 }
 
-async fn drive<S: SendStream, R: RecvStream>(guard: EndOnDrop, mut send: S, recv: R) -> NetError {
+async fn drive<S: SendStream, R: RecvStream>(guard: DriverGuard, mut send: S, recv: R) -> NetError {
     let shared = &guard.0;
     let mut reader = Reader::new(recv);
     let error = {

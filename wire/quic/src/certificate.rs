@@ -25,7 +25,7 @@ pub(crate) enum NoPrincipal {
     #[error("its organizational unit {0:?} is not a Hadal role")]
     UnknownRole(String),
     #[error("its subject has the role {role}, but it is not valid for the name {role}.hadal")]
-    NameOfRoleMissing { role: Role },
+    MissingRoleName { role: Role },
 }
 
 /// The identity and validity period stored in a certificate.
@@ -56,8 +56,8 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Result<Holder, NoPrinc
             .map(|attribute| attribute.as_str()),
     )?;
     let role = Role::parse(unit).ok_or_else(|| NoPrincipal::UnknownRole(unit.to_owned()))?;
-    let wanted = role_name(role);
-    let named = parsed
+    let expected = role_name(role);
+    let has_role_name = parsed
         .subject_alternative_name()
         .map_err(|error| NoPrincipal::Unparsable(error.to_string()))?
         .is_some_and(|names| {
@@ -65,10 +65,10 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Result<Holder, NoPrinc
                 .value
                 .general_names
                 .iter()
-                .any(|name| matches!(name, GeneralName::DNSName(dns) if *dns == wanted))
+                .any(|name| matches!(name, GeneralName::DNSName(dns) if *dns == expected))
         });
-    if !named {
-        return Err(NoPrincipal::NameOfRoleMissing { role });
+    if !has_role_name {
+        return Err(NoPrincipal::MissingRoleName { role });
     }
     Ok(Holder {
         principal: Principal {

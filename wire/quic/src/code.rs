@@ -25,8 +25,8 @@ pub const REFUSED: u64 = BASE + 0xfe;
 const NO_COMMON_VERSION: u64 = 0x4856_0000_0000;
 
 /// Returns the code for closing a connection when there is no common version.
-pub(crate) fn of_formats(ours: FormatRange) -> u64 {
-    NO_COMMON_VERSION | u64::from(ours.oldest.0) << 16 | u64::from(ours.newest.0)
+pub(crate) fn from_formats(supported: FormatRange) -> u64 {
+    NO_COMMON_VERSION | u64::from(supported.oldest.0) << 16 | u64::from(supported.newest.0)
 }
 
 /// Returns the versions that the peer supports, if it closed the connection for lack of a common

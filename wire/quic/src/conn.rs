@@ -74,7 +74,7 @@ impl ConnectionInner {
             return None;
         }
         let mut sampled = self.sampled.lock().unwrap_or_else(PoisonError::into_inner);
-        let path = self.connection.inspect(|it| it.stats().path);
+        let path = self.connection.inspect(|proto| proto.stats().path);
         let (sent, lost) = std::mem::replace(&mut *sampled, (path.sent_packets, path.lost_packets));
         let stats = PathStats {
             round_trip: path.rtt,
@@ -130,13 +130,16 @@ pub(crate) fn is_user(peer: &Principal) -> bool {
 
 /// Returns the peer's certificate chain, leaf first.
 pub(crate) fn certificates(connection: &Connection) -> Vec<CertificateDer<'static>> {
-    let chain = connection.inspect(|it| it.crypto_session().peer_identity());
+    let chain = connection.inspect(|proto| proto.crypto_session().peer_identity());
     let chain = chain.and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     chain.map(|chain| *chain).unwrap_or_default()
 }
 
-/// Classifies a connection error. `silent` is the kind to use if the peer did not respond.
-pub(crate) fn classify(error: &ConnectionError, silent: NetErrorKind) -> (NetErrorKind, String) {
+/// Classifies a connection error. `timeout_kind` is the kind to use if the peer did not respond.
+pub(crate) fn classify(
+    error: &ConnectionError,
+    timeout_kind: NetErrorKind,
+) -> (NetErrorKind, String) {
     match error {
         ConnectionError::TransportError(error) => {
             let number = u64::from(error.code);
@@ -173,7 +176,7 @@ pub(crate) fn classify(error: &ConnectionError, silent: NetErrorKind) -> (NetErr
             )
         }
         ConnectionError::Reset => (NetErrorKind::Lost, "the peer restarted".into()),
-        ConnectionError::TimedOut => (silent, "timed out".into()),
+        ConnectionError::TimedOut => (timeout_kind, "timed out".into()),
         ConnectionError::LocallyClosed => (NetErrorKind::Closed, "closed locally".into()),
         ConnectionError::VersionMismatch => (
             NetErrorKind::Unreachable,
@@ -200,10 +203,10 @@ impl NetworkConn {
         counted: Option<CountedConnection<Principal>>,
     ) -> Self {
         if !is_user(&peer.principal) {
-            connection.update(|it| it.set_receive_window(var_int(NODE_WINDOW)));
+            connection.update(|proto| proto.set_receive_window(var_int(NODE_WINDOW)));
         }
         Self(Arc::new(ConnectionInner {
-            addr: connection.inspect(|it| it.remote_address()),
+            addr: connection.inspect(|proto| proto.remote_address()),
             connection,
             principal: peer.principal,
             version,
@@ -235,11 +238,11 @@ impl NetworkConn {
     }
 
     pub(crate) fn shortest_round_trip(&self) -> Duration {
-        self.0.connection.inspect(|it| it.min_rtt())
+        self.0.connection.inspect(|proto| proto.min_rtt())
     }
 
     pub(crate) fn stats(&self) -> quinn::ConnectionStats {
-        self.0.connection.inspect(|it| it.stats())
+        self.0.connection.inspect(|proto| proto.stats())
     }
 }
 
@@ -252,7 +255,7 @@ impl Conn for NetworkConn {
     }
 
     fn remote_addr(&self) -> SocketAddr {
-        self.0.connection.inspect(|it| it.remote_address())
+        self.0.connection.inspect(|proto| proto.remote_address())
     }
 
     fn version(&self) -> FormatVersion {
@@ -287,7 +290,7 @@ impl Conn for NetworkConn {
     }
 
     fn round_trip(&self) -> Option<Duration> {
-        Some(self.0.connection.inspect(|it| it.rtt()))
+        Some(self.0.connection.inspect(|proto| proto.rtt()))
     }
 
     fn refusal_limit(&self) -> Option<Arc<LogLimit>> {

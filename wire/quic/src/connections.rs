@@ -20,25 +20,25 @@ const MAX_TOTAL_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(crate) struct Connections {
-    all: Mutex<Vec<Weak<ConnectionInner>>>,
+    tracked: Mutex<Vec<Weak<ConnectionInner>>>,
     /// The previous result of [`Self::paths`], which holds the running packet totals.
     paths: Mutex<BTreeMap<Principal, PathStats>>,
 }
 
 impl Connections {
     pub(crate) fn add(&self, conn: &NetworkConn) {
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-        if all.len() == all.capacity() {
-            all.retain(|connection| connection.strong_count() > 0);
+        let mut tracked = self.tracked.lock().unwrap_or_else(PoisonError::into_inner);
+        if tracked.len() == tracked.capacity() {
+            tracked.retain(|connection| connection.strong_count() > 0);
             // Reserve room for twice the number of live connections, so that this cleanup is rare.
-            let alive = all.len();
-            all.reserve(alive + 1);
+            let live_count = tracked.len();
+            tracked.reserve(live_count + 1);
         }
-        all.push(conn.downgrade());
+        tracked.push(conn.downgrade());
     }
 
     fn snapshot(&self) -> Vec<Weak<ConnectionInner>> {
-        self.all
+        self.tracked
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
@@ -56,9 +56,9 @@ impl Connections {
             }
         }
         for (peer, path) in &mut paths {
-            if let Some(before) = previous.get(peer) {
-                path.sent_packets += before.sent_packets;
-                path.lost_packets += before.lost_packets;
+            if let Some(totals) = previous.get(peer) {
+                path.sent_packets += totals.sent_packets;
+                path.lost_packets += totals.lost_packets;
             }
         }
         previous.clone_from(&paths);
@@ -67,14 +67,14 @@ impl Connections {
 
     /// Closes the connections whose peers would now be rejected.
     pub(crate) fn close_untrusted(&self, credentials: &Arc<Credentials>, now: SystemTime) {
-        let refused = self.snapshot().into_iter().filter_map(|connection| {
+        let rejected = self.snapshot().into_iter().filter_map(|connection| {
             let reason = connection.upgrade()?.refusal(credentials, now)?;
             Some((connection, reason))
         });
         let is_revoked =
             |error: &Error| matches!(error, Error::InvalidCertificate(CertificateError::Revoked));
         let (revoked, others): (Vec<_>, Vec<_>) =
-            refused.partition(|(_, reason)| is_revoked(reason));
+            rejected.partition(|(_, reason)| is_revoked(reason));
         let end = |(connection, reason): (Weak<ConnectionInner>, Error)| {
             if let Some(connection) = connection.upgrade() {
                 connection.end(&reason);
@@ -83,11 +83,11 @@ impl Connections {
         revoked.into_iter().for_each(end);
         let pause =
             PAUSE.min(MAX_TOTAL_PAUSE / u32::try_from(others.len()).unwrap_or(u32::MAX).max(1));
-        for (at, refused) in others.into_iter().enumerate() {
-            if at > 0 {
+        for (index, rejected) in others.into_iter().enumerate() {
+            if index > 0 {
                 sleep(pause);
             }
-            end(refused);
+            end(rejected);
         }
     }
 }

@@ -93,13 +93,13 @@ pub enum IdentityError {
     },
     /// The new certificate belongs to a different principal.
     #[error(
-        "the new certificate belongs to {found}, not {wanted}; check that the files were not mixed up"
+        "the new certificate belongs to {found}, not {expected}; check that the files were not mixed up"
     )]
-    OtherHolder {
+    PrincipalMismatch {
         /// The principal in the new certificate.
         found: Principal,
         /// The principal that this identity belongs to.
-        wanted: Principal,
+        expected: Principal,
     },
     /// The private key does not match the certificate.
     #[error("{key_path} is not the private key for {path}; check that the files were not mixed up")]
@@ -173,9 +173,11 @@ impl Credentials {
         chain: &[CertificateDer<'_>],
         now: SystemTime,
     ) -> Option<rustls::Error> {
-        let (first, others) = chain.split_first()?;
-        let verified = self.verifier.verify_client_cert(first, others, unix(now));
-        verified.err()
+        let (leaf, intermediates) = chain.split_first()?;
+        let verified_peer = self
+            .verifier
+            .verify_client_cert(leaf, intermediates, unix(now));
+        verified_peer.err()
     }
 }
 
@@ -226,7 +228,7 @@ impl Files {
                 std::thread::sleep(REREAD_DELAY);
                 load()
             }
-            done => done,
+            result => result,
         }
     }
 
@@ -235,15 +237,17 @@ impl Files {
     /// name.
     pub(crate) fn check(
         &self,
-        texts: &PemContents,
+        contents: &PemContents,
         now: SystemTime,
     ) -> Result<Credentials, IdentityError> {
         let mut roots = RootCertStore::empty();
-        for root in certificates(&self.ca, &texts.ca)? {
-            roots.add(root).map_err(|error| refused(&self.ca, &error))?;
+        for root in certificates(&self.ca, &contents.ca)? {
+            roots
+                .add(root)
+                .map_err(|error| unusable(&self.ca, &error))?;
         }
         let roots = Arc::new(roots);
-        let revoked = self.revocation_lists(texts)?;
+        let revoked = self.revocation_lists(contents)?;
         let verifier = WebPkiClientVerifier::builder_with_provider(
             Arc::clone(&roots),
             Arc::new(tls::provider()),
@@ -259,9 +263,9 @@ impl Files {
             what: "revocation list",
             detail: error.to_string(),
         })?;
-        let chain = certificates(&self.certificate, &texts.certificate)?;
+        let chain = certificates(&self.certificate, &contents.certificate)?;
         let key =
-            PrivateKeyDer::from_pem_slice(&texts.key).map_err(|error| IdentityError::Pem {
+            PrivateKeyDer::from_pem_slice(&contents.key).map_err(|error| IdentityError::Pem {
                 path: self.key.clone(),
                 what: "private key",
                 detail: error.to_string(),
@@ -286,19 +290,19 @@ impl Files {
         }
         verifier
             .verify_client_cert(&chain[0], &chain[1..], unix(now))
-            .map_err(|refusal| self.own_refusal(&refusal))?;
+            .map_err(|refusal| self.to_identity_error(&refusal))?;
         let reset_key = ResetKey::new(key.secret_der());
         let signer = tls::provider()
             .key_provider
             .load_private_key(key)
-            .map_err(|error| refused(&self.key, &error))?;
+            .map_err(|error| unusable(&self.key, &error))?;
         let certified = CertifiedKey::new(chain, signer);
         certified.keys_match().map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => IdentityError::KeyMismatch {
                 path: self.certificate.clone(),
                 key_path: self.key.clone(),
             },
-            other => refused(&self.key, &other),
+            other => unusable(&self.key, &other),
         })?;
         Ok(Credentials {
             principal: holder.principal,
@@ -308,13 +312,13 @@ impl Files {
             verifier,
             not_after_s: holder.not_after_s,
             reset_key,
-            digest: texts.digest(),
+            digest: contents.digest(),
         })
     }
 
     fn revocation_lists(
         &self,
-        texts: &PemContents,
+        contents: &PemContents,
     ) -> Result<Vec<CertificateRevocationListDer<'static>>, IdentityError> {
         let lists = |path: &Path, text: &[u8]| {
             let lists = CertificateRevocationListDer::pem_slice_iter(text);
@@ -325,8 +329,8 @@ impl Files {
                 detail: error.to_string(),
             })
         };
-        let mut all = lists(&self.ca, &texts.ca)?;
-        if let Some(text) = &texts.revoked {
+        let mut all = lists(&self.ca, &contents.ca)?;
+        if let Some(text) = &contents.revoked {
             let path = self.revoked();
             let revoked = lists(&path, text)?;
             // Reject a file that contains no lists. Otherwise, a corrupt file would silently undo
@@ -345,14 +349,14 @@ impl Files {
 
     /// Converts a verification failure for this process's own certificate into an
     /// [`IdentityError`].
-    fn own_refusal(&self, refusal: &rustls::Error) -> IdentityError {
+    fn to_identity_error(&self, refusal: &rustls::Error) -> IdentityError {
         let path = self.certificate.clone();
         let reason = match refusal {
             rustls::Error::InvalidCertificate(reason) => reason,
             rustls::Error::InvalidCertRevocationList(_) => {
-                return refused(&self.revoked(), refusal);
+                return unusable(&self.revoked(), refusal);
             }
-            _ => return refused(&path, refusal),
+            _ => return unusable(&path, refusal),
         };
         match CertificateFault::of(reason) {
             CertificateFault::ForeignCa => IdentityError::ForeignCa {
@@ -370,7 +374,7 @@ impl Files {
                 path: self.ca.clone(),
                 wait_s: 0,
             },
-            CertificateFault::WrongRole | CertificateFault::Other => refused(&path, refusal),
+            CertificateFault::WrongRole | CertificateFault::Other => unusable(&path, refusal),
         }
     }
 }
@@ -380,21 +384,21 @@ pub(crate) fn certificates(
     path: &Path,
     pem: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
-    let bad = |detail: String| IdentityError::Pem {
+    let invalid_pem = |detail: String| IdentityError::Pem {
         path: path.to_owned(),
         what: "certificate",
         detail,
     };
     let found = CertificateDer::pem_slice_iter(pem)
         .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| bad(error.to_string()))?;
+        .map_err(|error| invalid_pem(error.to_string()))?;
     if found.is_empty() {
-        return Err(bad("no CERTIFICATE section found".into()));
+        return Err(invalid_pem("no CERTIFICATE section found".into()));
     }
     Ok(found)
 }
 
-fn refused(path: &Path, error: &rustls::Error) -> IdentityError {
+fn unusable(path: &Path, error: &rustls::Error) -> IdentityError {
     IdentityError::Refused {
         path: path.to_owned(),
         detail: error.to_string(),
@@ -402,15 +406,15 @@ fn refused(path: &Path, error: &rustls::Error) -> IdentityError {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, IdentityError> {
-    let failed = |source| IdentityError::Read {
+    let read_error = |source| IdentityError::Read {
         path: path.to_owned(),
         source,
     };
     let mut out = Vec::new();
     std::fs::File::open(path)
-        .map_err(failed)?
+        .map_err(read_error)?
         .take(FILE_CAP)
         .read_to_end(&mut out)
-        .map_err(failed)?;
+        .map_err(read_error)?;
     Ok(out)
 }

@@ -103,13 +103,13 @@ impl Identity {
             certificate: "(certificate)".into(),
             key: "(private key)".into(),
         };
-        let texts = PemContents {
+        let contents = PemContents {
             ca: ca.into(),
             revoked: None,
             certificate: certificate.into(),
             key: key.into(),
         };
-        Ok(Self::new(files.check(&texts, now)?, None))
+        Ok(Self::new(files.check(&contents, now)?, None))
     }
 
     fn new(credentials: Credentials, files: Option<Files>) -> Self {
@@ -192,9 +192,9 @@ impl Identity {
     /// reading files.
     ///
     /// # Errors
-    /// Returns [`IdentityError::OtherHolder`] if `other` has a different role or name.
+    /// Returns [`IdentityError::PrincipalMismatch`] if `other` has a different role or name.
     pub fn replace(&self, other: &Self) -> Result<(), IdentityError> {
-        self.take(other.credentials())?;
+        self.install(other.credentials())?;
         self.close_untrusted(SystemTime::now());
         Ok(())
     }
@@ -206,15 +206,15 @@ impl Identity {
         if files.read()?.digest() == self.credentials().digest {
             return Ok(false);
         }
-        self.take(Arc::new(files.load(now)?))?;
+        self.install(Arc::new(files.load(now)?))?;
         Ok(true)
     }
 
-    fn take(&self, credentials: Arc<Credentials>) -> Result<(), IdentityError> {
+    fn install(&self, credentials: Arc<Credentials>) -> Result<(), IdentityError> {
         if credentials.principal != self.shared.principal {
-            return Err(IdentityError::OtherHolder {
+            return Err(IdentityError::PrincipalMismatch {
                 found: credentials.principal.clone(),
-                wanted: self.shared.principal.clone(),
+                expected: self.shared.principal.clone(),
             });
         }
         let current = self.shared.credentials.write();
@@ -234,7 +234,7 @@ impl Identity {
         self.shared.reloader.get_or_init(start).as_ref()
     }
 
-    pub(crate) fn alive(shared: &Weak<IdentityState>) -> Option<Self> {
+    pub(crate) fn from_weak(shared: &Weak<IdentityState>) -> Option<Self> {
         Some(Self {
             shared: shared.upgrade()?,
             stays_in_process: false,
@@ -276,7 +276,7 @@ impl Identity {
             .unwrap_or_else(PoisonError::into_inner);
         let (_, accepted) = listeners
             .iter()
-            .find(|(own, _)| self.stays_in_process && *own == address)?;
+            .find(|(listen_address, _)| self.stays_in_process && *listen_address == address)?;
         let [ours, theirs] = InProcessConn::pair(self.principal().clone(), address, version)
             .map(|end| QuicConn(Route::InProcess(end)));
         accepted.upgrade()?.try_send(theirs).ok().map(|()| ours)

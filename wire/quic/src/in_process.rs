@@ -46,8 +46,8 @@ impl Link {
         )
     }
 
-    fn error(&self, kind: NetErrorKind, what: &str) -> NetError {
-        NetError::new(kind, format!("{} in this process: {what}", self.node))
+    fn error(&self, kind: NetErrorKind, message: &str) -> NetError {
+        NetError::new(kind, format!("{} in this process: {message}", self.node))
     }
 
     /// Awaits `future`, or fails if the connection closes first.
@@ -112,7 +112,7 @@ impl InProcessConn {
             send,
             InProcessRecv {
                 incoming,
-                rest: Bytes::new(),
+                unread: Bytes::new(),
                 end: Arc::clone(&self.0),
             },
         )
@@ -280,7 +280,7 @@ impl SendStream for InProcessSend {
 pub(crate) struct InProcessRecv {
     incoming: Incoming,
     /// The unread remainder of the last chunk.
-    rest: Bytes,
+    unread: Bytes,
     end: Arc<End>,
 }
 
@@ -290,8 +290,8 @@ impl RecvStream for InProcessRecv {
         if let Some(code) = pipe.stopped.get() {
             return Err(link.error(NetErrorKind::Reset(*code), "stopped locally"));
         }
-        if self.rest.is_empty() {
-            self.rest = link
+        if self.unread.is_empty() {
+            self.unread = link
                 .while_open(chunks.recv())
                 .await?
                 .map(|(bytes, _permit)| bytes)
@@ -300,7 +300,7 @@ impl RecvStream for InProcessRecv {
         if let Some(code) = pipe.reset.get() {
             return Err(link.error(NetErrorKind::Reset(*code), "reset by the sender"));
         }
-        Ok((!self.rest.is_empty()).then(|| self.rest.split_to(max.min(self.rest.len()))))
+        Ok((!self.unread.is_empty()).then(|| self.unread.split_to(max.min(self.unread.len()))))
     }
 
     fn stop(&mut self, code: u64) {
@@ -325,8 +325,8 @@ mod tests {
     #[tokio::test]
     async fn slow_receiver_applies_backpressure_without_loss() {
         let [client, server] = pair();
-        let (mut send, _answers) = client.open().await.unwrap();
-        let (_answering, mut recv) = server.accept().await.unwrap();
+        let (mut send, _client_recv) = client.open().await.unwrap();
+        let (_server_send, mut recv) = server.accept().await.unwrap();
         let sent: Bytes = (0..3 * WINDOW).map(|at| (at % 251) as u8).collect();
         let mut sending = pin!(async {
             send.write_chunk(sent.clone()).await.unwrap();
@@ -357,7 +357,7 @@ mod tests {
         );
 
         let (mut send, mut recv) = client.open().await.unwrap();
-        let _held = server.accept().await.unwrap();
+        let _server_stream = server.accept().await.unwrap();
         server.close(0, "shutting down");
         assert_eq!(
             recv.read_chunk(1).await.unwrap_err().kind,

@@ -6,7 +6,7 @@ use crate::append::{AppendReceiver, StreamError, read_prefixed};
 use crate::code;
 use crate::read::ReadResponder;
 use crate::reader::Reader;
-use crate::refusals::Refusals;
+use crate::refusals::RejectionLog;
 use bytes::Bytes;
 use hadal_env::{Conn, NetError, RecvStream, SendStream};
 use hadal_proto::codec::Wire;
@@ -84,9 +84,9 @@ pub async fn accept<C: Conn>(conn: &C) -> Result<Incoming<C>, NetError> {
 /// the connection's window, this stream's header cannot arrive until those streams are read.
 pub async fn admit<C: Conn>(conn: &C, (mut send, recv): (C::Send, C::Recv)) -> Option<Incoming<C>> {
     let mut reader = Reader::new(recv);
-    let refusals = Refusals::of(conn);
-    let (prelude, header) = match begin(conn, &mut reader).await {
-        Ok(begun) => begun,
+    let refusals = RejectionLog::of(conn);
+    let (prelude, header) = match read_opening(conn, &mut reader).await {
+        Ok(opening) => opening,
         Err(refusal) => {
             refusals.log_stream(&refusal.reason);
             refuse(&mut send, &mut reader, refusal.class);
@@ -143,7 +143,7 @@ impl Refusal {
     }
 }
 
-async fn begin<C: Conn>(
+async fn read_opening<C: Conn>(
     conn: &C,
     reader: &mut Reader<C::Recv>,
 ) -> Result<(Prelude, Bytes), Refusal> {

@@ -16,8 +16,11 @@ impl<P> Default for KeptStream<P> {
 impl<P: Protocol> KeptStream<P> {
     /// Returns the stream if it is open, or `None` if it has ended or is still being opened.
     pub fn get(&self) -> Option<CallClient<P>> {
-        let kept = self.0.try_lock()?;
-        kept.as_ref().filter(|it| !it.is_closed()).cloned()
+        let cached = self.0.try_lock()?;
+        cached
+            .as_ref()
+            .filter(|stream| !stream.is_closed())
+            .cloned()
     }
 
     /// Returns the stream, awaiting `open` to create one if necessary. Other callers wait in the
@@ -29,18 +32,18 @@ impl<P: Protocol> KeptStream<P> {
         &self,
         open: impl Future<Output = Result<CallClient<P>, E>>,
     ) -> Result<CallClient<P>, E> {
-        let mut kept = self.0.lock().await;
-        if let Some(client) = kept.as_ref().filter(|it| !it.is_closed()) {
+        let mut cached = self.0.lock().await;
+        if let Some(client) = cached.as_ref().filter(|stream| !stream.is_closed()) {
             return Ok(client.clone());
         }
-        Ok(kept.insert(open.await?).clone())
+        Ok(cached.insert(open.await?).clone())
     }
 
     /// Forces the next caller to open a new stream. Has no effect on a stream that is currently
     /// being opened.
     pub fn forget(&self) {
-        if let Some(mut kept) = self.0.try_lock() {
-            *kept = None;
+        if let Some(mut cached) = self.0.try_lock() {
+            *cached = None;
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::lane;
 use crate::options::PathKind;
 use crate::route::QuicConn;
 use crate::tls;
-use crate::transport::{GREETING, PortState, verified};
+use crate::transport::{GREETING, PortState, verified_peer};
 use hadal_env::{NetErrorKind, uptime};
 use hadal_types::Role;
 use quinn::{ConnectionError, Dir, VarInt};
@@ -37,7 +37,7 @@ impl Drop for HalfOpen {
 pub(crate) async fn accept_all(
     listener: Listener,
     shared: Arc<PortState>,
-    accepting: async_channel::Sender<QuicConn>,
+    accepted_tx: async_channel::Sender<QuicConn>,
 ) {
     let options = &shared.options;
     while let Some(incoming) = listener.next().await {
@@ -53,12 +53,12 @@ pub(crate) async fn accept_all(
             continue;
         }
         let counted = HalfOpen::new(&shared);
-        let (listener, accepting) = (listener.clone(), accepting.clone());
+        let (listener, accepted_tx) = (listener.clone(), accepted_tx.clone());
         shared.runtime.spawn(Box::pin(async move {
             if let Some(conn) = receive(&listener, incoming, &counted.0).await {
                 // This fails only if the accepting side is gone, in which case the connection is
                 // closed.
-                accepting.send(conn).await.ok();
+                accepted_tx.send(conn).await.ok();
             }
         }));
     }
@@ -75,7 +75,7 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
     let handshake = async {
         let connection = listener.accept(incoming, configs.server(path))?;
         connection.established().await?;
-        let peer = match verified(&connection) {
+        let peer = match verified_peer(&connection) {
             Ok(peer) => peer,
             Err(reason) => {
                 log(shared, addr, format_args!("rejected peer: {reason}"));
@@ -85,13 +85,13 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
         };
         let PortState { options, .. } = shared;
         let Some(version) = tls::version(&connection, options.formats) else {
-            let ours = options.formats;
+            let supported = options.formats;
             let reason = format!(
-                "{} does not support this node's {ours}; upgrade the older side",
+                "{} does not support this node's {supported}; upgrade the older side",
                 peer.principal
             );
             log(shared, addr, format_args!("rejected peer: {reason}"));
-            connection.close(var_int(code::of_formats(ours)), "no common version");
+            connection.close(var_int(code::from_formats(supported)), "no common version");
             return Ok(None);
         };
         let is_node = !is_user(&peer.principal);
@@ -113,7 +113,7 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
         }
         if is_node && options.node_streams > options.concurrent_streams {
             let streams = VarInt::from_u32(options.node_streams);
-            connection.update(|it| it.set_max_concurrent_streams(Dir::Bi, streams));
+            connection.update(|proto| proto.set_max_concurrent_streams(Dir::Bi, streams));
         }
         greet(&connection).await?;
         let accepted_by = Arc::clone(&configs.credentials);
@@ -137,15 +137,15 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
 
 /// Logs why a peer could not connect. Any host can trigger these lines, so they are rate-limited.
 fn log(shared: &PortState, addr: SocketAddr, reason: impl Display) {
-    if let Some(left_out) = shared.stranger_limit.admit(uptime()) {
-        tracing::warn!(%addr, "{reason}{left_out}");
+    if let Some(suppressed) = shared.handshake_log_limit.admit(uptime()) {
+        tracing::warn!(%addr, "{reason}{suppressed}");
     }
 }
 
 async fn greet(connection: &Connection) -> Result<(), ConnectionError> {
     let greeting = connection.open(Dir::Uni).await?;
     // The write fails only if the connection has ended, which the next operation on it will report.
-    connection.update(|it| it.send_stream(greeting).write(&[GREETING]).ok());
+    connection.update(|proto| proto.send_stream(greeting).write(&[GREETING]).ok());
     connection.finish(greeting);
     Ok(())
 }

@@ -62,7 +62,7 @@ pub enum PkiError {
     #[error(
         "{path} is not a valid {what}: {detail}; restore it, or create a new CA with `hadal tls init-ca`"
     )]
-    Damaged {
+    Corrupt {
         /// The path of the invalid file.
         path: PathBuf,
         /// What the file should contain.
@@ -190,7 +190,7 @@ impl ClusterCa {
             .map_err(|error| generate("CA certificate", &error))?;
         let ca = Self {
             certificate_pem: certificate.pem(),
-            name: own_name(certificate.der())?,
+            name: subject_name(certificate.der())?,
             issuer: Issuer::new(params, key),
         };
         Ok((ca, key_pem))
@@ -225,12 +225,12 @@ impl ClusterCa {
         let certificate_pem = read(&path)?;
         let key_pem = read(&key_path)?;
         let key = KeyPair::from_pem(&key_pem)
-            .map_err(|error| damaged(&key_path, "private key", &error))?;
+            .map_err(|error| corrupt(&key_path, "private key", &error))?;
         let certificates = CertificateDer::pem_slice_iter(certificate_pem.as_bytes());
-        let own = certificates.map_while(Result::ok).find(|certificate| {
+        let ca_certificate = certificates.map_while(Result::ok).find(|certificate| {
             details(certificate).is_ok_and(|details| details.public_key == key.public_key_raw())
         });
-        let own = own.ok_or_else(|| PkiError::Damaged {
+        let ca_certificate = ca_certificate.ok_or_else(|| PkiError::Corrupt {
             path: path.clone(),
             what: "CA certificate",
             detail: format!(
@@ -238,10 +238,10 @@ impl ClusterCa {
                 key_path.display()
             ),
         })?;
-        let issuer = Issuer::from_ca_cert_der(&own, key)
-            .map_err(|error| damaged(&path, "CA certificate", &error))?;
+        let issuer = Issuer::from_ca_cert_der(&ca_certificate, key)
+            .map_err(|error| corrupt(&path, "CA certificate", &error))?;
         Ok(Self {
-            name: own_name(&own)?,
+            name: subject_name(&ca_certificate)?,
             certificate_pem,
             issuer,
         })
@@ -343,7 +343,7 @@ fn check_name(name: &str) -> Result<(), PkiError> {
     }
 }
 
-fn own_name(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, PkiError> {
+fn subject_name(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, PkiError> {
     let details = details(certificate).map_err(|detail| PkiError::Generate {
         what: "CA name",
         detail,
@@ -363,11 +363,13 @@ fn set_validity(params: &mut CertificateParams, validity: Validity) {
 }
 
 fn dns_name(name: &str) -> Result<SanType, PkiError> {
-    let bad = || PkiError::AlternativeName {
+    let invalid_name = || PkiError::AlternativeName {
         name: name.to_owned(),
     };
-    rustls_pki_types::DnsName::try_from(name).map_err(|_| bad())?;
-    Ok(SanType::DnsName(name.try_into().map_err(|_| bad())?))
+    rustls_pki_types::DnsName::try_from(name).map_err(|_| invalid_name())?;
+    Ok(SanType::DnsName(
+        name.try_into().map_err(|_| invalid_name())?,
+    ))
 }
 
 pub(crate) fn generate(what: &'static str, error: &rcgen::Error) -> PkiError {
@@ -377,8 +379,8 @@ pub(crate) fn generate(what: &'static str, error: &rcgen::Error) -> PkiError {
     }
 }
 
-fn damaged(path: &Path, what: &'static str, error: &rcgen::Error) -> PkiError {
-    PkiError::Damaged {
+fn corrupt(path: &Path, what: &'static str, error: &rcgen::Error) -> PkiError {
+    PkiError::Corrupt {
         path: path.to_owned(),
         what,
         detail: error.to_string(),

@@ -40,7 +40,7 @@ struct Peer<C, A> {
 /// The most recent failed dial to an address.
 struct FailedDial {
     expect: Expect,
-    began: Tick,
+    started: Tick,
     ended: Tick,
     error: NetError,
 }
@@ -54,7 +54,7 @@ impl FailedDial {
         let applies = self.error.kind == NetErrorKind::Unreachable || self.expect == *expect;
         applies
             && requested_at < self.ended
-            && requested_at <= self.began.after_ms(SHARED_DIAL_WINDOW_MS)
+            && requested_at <= self.started.after_ms(SHARED_DIAL_WINDOW_MS)
     }
 }
 
@@ -110,7 +110,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         }))
     }
 
-    fn kept(&self, address: SocketAddr, expect: &Expect) -> Option<ConnOf<R>> {
+    fn cached(&self, address: SocketAddr, expect: &Expect) -> Option<ConnOf<R>> {
         let peers = self.peers();
         let open = peers.get(&address)?.open();
         open.filter(|conn| expect.is_met_by(conn.peer())).cloned()
@@ -127,13 +127,13 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         address: SocketAddr,
         expect: &Expect,
     ) -> Result<ConnOf<R>, NetError> {
-        if let Some(conn) = self.kept(address, expect) {
+        if let Some(conn) = self.cached(address, expect) {
             return Ok(conn);
         }
         let requested_at = self.runtime.now();
         let dialing = self.with_peer(address, |peer| Arc::clone(&peer.dialing));
         let mut failed = dialing.lock().await;
-        if let Some(conn) = self.kept(address, expect) {
+        if let Some(conn) = self.cached(address, expect) {
             return Ok(conn);
         }
         if let Some(last) = failed
@@ -142,7 +142,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         {
             return Err(last.error.clone());
         }
-        let began = self.runtime.now();
+        let started = self.runtime.now();
         let dialed = self.runtime.net().connect(address, expect).await;
         let ended = self.runtime.now();
         match &dialed {
@@ -154,7 +154,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
             Err(error) => {
                 *failed = Some(FailedDial {
                     expect: expect.clone(),
-                    began,
+                    started,
                     ended,
                     error: error.clone(),
                 });
@@ -213,7 +213,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     fn possibly_stale(&self, address: SocketAddr, expect: &Expect) -> Option<ConnOf<R>> {
         let last_response = self.peers().get(&address)?.last_response;
         let silent_ms = self.runtime.now().ms_since(last_response);
-        self.kept(address, expect)
+        self.cached(address, expect)
             .filter(|_| silent_ms >= CONNECTION_TRUSTED_MS)
     }
 
@@ -245,7 +245,10 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
 
     /// Closes the connection to `address`, if there is one.
     pub fn close(&self, address: SocketAddr, code: u64, reason: &str) {
-        let conn = self.peers().get_mut(&address).and_then(|it| it.conn.take());
+        let conn = self
+            .peers()
+            .get_mut(&address)
+            .and_then(|peer| peer.conn.take());
         if let Some(conn) = conn {
             conn.close(code, reason);
         }

@@ -3,7 +3,7 @@
 use crate::append::{AppendSender, FrameReceiver, StreamError, malformed, open, read_prefixed};
 use crate::calls::CallError;
 use crate::reader::Reader;
-use crate::refusals::Refusals;
+use crate::refusals::RejectionLog;
 use bytes::Bytes;
 use hadal_env::{Conn, NetError, NetErrorKind, SendStream};
 use hadal_proto::codec::{Output, Wire};
@@ -48,7 +48,7 @@ pub async fn open_read<C: Conn, H: Wire, R: Wire>(
 /// A read stream opened by a peer.
 pub struct ReadResponder<C: Conn> {
     pub(crate) version: FormatVersion,
-    pub(crate) refusals: Refusals,
+    pub(crate) refusals: RejectionLog,
     pub(crate) header: Bytes,
     pub(crate) send: C::Send,
     pub(crate) reader: Reader<C::Recv>,
@@ -107,8 +107,8 @@ fn prefixed_outcome<R: Wire>(outcome: Result<&R, &Fault>, version: FormatVersion
     bytes.extend_from_slice(&[0; 4]);
     let mut out = Output::new(&mut bytes, version);
     put_outcome(&mut out, outcome);
-    if let Err(missing) = out.check() {
-        panic!("{missing}");
+    if let Err(unsupported) = out.check() {
+        panic!("{unsupported}");
     }
     let length = bytes.len() - 4;
     assert!(

@@ -26,7 +26,7 @@ pub(crate) struct Reader<R> {
     ended: bool,
     joined: u64,
     /// Whether the last piece was small, as is typical on paths with small datagrams.
-    small: bool,
+    last_was_small: bool,
 }
 
 impl<R: RecvStream> Reader<R> {
@@ -37,7 +37,7 @@ impl<R: RecvStream> Reader<R> {
             buffered: 0,
             ended: false,
             joined: 0,
-            small: false,
+            last_was_small: false,
         }
     }
 
@@ -51,10 +51,13 @@ impl<R: RecvStream> Reader<R> {
             // Read only the pieces that are sure to be needed. Every read gives the sender credit
             // to send more, so reading ahead would let a peer grow this buffer.
             let needed = ((length - self.buffered) / SMALL_PIECE).min(PIECES_AT_ONCE);
-            if self.small && needed > 1 {
+            if self.last_was_small && needed > 1 {
                 let mut pieces = [const { Bytes::new() }; PIECES_AT_ONCE];
                 match self.recv.read_pieces(&mut pieces[..needed]).await? {
-                    Some(read) => pieces.into_iter().take(read).for_each(|it| self.push(it)),
+                    Some(read) => pieces
+                        .into_iter()
+                        .take(read)
+                        .for_each(|chunk| self.push(chunk)),
                     None => self.ended = true,
                 }
                 continue;
@@ -80,16 +83,16 @@ impl<R: RecvStream> Reader<R> {
     /// Returns the first `N` buffered bytes without consuming them.
     pub(crate) fn peek<const N: usize>(&self) -> [u8; N] {
         let mut out = [0; N];
-        let mut have = 0;
+        let mut filled = 0;
         for piece in &self.pieces {
-            let take = piece.len().min(N - have);
-            out[have..have + take].copy_from_slice(&piece[..take]);
-            have += take;
-            if have == N {
+            let take = piece.len().min(N - filled);
+            out[filled..filled + take].copy_from_slice(&piece[..take]);
+            filled += take;
+            if filled == N {
                 return out;
             }
         }
-        panic!("cannot peek {N} bytes with only {have} buffered; call fill first");
+        panic!("cannot peek {N} bytes with only {filled} buffered; call fill first");
     }
 
     /// Consumes `length` buffered bytes as one contiguous buffer, copying only if they span several
@@ -158,7 +161,7 @@ impl<R: RecvStream> Reader<R> {
         if piece.is_empty() {
             return;
         }
-        self.small = piece.len() < SMALL_PIECE;
+        self.last_was_small = piece.len() < SMALL_PIECE;
         self.buffered += piece.len();
         self.pieces.push_back(piece);
         if self.pieces.len() > PIECES_MAX {

@@ -7,12 +7,12 @@ use hadal_types::{LeftOut, LogLimit, Principal};
 use std::sync::Arc;
 
 /// Logs the rejections sent to one peer.
-pub(crate) struct Refusals {
+pub(crate) struct RejectionLog {
     peer: Principal,
     limit: Option<Arc<LogLimit>>,
 }
 
-impl Refusals {
+impl RejectionLog {
     pub(crate) fn of(conn: &impl Conn) -> Self {
         Self {
             peer: conn.peer().clone(),
@@ -25,14 +25,14 @@ impl Refusals {
         let peer = &self.peer;
         match fault.class {
             FaultClass::Forbidden => {
-                if let Some(left_out) = self.admit() {
-                    tracing::warn!(%peer, "rejected request: {fault}{left_out}");
+                if let Some(suppressed) = self.admit() {
+                    tracing::warn!(%peer, "rejected request: {fault}{suppressed}");
                 }
             }
             // Log this at the info level, because block tokens also expire for legitimate readers.
             FaultClass::InvalidToken => {
-                if let Some(left_out) = self.admit() {
-                    tracing::info!(%peer, "rejected request: {fault}{left_out}");
+                if let Some(suppressed) = self.admit() {
+                    tracing::info!(%peer, "rejected request: {fault}{suppressed}");
                 }
             }
             _ => {}
@@ -41,8 +41,8 @@ impl Refusals {
 
     /// Logs the reason for resetting one of the peer's streams.
     pub(crate) fn log_stream(&self, reason: &str) {
-        if let Some(left_out) = self.admit() {
-            tracing::warn!(peer = %self.peer, "rejected stream: {reason}{left_out}");
+        if let Some(suppressed) = self.admit() {
+            tracing::warn!(peer = %self.peer, "rejected stream: {reason}{suppressed}");
         }
     }
 

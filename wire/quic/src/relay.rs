@@ -22,7 +22,7 @@ type Request<P> = (<P as Protocol>::Request, Responder<P>);
 /// The requests on a call stream, regardless of which thread reads them.
 pub enum Requests<P: Protocol, C: Conn> {
     /// The requests are read by the thread that consumes them.
-    Here(CallRequests<P, C>),
+    Local(CallRequests<P, C>),
     /// The requests are read and decoded by another thread.
     Relayed(Relayed<Request<P>>),
 }
@@ -31,7 +31,7 @@ impl<P: Protocol, C: Conn> Requests<P, C> {
     /// See [`CallRequests::next`].
     pub async fn next(&mut self) -> Option<Request<P>> {
         match self {
-            Self::Here(requests) => requests.next().await,
+            Self::Local(requests) => requests.next().await,
             Self::Relayed(requests) => requests.next().await,
         }
     }

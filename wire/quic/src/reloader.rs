@@ -26,17 +26,17 @@ pub(crate) fn start(identity: Weak<IdentityState>) -> Option<Thread> {
 }
 
 fn run(identity: &Weak<IdentityState>) {
-    let mut refused = Reminder::default();
+    let mut reload_failed = Reminder::default();
     let mut expiring = Reminder::default();
     loop {
         thread::park_timeout(PERIOD);
-        let Some(identity) = Identity::alive(identity) else {
+        let Some(identity) = Identity::from_weak(identity) else {
             return;
         };
         let holder = identity.principal();
         match identity.refresh(SystemTime::now()) {
             Ok(changed) => {
-                refused.forget();
+                reload_failed.forget();
                 if changed {
                     let days = identity.days_left(SystemTime::now());
                     tracing::info!(
@@ -44,13 +44,13 @@ fn run(identity: &Weak<IdentityState>) {
                     );
                 }
             }
-            Err(error) if refused.is_due(discriminant(&error)) => tracing::error!(
+            Err(error) if reload_failed.should_log(discriminant(&error)) => tracing::error!(
                 "{holder} is keeping its old certificate because the new files are unusable: {error}"
             ),
             Err(_) => {}
         }
         let days = identity.days_left(SystemTime::now());
-        if days >= RENEW_DAYS || !expiring.is_due(days) {
+        if days >= RENEW_DAYS || !expiring.should_log(days) {
             continue;
         }
         match days {
@@ -74,15 +74,14 @@ impl<T> Default for Reminder<T> {
 }
 
 impl<T: PartialEq> Reminder<T> {
-    /// Returns whether to log the condition `what` now, either because it is new or because it was
+    /// Returns whether to log the condition `condition` now, either because it is new or because it was
     /// last logged at least `REMINDER` ago.
-    fn is_due(&mut self, what: T) -> bool {
-        let is_due =
-            !matches!(&self.0, Some((logged, at)) if *logged == what && at.elapsed() < REMINDER);
-        if is_due {
-            self.0 = Some((what, Instant::now()));
+    fn should_log(&mut self, condition: T) -> bool {
+        let should_log = !matches!(&self.0, Some((logged, at)) if *logged == condition && at.elapsed() < REMINDER);
+        if should_log {
+            self.0 = Some((condition, Instant::now()));
         }
-        is_due
+        should_log
     }
 
     fn forget(&mut self) {
@@ -97,16 +96,16 @@ mod tests {
     #[test]
     fn repeats_are_logged_daily_and_changes_immediately() {
         let mut reminder = Reminder::default();
-        assert!(reminder.is_due(12));
-        assert!(!reminder.is_due(12));
-        assert!(reminder.is_due(11));
+        assert!(reminder.should_log(12));
+        assert!(!reminder.should_log(12));
+        assert!(reminder.should_log(11));
         reminder.forget();
-        assert!(reminder.is_due(11));
+        assert!(reminder.should_log(11));
         let yesterday = Instant::now().checked_sub(REMINDER);
         // The subtraction can fail on a machine that booted less than a day ago.
         if let Some(yesterday) = yesterday {
             reminder.0 = Some((11, yesterday));
-            assert!(reminder.is_due(11));
+            assert!(reminder.should_log(11));
         }
     }
 }

@@ -28,7 +28,7 @@ pub fn holders(dir: &Path) -> Result<Vec<(String, Principal)>, PkiError> {
             found.push((name.to_owned(), holder.principal));
         }
     }
-    found.sort_by(|(one, _), (other, _)| one.cmp(other));
+    found.sort_by(|(a, _), (b, _)| a.cmp(b));
     Ok(found)
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn replace(path: &Path, content: &str, secret: bool) -> Result<(), Pk
     write_new(&new, content, secret)?;
     let owner = |path: &Path| fs::metadata(path).map(|file| (file.uid(), file.gid()));
     if let Ok((user, group)) = owner(path)
-        && owner(&new).is_ok_and(|own| own != (user, group))
+        && owner(&new).is_ok_and(|new_owner| new_owner != (user, group))
     {
         chown(&new, Some(user), Some(group))
             .map_err(|source| file("preserve the owner of", path, source))?;

@@ -95,21 +95,21 @@ impl ClusterCa {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Revoked::new()),
             Err(error) => return Err(file("read", path, error)),
         };
-        let damaged = |detail: String| PkiError::Damaged {
+        let corrupt = |detail: String| PkiError::Corrupt {
             path: path.to_owned(),
             what: "revocation list for this CA",
             detail,
         };
         let lists = CertificateRevocationListDer::pem_slice_iter(&text);
         let lists: Result<Vec<_>, _> = lists.collect();
-        let lists = lists.map_err(|error| damaged(error.to_string()))?;
+        let lists = lists.map_err(|error| corrupt(error.to_string()))?;
         let [list] = &*lists else {
-            return Err(damaged(format!("it contains {} lists", lists.len())));
+            return Err(corrupt(format!("it contains {} lists", lists.len())));
         };
         let (_, list) = CertificateRevocationList::from_der(list)
-            .map_err(|error| damaged(error.to_string()))?;
+            .map_err(|error| corrupt(error.to_string()))?;
         if list.issuer().as_raw() != self.name {
-            return Err(damaged("it was issued by a different CA".into()));
+            return Err(corrupt("it was issued by a different CA".into()));
         }
         let entries = list.iter_revoked_certificates().map(|entry| {
             let since_s = u64::try_from(entry.revocation_date.timestamp()).unwrap_or(0);

@@ -17,10 +17,10 @@ pub(crate) enum Route<N, P> {
 
 /// Evaluates the same expression on either route.
 macro_rules! either {
-    ($route:expr, $it:ident => $value:expr) => {
+    ($route:expr, $inner:ident => $value:expr) => {
         match $route {
-            Route::Network($it) => $value,
-            Route::InProcess($it) => $value,
+            Route::Network($inner) => $value,
+            Route::InProcess($inner) => $value,
         }
     };
 }

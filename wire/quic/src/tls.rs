@@ -17,11 +17,11 @@ const NO_COMMON_VERSION: &[u8] = b"hadal";
 /// Returns the ALPN protocols to offer and accept: `hadal/2`, `hadal/1`, and so on. The listener
 /// picks the first protocol in its list that the dialer also offers.
 fn alpn(formats: FormatRange) -> Vec<Vec<u8>> {
-    let versions = formats.newest_first().map(alpn_of);
+    let versions = formats.newest_first().map(alpn_for);
     versions.chain([NO_COMMON_VERSION.to_vec()]).collect()
 }
 
-fn alpn_of(version: FormatVersion) -> Vec<u8> {
+fn alpn_for(version: FormatVersion) -> Vec<u8> {
     format!("hadal/{version}").into_bytes()
 }
 
@@ -29,9 +29,9 @@ fn alpn_of(version: FormatVersion) -> Vec<u8> {
 pub(crate) fn version(connection: &Connection, ours: FormatRange) -> Option<FormatVersion> {
     let data = connection.inspect(|it| it.crypto_session().handshake_data())?;
     let data = data.downcast::<quinn::crypto::rustls::HandshakeData>();
-    let agreed = data.ok()?.protocol?;
+    let negotiated = data.ok()?.protocol?;
     ours.newest_first()
-        .find(|version| alpn_of(*version) == agreed)
+        .find(|version| alpn_for(*version) == negotiated)
 }
 
 /// Returns a provider that encrypts packets with whichever library is faster on this CPU. Peers do
@@ -177,7 +177,7 @@ mod alert {
 /// message from the TLS library, which QUIC transmits to this side if the peer raised the alert.
 /// `ours` is `true` if the peer rejected our certificate.
 pub(crate) fn explain(alert: u8, message: &str, ours: bool) -> (NetErrorKind, String) {
-    let (whose, location) = if ours {
+    let (subject, location) = if ours {
         ("our certificate", "on this node")
     } else {
         ("the peer's certificate", "on the peer")
@@ -187,27 +187,27 @@ pub(crate) fn explain(alert: u8, message: &str, ours: bool) -> (NetErrorKind, St
             if message.contains("not valid yet") || message.contains("NotValidYet") =>
         {
             format!(
-                "{whose} is not yet valid; check the clocks on both machines, or issue a certificate with an earlier start time ({message})"
+                "{subject} is not yet valid; check the clocks on both machines, or issue a certificate with an earlier start time ({message})"
             )
         }
         alert::CERTIFICATE_EXPIRED => {
             format!(
-                "{whose} has expired; issue a new one with `hadal tls renew` {location} ({message})"
+                "{subject} has expired; issue a new one with `hadal tls renew` {location} ({message})"
             )
         }
         alert::CERTIFICATE_REVOKED => {
             format!(
-                "{whose} was revoked; issue a new one with `hadal tls renew` {location} ({message})"
+                "{subject} was revoked; issue a new one with `hadal tls renew` {location} ({message})"
             )
         }
         alert::UNKNOWN_CA | alert::DECRYPT_ERROR => format!(
-            "{whose} was issued by a foreign CA; both nodes need certificates from the same cluster CA ({message})"
+            "{subject} was issued by a foreign CA; both nodes need certificates from the same cluster CA ({message})"
         ),
         alert::BAD_CERTIFICATE
             if message.contains("not valid for name") || message.contains("NotValidForName") =>
         {
             format!(
-                "{whose} has the wrong role; check that the address belongs to the expected kind of node and that the node has the right certificate ({message})"
+                "{subject} has the wrong role; check that the address belongs to the expected kind of node and that the node has the right certificate ({message})"
             )
         }
         alert::CERTIFICATE_REQUIRED => format!(
@@ -234,7 +234,7 @@ mod tests {
     /// Neither side offers early data, tickets or resumption. Both use TLS 1.3 and prefer
     /// AES-128-GCM.
     #[test]
-    fn zero_rtt_is_off_in_both_configurations() {
+    fn zero_rtt_is_disabled_on_client_and_server() {
         let (ca, _) = ClusterCa::generate("test", Validity::days(1)).unwrap();
         let issued = ca
             .issue(Role::Namenode, "nn1", &[], Validity::days(1))

@@ -154,7 +154,7 @@ pub(crate) struct PortState {
     pub(crate) refusal_limit: Arc<LogLimit>,
     /// Rate-limits log lines about handshakes. This is separate from `refusal_limit`, so that
     /// unauthenticated hosts cannot use up the budget for messages about connected peers.
-    pub(crate) stranger_limit: LogLimit,
+    pub(crate) handshake_log_limit: LogLimit,
 }
 
 impl PortState {
@@ -173,30 +173,30 @@ impl PortState {
             half_open: AtomicUsize::new(0),
             user_connections: ConnectionCounts::default(),
             refusal_limit: Arc::default(),
-            stranger_limit: LogLimit::default(),
+            handshake_log_limit: LogLimit::default(),
         }))
     }
 
     /// Returns the settings for the next connection, rebuilding them if the identity has changed.
     pub(crate) fn configs(&self) -> Arc<Configs> {
         let credentials = self.identity.credentials();
-        let known = {
-            let known = self.configs.read().unwrap_or_else(PoisonError::into_inner);
-            Arc::clone(&known)
+        let cached = {
+            let cached = self.configs.read().unwrap_or_else(PoisonError::into_inner);
+            Arc::clone(&cached)
         };
-        if Arc::ptr_eq(&known.credentials, &credentials) {
-            return known;
+        if Arc::ptr_eq(&cached.credentials, &credentials) {
+            return cached;
         }
         match Configs::new(credentials, &self.options) {
             Ok(configs) => {
                 let configs = Arc::new(configs);
-                let mut known = self.configs.write().unwrap_or_else(PoisonError::into_inner);
-                *known = Arc::clone(&configs);
+                let mut cached = self.configs.write().unwrap_or_else(PoisonError::into_inner);
+                *cached = Arc::clone(&configs);
                 configs
             }
             Err(error) => {
                 tracing::error!("cannot use the new certificate: {error}");
-                known
+                cached
             }
         }
     }
@@ -315,10 +315,10 @@ impl QuicNet {
             Arc::clone(runtime),
         )?;
         identity.start_reloader();
-        let (accepting, accepted) = async_channel::bounded(options.backlog);
+        let (accepted_tx, accepted) = async_channel::bounded(options.backlog);
         if listen {
-            identity.add_listener(local_addr, accepting.downgrade());
-            let listener = accept_all(endpoint.listener(), Arc::clone(&shared), accepting);
+            identity.add_listener(local_addr, accepted_tx.downgrade());
+            let listener = accept_all(endpoint.listener(), Arc::clone(&shared), accepted_tx);
             runtime.spawn(Box::pin(listener));
         }
         Ok(Self(Arc::new(Inner {
@@ -382,21 +382,21 @@ impl Net for QuicNet {
                 if path == PathKind::Local
                     && expect.role == Role::Datanode
                     && round_trip >= LONG_ROUND_TRIP
-                    && let Some(Ok(wider)) = attempt(PathKind::Long, deadline).await
+                    && let Some(Ok(long_path_conn)) = attempt(PathKind::Long, deadline).await
                 {
-                    conn = wider;
+                    conn = long_path_conn;
                 }
                 Ok(shared.identity.connected(conn))
             }
             Some(Err(error)) => Err(NetError::new(
                 error.kind,
-                format!("{} at {addr}: {}", wanted(expect), error.detail),
+                format!("{} at {addr}: {}", describe_expected(expect), error.detail),
             )),
             None => Err(NetError::new(
                 NetErrorKind::Unreachable,
                 format!(
                     "{} at {addr}: no response within {} ms; check that it is running and that UDP is not blocked",
-                    wanted(expect),
+                    describe_expected(expect),
                     shared.options.handshake_timeout_ms
                 ),
             )),
@@ -416,7 +416,7 @@ impl Net for QuicNet {
     }
 }
 
-fn wanted(expect: &Expect) -> String {
+fn describe_expected(expect: &Expect) -> String {
     match &expect.name {
         Some(name) => format!("{}/{name}", expect.role),
         None => expect.role.to_string(),
@@ -431,7 +431,7 @@ async fn dial(
     expect: &Expect,
 ) -> Result<NetworkConn, NetError> {
     let configs = shared.configs();
-    let failed = |error: &quinn::ConnectionError| {
+    let to_net_error = |error: &quinn::ConnectionError| {
         let (kind, detail) = classify(error, NetErrorKind::Unreachable);
         NetError::new(kind, detail)
     };
@@ -444,8 +444,8 @@ async fn dial(
     connection
         .established()
         .await
-        .map_err(|error| failed(&error))?;
-    let peer = verified(&connection).and_then(|peer| {
+        .map_err(|error| to_net_error(&error))?;
+    let peer = verified_peer(&connection).and_then(|peer| {
         let principal = &peer.principal;
         if !expect.is_met_by(principal) {
             return Err(format!(
@@ -467,10 +467,10 @@ async fn dial(
         {
             return Err(NetError::no_common_version(ours, theirs));
         }
-        return Err(failed(&error));
+        return Err(to_net_error(&error));
     };
     let greeting = connection.accept(Dir::Uni).await;
-    let mut greeting = greeting.map_err(|error| failed(&error))?.into();
+    let mut greeting = greeting.map_err(|error| to_net_error(&error))?.into();
     let mut first = [Bytes::new()];
     let read = poll_fn(|cx| connection.poll_read(cx, &mut greeting, 1, &mut first)).await;
     connection.stop(&mut greeting, var_int(code::DROPPED));
@@ -487,7 +487,7 @@ async fn dial(
                 None,
             ))
         }
-        Err(ReadError::ConnectionLost(error)) => Err(failed(&error)),
+        Err(ReadError::ConnectionLost(error)) => Err(to_net_error(&error)),
         _ => {
             let reason = "the peer did not send a valid Hadal greeting";
             connection.close(var_int(code::REFUSED), reason);
@@ -497,7 +497,7 @@ async fn dial(
 }
 
 /// Returns the peer's identity from the certificate that TLS verified.
-pub(crate) fn verified(connection: &Connection) -> Result<Holder, String> {
+pub(crate) fn verified_peer(connection: &Connection) -> Result<Holder, String> {
     let chain = certificates(connection);
     let Some(certificate) = chain.first() else {
         return Err("no certificate was presented".into());

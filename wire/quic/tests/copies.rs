@@ -22,7 +22,7 @@ const FRAMES: usize = 8;
 
 /// Returns the number of bytes allocated by `work`, divided by the payload size. The result is
 /// rounded down to ignore bookkeeping overhead.
-async fn copies_in(work: impl Future<Output = ()>) -> usize {
+async fn count_copies(work: impl Future<Output = ()>) -> usize {
     let region = Region::new(ALLOCATOR);
     work.await;
     region.change().bytes_allocated / (FRAMES * FRAME_BYTES)
@@ -49,13 +49,13 @@ async fn payload_is_copied_once_per_link_and_once_before_forwarding() {
         sent.and(Ok(received.unwrap().unwrap())).unwrap()
     };
 
-    let first_link = copies_in(async {
+    let first_link = count_copies(async {
         for _ in 0..FRAMES {
             frames.push(transfer(&mut [payload.clone()]).await);
         }
     });
     assert_eq!(first_link.await, 1);
-    let second_link = copies_in(async {
+    let second_link = count_copies(async {
         for frame in &mut frames {
             frame.join_small_pieces();
             transfer(&mut frame.payload).await;

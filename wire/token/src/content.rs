@@ -41,13 +41,13 @@ pub(crate) struct Content<'a> {
 
 impl<'a> Content<'a> {
     /// Parses a token, or returns `None` if it is too short.
-    pub(crate) fn of(token: &'a BlockToken) -> Option<Self> {
+    pub(crate) fn parse(token: &'a BlockToken) -> Option<Self> {
         let (signed, mac) = token.bytes.split_last_chunk()?;
         let (key, rest) = signed.split_first_chunk()?;
         let (block, rest) = rest.split_first_chunk()?;
         let (kind, rest) = rest.split_first()?;
         let (stamp, rest) = rest.split_first_chunk()?;
-        let (left, rest) = rest.split_first_chunk()?;
+        let (validity, rest) = rest.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
         let (datanodes, user) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
         Some(Self {
@@ -57,7 +57,7 @@ impl<'a> Content<'a> {
                 0 => Access::Read,
                 _ => Access::Write(GenerationStamp(u64::from_le_bytes(*stamp))),
             },
-            left_ms: u64::from_le_bytes(*left),
+            left_ms: u64::from_le_bytes(*validity),
             datanodes,
             user,
             signed,
@@ -66,7 +66,7 @@ impl<'a> Content<'a> {
     }
 
     /// Returns whether the token allows creating a replica on `datanode`.
-    pub(crate) fn creates_on(&self, datanode: &str) -> bool {
+    pub(crate) fn may_create_on(&self, datanode: &str) -> bool {
         let mut rest = self.datanodes;
         while let Some((length, after)) = rest.split_first()
             && let Some((name, after)) = after.split_at_checked((*length).into())
@@ -106,15 +106,15 @@ pub(crate) fn encode_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<
 
 impl Grant<'_> {
     /// Encodes the part of the token that is signed, reserving room for the HMAC.
-    pub(crate) fn to_sign(&self, key: u64, left_ms: u64) -> Vec<u8> {
+    pub(crate) fn encode_unsigned(&self, key: u64, left_ms: u64) -> Vec<u8> {
         let (kind, stamp) = match self.access {
             Access::Read => (0, 0),
             Access::Write(stamp) => (1, stamp.0),
         };
         let names =
             u16::try_from(self.datanodes.len()).expect("encode_names limits the total length");
-        let variable = self.datanodes.len() + self.user.len();
-        let mut out = Vec::with_capacity(8 + 8 + 1 + 8 + 8 + 2 + variable + MAC_LEN);
+        let variable_len = self.datanodes.len() + self.user.len();
+        let mut out = Vec::with_capacity(8 + 8 + 1 + 8 + 8 + 2 + variable_len + MAC_LEN);
         out.extend_from_slice(&key.to_le_bytes());
         out.extend_from_slice(&self.block.0.to_le_bytes());
         out.push(kind);

@@ -19,7 +19,7 @@ const AGE_ERROR_MS: u64 = 10;
 pub(crate) struct Created {
     /// The cutoff. Every block created since then is in one of the two sets.
     since: Tick,
-    earlier: BTreeSet<BlockId>,
+    previous: BTreeSet<BlockId>,
     /// When the `recent` set was started.
     rotated_at: Tick,
     recent: BTreeSet<BlockId>,
@@ -30,7 +30,7 @@ impl Created {
     pub(crate) fn new(now: Tick) -> Self {
         Self {
             since: now,
-            earlier: BTreeSet::new(),
+            previous: BTreeSet::new(),
             rotated_at: now,
             recent: BTreeSet::new(),
         }
@@ -44,11 +44,11 @@ impl Created {
     /// Records the creation of a block. Returns `false` if it was already created.
     pub(crate) fn insert(&mut self, now: Tick, block: BlockId) -> bool {
         if now.ms_since(self.rotated_at) > CREATE_MS || self.recent.len() >= BLOCKS_MAX {
-            self.earlier = core::mem::take(&mut self.recent);
+            self.previous = core::mem::take(&mut self.recent);
             self.since = self.rotated_at;
             self.rotated_at = now;
         }
-        !self.earlier.contains(&block) && self.recent.insert(block)
+        !self.previous.contains(&block) && self.recent.insert(block)
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
                 );
             }
         }
-        assert!(created.earlier.len() + created.recent.len() < 50);
+        assert!(created.previous.len() + created.recent.len() < 50);
     }
 
     #[test]
@@ -83,7 +83,7 @@ mod tests {
         for id in 0..=2 * BLOCKS_MAX as u64 {
             assert!(created.insert(at(1_000 + id / 100), BlockId(id)));
         }
-        assert!(created.recent.len() + created.earlier.len() <= 2 * BLOCKS_MAX);
+        assert!(created.recent.len() + created.previous.len() <= 2 * BLOCKS_MAX);
         let end = at(1_000 + 2 * BLOCKS_MAX as u64 / 100);
         let forgotten_ms = 20_000;
         assert!(created.is_too_old(end, forgotten_ms));

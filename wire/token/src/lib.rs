@@ -35,8 +35,8 @@ use hmac::{Hmac, Mac};
 
 /// A keyed HMAC-SHA256. A clone reuses the state computed from the key, which halves the work per
 /// token.
-type Keyed = Hmac<sha2::Sha256>;
+type KeyedMac = Hmac<sha2::Sha256>;
 
-fn keyed(secret: &KeySecret) -> Keyed {
-    Keyed::new_from_slice(&secret.0).expect("HMAC accepts keys of any length")
+fn keyed(secret: &KeySecret) -> KeyedMac {
+    KeyedMac::new_from_slice(&secret.0).expect("HMAC accepts keys of any length")
 }

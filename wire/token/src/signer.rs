@@ -1,7 +1,7 @@
 //! Token signing, which runs on the NameNode.
 
 use crate::content::{Access, Grant, encode_names};
-use crate::{Keyed, keyed};
+use crate::{KeyedMac, keyed};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use hadal_proto::client::BlockToken;
@@ -21,7 +21,7 @@ pub struct Signer {
 struct Key {
     id: u64,
     secret: KeySecret,
-    keyed: Keyed,
+    keyed: KeyedMac,
     /// When this key starts signing.
     since: Tick,
 }
@@ -118,7 +118,7 @@ impl Signer {
         let key = keys
             .find(|key| key.since <= now)
             .expect("there is always a current key");
-        let mut token = grant.to_sign(key.id, key.end(self.life_ms).ms_since(now));
+        let mut token = grant.encode_unsigned(key.id, key.end(self.life_ms).ms_since(now));
         let mac = key.keyed.clone().chain_update(&token).finalize();
         token.extend_from_slice(&mac.into_bytes());
         BlockToken {

@@ -2,7 +2,7 @@
 
 use crate::content::{Access, Content};
 use crate::created::Created;
-use crate::{Keyed, keyed};
+use crate::{KeyedMac, keyed};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use hadal_proto::client::BlockToken;
@@ -15,7 +15,7 @@ use thiserror::Error;
 /// NameNodes restart.
 const KEYS_MAX: usize = 1_024;
 /// How long an expired key is kept, so that its tokens are reported as expired rather than unknown.
-const EXPIRED_KEPT_MS: u64 = 24 * 3_600_000;
+const EXPIRED_RETENTION_MS: u64 = 24 * 3_600_000;
 
 /// The reason a token does not allow an operation. Each message is meant to follow the words "the
 /// block token", as in "the block token is missing".
@@ -49,7 +49,7 @@ pub enum Refusal {
     TooOld,
     /// The token does not allow creating a replica on this DataNode.
     #[error("does not allow creating a replica on this DataNode")]
-    Elsewhere,
+    WrongDatanode,
     /// The token has already been used to create this replica.
     #[error("has already been used to create a replica")]
     Used,
@@ -59,7 +59,7 @@ pub enum Refusal {
 }
 
 struct KnownKey {
-    keyed: Keyed,
+    keyed: KeyedMac,
     /// When this key's tokens expire.
     end: Tick,
 }
@@ -77,7 +77,7 @@ impl Verifier {
     pub fn learn(&mut self, now: Tick, keys: &[BlockKey]) {
         self.created.get_or_insert_with(|| Created::new(now));
         self.keys
-            .retain(|_, known| now < known.end.after_ms(EXPIRED_KEPT_MS));
+            .retain(|_, known| now < known.end.after_ms(EXPIRED_RETENTION_MS));
         for key in keys {
             let end = now.after_ms(key.left_ms);
             let known = self.keys.entry(key.id).or_insert_with(|| KnownKey {
@@ -109,7 +109,7 @@ impl Verifier {
         if token.bytes.is_empty() {
             return Err(Refusal::Missing);
         }
-        let content = Content::of(token).ok_or(Refusal::Forged)?;
+        let content = Content::parse(token).ok_or(Refusal::Forged)?;
         let key = self.keys.get(&content.key).ok_or(Refusal::UnknownKey)?;
         // `verify_slice` compares in constant time.
         let signed = key.keyed.clone().chain_update(content.signed);
@@ -147,11 +147,11 @@ impl Verifier {
         token: &BlockToken,
         datanode: &str,
     ) -> Result<(), Refusal> {
-        let content = Content::of(token).ok_or(Refusal::Forged)?;
+        let content = Content::parse(token).ok_or(Refusal::Forged)?;
         let key = self.keys.get(&content.key).ok_or(Refusal::UnknownKey)?;
         let created = self.created.as_mut().ok_or(Refusal::UnknownKey)?;
-        if !content.creates_on(datanode) {
-            return Err(Refusal::Elsewhere);
+        if !content.may_create_on(datanode) {
+            return Err(Refusal::WrongDatanode);
         }
         let age_ms = content.left_ms.saturating_sub(key.end.ms_since(now));
         if created.is_too_old(now, age_ms) {
@@ -240,14 +240,14 @@ mod tests {
         };
         assert_eq!(verify(token.to_vec()), Ok(()));
         for at in 0..token.len() {
-            let mut wrong = token.to_vec();
-            wrong[at] ^= 1;
+            let mut tampered = token.to_vec();
+            tampered[at] ^= 1;
             // The first eight bytes are the key ID.
             let refusal = match at {
                 0..8 => Refusal::UnknownKey,
                 _ => Refusal::Forged,
             };
-            assert_eq!(verify(wrong), Err(refusal), "byte {at}");
+            assert_eq!(verify(tampered), Err(refusal), "byte {at}");
             assert!(
                 verify(token[..at].to_vec()).is_err(),
                 "a token truncated to {at} bytes should be rejected"
@@ -264,17 +264,20 @@ mod tests {
         let later = signer.sign(at(1), "ann", BLOCK, WRITE);
         let [one, two, three] = &mut datanodes;
         assert_eq!(one.verify(at(2), &token, BLOCK, WRITE, Some("ann")), Ok(()));
-        assert_eq!(one.admit_new(at(2), &later, "dn1"), Err(Refusal::Elsewhere));
+        assert_eq!(
+            one.admit_new(at(2), &later, "dn1"),
+            Err(Refusal::WrongDatanode)
+        );
         assert_eq!(one.admit_new(at(2), &token, "dn1"), Ok(()));
         assert_eq!(one.admit_new(at(3), &token, "dn1"), Err(Refusal::Used));
         assert_eq!(two.admit_new(at(3), &token, "dn2"), Ok(()));
         assert_eq!(
             three.admit_new(at(3), &token, "dn"),
-            Err(Refusal::Elsewhere)
+            Err(Refusal::WrongDatanode)
         );
         assert_eq!(
             three.admit_new(at(3), &token, "dn3"),
-            Err(Refusal::Elsewhere)
+            Err(Refusal::WrongDatanode)
         );
     }
 

@@ -97,10 +97,10 @@ mod tests {
             assert_eq!(unmix(mix(BlockId(id))), BlockId(id));
             counts[partition_of(BlockId(id))] += 1;
         }
-        let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
+        let (smallest, largest) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
         assert!(
-            *least > 300 && *most < 480,
-            "partition sizes are uneven: {least}..{most}"
+            *smallest > 300 && *largest < 480,
+            "partition sizes are uneven: {smallest}..{largest}"
         );
     }
 }

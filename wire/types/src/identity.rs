@@ -34,10 +34,10 @@ impl NamespaceInfo {
     /// Returns whether this is the same namespace as `older`, but after a later rollback.
     #[must_use]
     pub fn replaces(&self, older: &Self) -> bool {
-        let same = self.namespace_id == older.namespace_id
+        let same_namespace = self.namespace_id == older.namespace_id
             && self.cluster_id == older.cluster_id
             && self.block_pool_id == older.block_pool_id;
-        same && self.created_ms > older.created_ms
+        same_namespace && self.created_ms > older.created_ms
     }
 
     /// Returns a number that identifies both the namespace and its current history. Unlike

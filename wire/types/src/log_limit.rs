@@ -16,8 +16,8 @@ const PERIOD: u64 = 1_000_000_000;
 pub struct LogLimit {
     /// The time up to which the budget has been spent. Each logged line advances it by one period,
     /// and it may be ahead of the current time by at most one full burst.
-    taken_until: AtomicU64,
-    left_out: AtomicU64,
+    spent_until: AtomicU64,
+    suppressed: AtomicU64,
 }
 
 impl LogLimit {
@@ -25,18 +25,18 @@ impl LogLimit {
     /// how many lines were suppressed before it. `now` must always come from the same clock.
     #[must_use]
     pub fn admit(&self, now: Tick) -> Option<LeftOut> {
-        let reserve_line = |taken_until: u64| {
-            let taken_until = taken_until.max(now.0).saturating_add(PERIOD);
-            (taken_until - now.0 <= BURST * PERIOD).then_some(taken_until)
+        let reserve_line = |spent_until: u64| {
+            let spent_until = spent_until.max(now.0).saturating_add(PERIOD);
+            (spent_until - now.0 <= BURST * PERIOD).then_some(spent_until)
         };
-        let taken = self
-            .taken_until
+        let reserved = self
+            .spent_until
             .fetch_update(Relaxed, Relaxed, reserve_line);
-        if taken.is_err() {
-            self.left_out.fetch_add(1, Relaxed);
+        if reserved.is_err() {
+            self.suppressed.fetch_add(1, Relaxed);
             return None;
         }
-        Some(LeftOut(self.left_out.swap(0, Relaxed)))
+        Some(LeftOut(self.suppressed.swap(0, Relaxed)))
     }
 }
 

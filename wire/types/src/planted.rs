@@ -195,21 +195,21 @@ mod switches {
     #[derive(Debug)]
     #[must_use]
     pub struct Planting {
-        before: u64,
+        previous: u64,
     }
 
     /// Plants `faults` in all code that runs on the current thread, until the returned guard is
     /// dropped.
     pub fn plant(faults: &[Planted]) -> Planting {
-        let before = PLANTED.get();
-        let all = faults.iter().fold(before, |all, fault| all | fault.bit());
+        let previous = PLANTED.get();
+        let all = faults.iter().fold(previous, |all, fault| all | fault.bit());
         PLANTED.set(all);
-        Planting { before }
+        Planting { previous }
     }
 
     impl Drop for Planting {
         fn drop(&mut self) {
-            PLANTED.set(self.before);
+            PLANTED.set(self.previous);
         }
     }
 }

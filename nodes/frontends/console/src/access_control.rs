@@ -82,9 +82,9 @@ pub(crate) async fn guard(
 ) -> Response {
     let client = origin_of(request.extensions());
     let refuse = |reason: String| {
-        if let Some(left_out) = access_control.refusal_limit.admit(uptime()) {
+        if let Some(suppressed) = access_control.refusal_limit.admit(uptime()) {
             let address = client.address;
-            tracing::info!("rejected a request from {address}: {reason}{left_out}");
+            tracing::info!("rejected a request from {address}: {reason}{suppressed}");
         }
         (StatusCode::FORBIDDEN, format!("{reason}\n")).into_response()
     };

@@ -82,8 +82,8 @@ impl<E: Sockets> FrontEnd<E> {
 
     /// Logs a message with rate limiting. Use this for events that clients can trigger repeatedly.
     pub(crate) fn log(&self, line: impl Display) {
-        if let Some(left_out) = self.shared.log_limit.admit(self.env.now()) {
-            tracing::info!("{line}{left_out}");
+        if let Some(suppressed) = self.shared.log_limit.admit(self.env.now()) {
+            tracing::info!("{line}{suppressed}");
         }
     }
 }

@@ -69,9 +69,9 @@ impl Nameservice {
         let origin = client.unwrap_or_else(Origin::unknown);
         let user = self.authorize(request, origin, &parameters);
         let user = user.inspect_err(|refusal| {
-            if let Some(left_out) = self.refusal_limit.admit(uptime()) {
+            if let Some(suppressed) = self.refusal_limit.admit(uptime()) {
                 let (address, reason) = (origin.address, &refusal.message);
-                tracing::info!("rejected a request from {address}: {reason}{left_out}");
+                tracing::info!("rejected a request from {address}: {reason}{suppressed}");
             }
         })?;
         let host = request.headers.get(HOST);

@@ -51,14 +51,14 @@ impl ReadFailure {
 }
 
 impl<R: Runtime> Source<R> {
-    /// Requests the range `wanted` of the block from `node`. The stream may start earlier, at a
+    /// Requests the range `requested` of the block from `node`. The stream may start earlier, at a
     /// chunk boundary.
     pub(super) async fn open(
         shared: &ClientInner<R>,
         pool: &BlockPoolId,
         block: &LocatedBlock,
         node: &ReplicaTarget,
-        wanted: Range<u64>,
+        requested: Range<u64>,
     ) -> Result<Self, ReadFailure> {
         let Some(address) = node.address_for(block.block.id) else {
             let (name, address) = (&node.name, node.address);
@@ -68,8 +68,8 @@ impl<R: Runtime> Source<R> {
         let header = ReadBlock {
             pool: pool.clone(),
             block: block.block,
-            offset: wanted.start,
-            length: wanted.end - wanted.start,
+            offset: requested.start,
+            length: requested.end - requested.start,
             token: block.token.clone(),
             trace: hadal_trace::current(),
         };
@@ -95,9 +95,9 @@ impl<R: Runtime> Source<R> {
             ));
         };
         let (reply, frames) = opened?;
-        let is_covered = (reply.start..reply.end).contains(&wanted.start);
+        let is_covered = (reply.start..reply.end).contains(&requested.start);
         if reply.bytes_per_checksum == 0 || !is_covered {
-            let (name, first) = (&node.name, wanted.start);
+            let (name, first) = (&node.name, requested.start);
             let reason = format!("the read response from {name} does not cover byte {first}");
             return Err(ReadFailure::Other(reason));
         }
@@ -107,7 +107,7 @@ impl<R: Runtime> Source<R> {
             block: block.clone(),
             bytes_per_checksum: reply.bytes_per_checksum,
             next: reply.start,
-            end: reply.end.min(wanted.end),
+            end: reply.end.min(requested.end),
         })
     }
 

@@ -8,7 +8,7 @@ use hadal_proto::{FaultClass, transfer};
 use hadal_types::Role;
 
 /// How long to wait for one DataNode to report the visible length of an open block.
-const VISIBLE_LENGTH_MAX_MS: u64 = 3_000;
+const VISIBLE_LENGTH_TIMEOUT_MS: u64 = 3_000;
 
 impl<R: Runtime> DfsInputStream<R> {
     /// Determines how much of an open last block is readable. Uses the same retry limit as reads.
@@ -75,7 +75,7 @@ impl<R: Runtime> DfsInputStream<R> {
             };
             // Limit how long an unresponsive DataNode can delay the reader before the next one is
             // tried.
-            let deadline = shared.runtime.now().after_ms(VISIBLE_LENGTH_MAX_MS);
+            let deadline = shared.runtime.now().after_ms(VISIBLE_LENGTH_TIMEOUT_MS);
             let cause = match until(&shared.runtime, deadline, query).await {
                 Some(Ok(transfer::Response::VisibleLength { length })) => return Ok(length),
                 Some(Ok(other)) => format!("unexpected response {}", other.name()),

@@ -41,7 +41,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         let writer = opening.opened(file.inode, reply.txid);
         let cursor = match block {
             None => BlockCursor::Between { last: None },
-            Some(first) if first.locations.is_empty() => BlockCursor::Returning(first.block),
+            Some(first) if first.locations.is_empty() => BlockCursor::Abandoning(first.block),
             Some(first) => BlockCursor::BeforeFirst(first),
         };
         Ok(Self::opened(dfs, file, writer, cursor, 0))
@@ -81,7 +81,7 @@ impl<R: Runtime> DfsOutputStream<R> {
                 // append error.
                 drop(stream.complete().await);
             }
-            stream.shut_on_error(outcome)?;
+            stream.invalidate_on_error(outcome)?;
         }
         Ok(stream)
     }

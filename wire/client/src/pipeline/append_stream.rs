@@ -13,7 +13,7 @@ use hadal_quic::{AckReceiver, AppendSender, OpenedPipeline};
 use std::pin::pin;
 
 /// How long to wait for an error message from a node after it stops accepting frames.
-const REASON_WAIT_MS: u64 = 500;
+const ERROR_WAIT_MS: u64 = 500;
 
 type NetConn<R> = <<R as Runtime>::Net as Net>::Conn;
 
@@ -46,7 +46,7 @@ impl Failure {
     }
 
     /// Creates a failure that blames the first node in the pipeline.
-    pub(super) fn of_first(reason: String) -> Self {
+    pub(super) fn at_first_node(reason: String) -> Self {
         Self {
             bad_node: Some(0),
             ..Self::unknown(reason)
@@ -57,7 +57,7 @@ impl Failure {
         Self::unknown(error.to_string())
     }
 
-    fn silence(timeout_ms: u64) -> Self {
+    fn stalled(timeout_ms: u64) -> Self {
         Self::unknown(format!(
             "nothing was sent or acknowledged for {timeout_ms} ms"
         ))
@@ -100,7 +100,7 @@ impl OutFrame {
 pub(super) struct AppendStream<R: Runtime> {
     runtime: R,
     /// The stream fails if it makes no progress for this long.
-    silence_ms: u64,
+    stall_timeout_ms: u64,
     sender: AppendSender<NetConn<R>>,
     acks: Acks<NetConn<R>>,
 }
@@ -109,21 +109,21 @@ impl<R: Runtime> AppendStream<R> {
     /// Wraps a newly opened stream. Fails if the pipeline has already rejected it.
     pub(super) fn new(
         runtime: R,
-        silence_ms: u64,
+        stall_timeout_ms: u64,
         opened: OpenedPipeline<NetConn<R>>,
         block: &mut BlockStream,
     ) -> Result<Self, Failure> {
         let mut acks = Acks {
             receiver: opened.acks,
             end: None,
-            newest: None,
+            last_acked: None,
         };
         if let Some(ack) = opened.first_ack {
             acks.take(block, Ok(Some(ack)))?;
         }
         Ok(Self {
             runtime,
-            silence_ms,
+            stall_timeout_ms,
             sender: opened.sender,
             acks,
         })
@@ -135,7 +135,7 @@ impl<R: Runtime> AppendStream<R> {
     }
 
     /// Waits, with no timeout, until the pipeline reports that it is set up.
-    pub(super) async fn established(&mut self, block: &mut BlockStream) -> Result<(), Failure> {
+    pub(super) async fn wait_for_setup(&mut self, block: &mut BlockStream) -> Result<(), Failure> {
         let ack = self.acks.receiver.next().await;
         self.acks.take(block, ack)
     }
@@ -156,19 +156,19 @@ impl<R: Runtime> AppendStream<R> {
             .send(frame.kind, frame.flags, frame.offset, frame.aux, pieces);
         let mut sending = pin!(sending);
         loop {
-            let deadline = runtime.now().after_ms(self.silence_ms);
+            let deadline = runtime.now().after_ms(self.stall_timeout_ms);
             let ack = {
                 let next = pin!(acks.receiver.next());
                 match until(runtime, deadline, select(sending.as_mut(), next)).await {
                     Some(Either::Left((Ok(sequence), _))) => return Ok(sequence),
                     Some(Either::Left((Err(error), _))) => Err(Failure::net(&error)),
                     Some(Either::Right((ack, _))) => Ok(ack),
-                    None => return Err(Failure::silence(self.silence_ms)),
+                    None => return Err(Failure::stalled(self.stall_timeout_ms)),
                 }
             };
             match ack {
                 Ok(ack) => acks.take(block, ack)?,
-                Err(failure) => return Err(acks.reason_before_end(runtime, block, failure).await),
+                Err(failure) => return Err(acks.wait_for_error(runtime, block, failure).await),
             }
             if block.is_finished() {
                 return sending.await.map_err(|error| Failure::net(&error));
@@ -196,7 +196,7 @@ impl<R: Runtime> AppendStream<R> {
     }
 
     /// Processes the acknowledgments that have already arrived.
-    pub(super) fn take_arrived(&mut self, block: &mut BlockStream) -> Result<(), Failure> {
+    pub(super) fn drain_acks(&mut self, block: &mut BlockStream) -> Result<(), Failure> {
         while !block.is_finished()
             && let Some(ack) = self.acks.receiver.next().now_or_never()
         {
@@ -206,27 +206,29 @@ impl<R: Runtime> AppendStream<R> {
     }
 
     /// Processes acknowledgments until `done` returns `true`.
-    pub(super) async fn acknowledged(
+    pub(super) async fn wait_for_acks(
         &mut self,
         block: &mut BlockStream,
         done: impl Fn(&Self, &BlockStream) -> bool,
     ) -> Result<(), Failure> {
         loop {
-            self.take_arrived(block)?;
+            self.drain_acks(block)?;
             if done(self, block) {
                 return Ok(());
             }
-            let deadline = self.runtime.now().after_ms(self.silence_ms);
+            let deadline = self.runtime.now().after_ms(self.stall_timeout_ms);
             match until(&self.runtime, deadline, self.acks.receiver.next()).await {
                 Some(ack) => self.acks.take(block, ack)?,
-                None => return Err(Failure::silence(self.silence_ms)),
+                None => return Err(Failure::stalled(self.stall_timeout_ms)),
             }
         }
     }
 
     /// Returns whether the frame with the given sequence number has been acknowledged.
     pub(super) fn has_acked(&self, sequence: u64) -> bool {
-        self.acks.newest.is_some_and(|newest| newest >= sequence)
+        self.acks
+            .last_acked
+            .is_some_and(|last_acked| last_acked >= sequence)
     }
 }
 
@@ -236,7 +238,7 @@ struct Acks<C: Conn> {
     /// The sequence number of the end-of-block frame.
     end: Option<u64>,
     /// The sequence number of the latest acknowledged frame.
-    newest: Option<u64>,
+    last_acked: Option<u64>,
 }
 
 impl<C: Conn> Acks<C> {
@@ -275,23 +277,23 @@ impl<C: Conn> Acks<C> {
                 ..Failure::unknown("the node reported itself as slow".into())
             });
         }
-        self.newest = Some(sequence);
-        let taken = match self.end {
+        self.last_acked = Some(sequence);
+        let result = match self.end {
             Some(end) if sequence >= end => block.handle_end_ack(ack.offset),
             _ => block.handle_ack(ack.offset),
         };
-        taken.map_err(|error| Failure::unknown(error.to_string()))
+        result.map_err(|error| Failure::unknown(error.to_string()))
     }
 
     /// Waits briefly for an error that identifies the faulty node. A node may have sent such an
     /// error just before it stopped accepting frames. Returns `failure` if none arrives.
-    async fn reason_before_end<R: Runtime>(
+    async fn wait_for_error<R: Runtime>(
         &mut self,
         runtime: &R,
         block: &mut BlockStream,
         failure: Failure,
     ) -> Failure {
-        let deadline = runtime.now().after_ms(REASON_WAIT_MS);
+        let deadline = runtime.now().after_ms(ERROR_WAIT_MS);
         while !block.is_finished()
             && let Some(ack) = until(runtime, deadline, self.receiver.next()).await
         {

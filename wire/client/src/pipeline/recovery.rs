@@ -39,11 +39,11 @@ impl<R: Runtime> Pipeline<R> {
             }
             None => self.handle_failure(&failure).await?,
         };
-        self.recover_by(next).await
+        self.run_recovery(next).await
     }
 
     /// Runs recovery steps, starting with `next`, until a pipeline is set up.
-    pub(super) async fn recover_by(&mut self, mut next: Recovery) -> Result<(), ClientError> {
+    pub(super) async fn run_recovery(&mut self, mut next: Recovery) -> Result<(), ClientError> {
         loop {
             let step_failure = match next {
                 Recovery::Abandon => self.replace_block().await?,
@@ -85,8 +85,8 @@ impl<R: Runtime> Pipeline<R> {
             // The node is responding but has not yet registered its new addresses with the
             // NameNode, so wait before retrying.
             let runtime = &self.dfs.shared.runtime;
-            let later = runtime.now().after_ms(RESTART_PAUSE_MS);
-            runtime.sleep_until(later).await;
+            let retry_at = runtime.now().after_ms(RESTART_PAUSE_MS);
+            runtime.sleep_until(retry_at).await;
         }
         Ok(self.state.handle_moved())
     }

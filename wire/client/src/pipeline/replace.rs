@@ -65,37 +65,37 @@ impl<R: Runtime> Pipeline<R> {
                 existing.iter().any(|known| known.datanode == node.datanode)
                     || exclude.contains(&node.datanode)
             };
-            let Some(fresh) = located.locations.into_iter().find(|node| !known(node)) else {
+            let Some(candidate) = located.locations.into_iter().find(|node| !known(node)) else {
                 // No untried node is left, but nodes that failed earlier may be back by now.
                 let avoided = std::mem::take(&mut self.avoid);
                 if self.state.readmit_failed() || !avoided.is_empty() {
                     continue;
                 }
-                let none_left = "no other DataNode is available";
+                let summary = "no other DataNode is available";
                 return Ok(Err(if reason.is_empty() {
-                    none_left.into()
+                    summary.into()
                 } else {
-                    format!("{none_left}; previous error: {reason}")
+                    format!("{summary}; previous error: {reason}")
                 }));
             };
             let source = existing[attempt as usize % existing.len()].clone();
             attempt += 1;
-            match self.transfer(&source, &fresh, located.token).await {
+            match self.transfer(&source, &candidate, located.token).await {
                 Ok(()) => {
-                    self.state.handle_replacement(fresh);
+                    self.state.handle_replacement(candidate);
                     return Ok(Ok(()));
                 }
                 Err(cause) => {
                     tracing::debug!(
                         "transfer from {} to {} failed: {cause}",
                         source.name,
-                        fresh.name
+                        candidate.name
                     );
                     reason = format!(
                         "transfer from {} to {} failed: {cause}",
-                        source.name, fresh.name
+                        source.name, candidate.name
                     );
-                    tried.push(fresh.datanode);
+                    tried.push(candidate.datanode);
                 }
             }
         }

@@ -75,7 +75,7 @@ fn unacked_packets_are_resent_in_order_after_failure() {
 }
 
 #[test]
-fn impossible_acknowledgment_is_an_error() {
+fn invalid_ack_is_an_error() {
     let mut stream = stream();
     stream.push(packet(0));
     assert_eq!(drain(&mut stream), [0]);
@@ -161,7 +161,7 @@ fn progress_resets_the_recovery_count() {
 }
 
 #[test]
-fn an_appended_block_continues_from_its_length() {
+fn append_resumes_at_existing_block_length() {
     let block = Block {
         id: BlockId(7),
         generation_stamp: GenerationStamp(1000),
@@ -299,7 +299,7 @@ fn interrupted_stream_resumes_with_same_nodes() {
 #[test]
 fn node_restarts_do_not_count_toward_recovery_limit() {
     let mut stream = stream();
-    let own_host = Some([10, 0, 0, 9].into());
+    let writer_host = Some([10, 0, 0, 9].into());
     stream.push(packet(0));
     drain(&mut stream);
     assert_eq!(
@@ -309,14 +309,14 @@ fn node_restarts_do_not_count_toward_recovery_limit() {
     );
     stream.handle_established();
     assert_eq!(
-        stream.handle_restarting(Some(1), own_host),
+        stream.handle_restarting(Some(1), writer_host),
         Some(Recovery::Continue)
     );
     assert_eq!((stream.nodes().len(), stream.awaits_restart()), (2, false));
     stream.nodes[1].address = ([10, 0, 0, 9], 9866).into();
     for _ in 0..2 * RECOVERIES_MAX {
         assert_eq!(
-            stream.handle_restarting(Some(1), own_host),
+            stream.handle_restarting(Some(1), writer_host),
             Some(Recovery::Continue)
         );
         assert!(stream.awaits_restart() && !stream.wants_replacement(3));

@@ -132,7 +132,7 @@ impl DatanodeIdProto {
             Some((uuid, shards)) => (uuid, shards.parse().ok()?),
             None => (self.datanode_uuid.as_str(), 1),
         };
-        Some((DatanodeUuid(hex_after("dn-", uuid)?), shards))
+        Some((DatanodeUuid(parse_prefixed_hex("dn-", uuid)?), shards))
     }
 
     /// Reverses [`Self::from_target`]. The result has the given storage, but no name or rack.
@@ -281,7 +281,7 @@ impl DirectoryListingProto {
         /// Slightly larger than a typical encoded entry.
         const ENTRY_BYTES: usize = 96;
         let mut out = Vec::with_capacity(ENTRY_BYTES * listing.entries.len());
-        let rest = Self {
+        let trailer = Self {
             partial_listing: Vec::new(),
             remaining_entries: u32::try_from(listing.remaining).unwrap_or(u32::MAX),
         };
@@ -289,7 +289,7 @@ impl DirectoryListingProto {
             // 1 is the field number of `partial_listing`.
             prost::encoding::message::encode(1, &entry, &mut out);
         }
-        out.extend(prost::Message::encode_to_vec(&rest));
+        out.extend(prost::Message::encode_to_vec(&trailer));
         out
     }
 }
@@ -404,10 +404,10 @@ pub fn host_of(ip: IpAddr) -> String {
 /// Hadal storage ID.
 #[must_use]
 pub fn parse_storage(text: &str) -> Option<StorageUuid> {
-    hex_after("DS-", text).map(StorageUuid)
+    parse_prefixed_hex("DS-", text).map(StorageUuid)
 }
 
-fn hex_after(prefix: &str, text: &str) -> Option<u128> {
+fn parse_prefixed_hex(prefix: &str, text: &str) -> Option<u128> {
     let digits = text.strip_prefix(prefix)?;
     let all_digits = digits.len() == 32 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     u128::from_str_radix(digits, 16).ok().filter(|_| all_digits)

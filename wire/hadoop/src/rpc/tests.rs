@@ -95,20 +95,20 @@ fn response_length_prefix_is_exact() {
         "java.io.IOException",
         "why",
     );
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     while let Some(length) = frame_length(&out).unwrap() {
         let mut response = out.split_to(length).freeze();
         response.advance(4);
-        answers.push((
+        responses.push((
             RpcResponseHeaderProto::decode_length_delimited(&mut response).unwrap(),
             response,
         ));
     }
-    let [(good, body), (bad, nothing)] = &answers[..] else {
-        panic!("{answers:?}");
+    let [(success, body), (failure, failure_body)] = &responses[..] else {
+        panic!("{responses:?}");
     };
     assert_eq!(
-        (good.call_id, good.state_id, good.status()),
+        (success.call_id, success.state_id, success.status()),
         (7, Some(5), RpcStatus::Success)
     );
     assert_eq!(
@@ -118,10 +118,10 @@ fn response_length_prefix_is_exact() {
         "x"
     );
     assert_eq!(
-        (bad.status(), bad.error_msg.as_deref()),
+        (failure.status(), failure.error_msg.as_deref()),
         (RpcStatus::Error, Some("why"))
     );
-    assert!(nothing.is_empty());
+    assert!(failure_body.is_empty());
 }
 
 proptest! {

@@ -38,12 +38,12 @@ impl DataChecksum {
     ///
     /// # Errors
     /// Returns [`TransferError::Checksum`] if the type or chunk size is invalid.
-    pub fn parse(wanted: &ChecksumProto) -> Result<Self, TransferError> {
-        let chunk = wanted.bytes_per_checksum;
-        match ChecksumTypeProto::try_from(wanted.r#type) {
+    pub fn parse(requested: &ChecksumProto) -> Result<Self, TransferError> {
+        let chunk = requested.bytes_per_checksum;
+        match ChecksumTypeProto::try_from(requested.r#type) {
             Ok(kind) if (1..=CHUNK_MAX).contains(&chunk) => Ok(Self { kind, chunk }),
             _ => Err(TransferError::Checksum {
-                kind: wanted.r#type,
+                kind: requested.r#type,
                 chunk,
             }),
         }

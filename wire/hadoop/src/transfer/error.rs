@@ -26,10 +26,10 @@ pub enum TransferError {
         opcode: u8,
     },
     /// A length that is out of range.
-    #[error("{what} length {length} is out of range ({min} to {max} bytes)")]
+    #[error("{item} length {length} is out of range ({min} to {max} bytes)")]
     Length {
         /// The name of the field.
-        what: &'static str,
+        item: &'static str,
         /// The value that was received.
         length: u64,
         /// The smallest accepted value.
@@ -38,10 +38,10 @@ pub enum TransferError {
         max: u64,
     },
     /// A protobuf message failed to decode.
-    #[error("malformed {what}: {detail}")]
+    #[error("malformed {item}: {detail}")]
     Malformed {
         /// The name of the message.
-        what: &'static str,
+        item: &'static str,
         /// The decoder's error message.
         detail: String,
     },

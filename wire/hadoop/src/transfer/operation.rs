@@ -92,7 +92,7 @@ pub fn take_operation(buffer: &mut BytesMut) -> Result<Option<Operation>, Transf
     if !(80..=90).contains(&opcode) && opcode != 127 {
         return Err(TransferError::Opcode { opcode });
     }
-    let Some((start, end)) = delimited(&buffer[3..], "operation", OPERATION_LEN_MAX)? else {
+    let Some((start, end)) = message_bounds(&buffer[3..], "operation", OPERATION_LEN_MAX)? else {
         return Ok(None);
     };
     buffer.advance(3 + start);
@@ -132,19 +132,19 @@ pub fn put_operation(out: &mut BytesMut, operation: &Operation) {
     }
 }
 
-/// Reads the next message from the buffer. `what` names the message in errors.
+/// Reads the next message from the buffer. `item` names the message in errors.
 ///
 /// # Errors
 /// Returns [`TransferError::Length`] or [`TransferError::Malformed`].
 pub fn take_message<M: Message + Default>(
     buffer: &mut BytesMut,
-    what: &'static str,
+    item: &'static str,
 ) -> Result<Option<M>, TransferError> {
-    let Some((start, end)) = delimited(buffer, what, OPERATION_LEN_MAX)? else {
+    let Some((start, end)) = message_bounds(buffer, item, OPERATION_LEN_MAX)? else {
         return Ok(None);
     };
     buffer.advance(start);
-    decode(what, buffer.split_to(end - start).freeze()).map(Some)
+    decode(item, buffer.split_to(end - start).freeze()).map(Some)
 }
 
 /// Appends a length-prefixed message.
@@ -156,20 +156,20 @@ pub fn put_message<M: Message>(out: &mut BytesMut, message: &M) {
 }
 
 fn decode<M: Message + Default>(
-    what: &'static str,
+    item: &'static str,
     bytes: bytes::Bytes,
 ) -> Result<M, TransferError> {
     M::decode(bytes).map_err(|error| TransferError::Malformed {
-        what,
+        item,
         detail: error.to_string(),
     })
 }
 
 /// Returns the start and end offsets of a length-prefixed message, or `None` until all of it has
 /// arrived.
-fn delimited(
+fn message_bounds(
     bytes: &[u8],
-    what: &'static str,
+    item: &'static str,
     max: usize,
 ) -> Result<Option<(usize, usize)>, TransferError> {
     let mut length = 0u64;
@@ -177,7 +177,7 @@ fn delimited(
         length |= u64::from(byte & 0x7f) << (7 * index);
         if length > max as u64 || index > 4 {
             return Err(TransferError::Length {
-                what,
+                item,
                 length,
                 min: 0,
                 max: max as u64,

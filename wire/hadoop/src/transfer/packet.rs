@@ -15,7 +15,7 @@ pub const PACKET_LEN_MAX: usize = 16 << 20;
 /// The maximum length of a packet header. Hadoop's headers take at most 27 bytes.
 const HEADER_LEN_MAX: usize = 1024;
 /// The combined size of the two length fields.
-const LENGTHS: usize = 6;
+const LENGTH_FIELDS_BYTES: usize = 6;
 
 /// One packet of data.
 #[derive(Clone, PartialEq, Debug)]
@@ -60,7 +60,7 @@ pub fn packet_length(buffer: &[u8]) -> Result<Option<usize>, TransferError> {
     let header = usize::from(header);
     if !(4..=PACKET_LEN_MAX).contains(&payload) {
         return Err(TransferError::Length {
-            what: "packet",
+            item: "packet",
             length: payload as u64,
             min: 4,
             max: PACKET_LEN_MAX as u64,
@@ -68,13 +68,13 @@ pub fn packet_length(buffer: &[u8]) -> Result<Option<usize>, TransferError> {
     }
     if header > HEADER_LEN_MAX {
         return Err(TransferError::Length {
-            what: "packet header",
+            item: "packet header",
             length: header as u64,
             min: 0,
             max: HEADER_LEN_MAX as u64,
         });
     }
-    Ok(Some(LENGTHS + header + payload - 4))
+    Ok(Some(LENGTH_FIELDS_BYTES + header + payload - 4))
 }
 
 /// Reads the next packet from the buffer.
@@ -87,10 +87,10 @@ pub fn take_packet(buffer: &mut BytesMut) -> Result<Option<Packet>, TransferErro
     };
     let mut packet = buffer.split_to(length).freeze();
     let header_length = usize::from(be_u16(&packet, 4).expect("the whole packet has arrived"));
-    packet.advance(LENGTHS);
+    packet.advance(LENGTH_FIELDS_BYTES);
     let header = PacketHeaderProto::decode(packet.split_to(header_length)).map_err(|error| {
         TransferError::Malformed {
-            what: "packet header",
+            item: "packet header",
             detail: error.to_string(),
         }
     })?;
@@ -106,7 +106,7 @@ pub fn take_packet(buffer: &mut BytesMut) -> Result<Option<Packet>, TransferErro
     // The upper bound keeps later offset arithmetic from overflowing.
     if !(0..=i64::MAX / 2).contains(&header.offset_in_block) {
         return Err(TransferError::Malformed {
-            what: "packet header",
+            item: "packet header",
             detail: format!("offsetInBlock is {}", header.offset_in_block),
         });
     }
@@ -127,7 +127,7 @@ pub fn put_packet_head(out: &mut BytesMut, header: &PacketHeaderProto, checksums
     let payload =
         u32::try_from(4 + checksums.len() + data).expect("packets are smaller than 4 GiB");
     let length = header.encoded_len();
-    out.reserve(LENGTHS + length + checksums.len());
+    out.reserve(LENGTH_FIELDS_BYTES + length + checksums.len());
     out.put_u32(payload);
     out.put_u16(u16::try_from(length).expect("headers have a fixed length"));
     header.encode(out).expect("BytesMut grows as needed");

@@ -51,8 +51,11 @@ fn from_hex(text: &str) -> BytesMut {
 /// and that trailing bytes are left in the buffer.
 fn decode_incrementally(text: &str) -> Operation {
     let mut bytes = from_hex(text);
-    for cut in 0..bytes.len() {
-        assert_eq!(take_operation(&mut BytesMut::from(&bytes[..cut])), Ok(None));
+    for prefix_len in 0..bytes.len() {
+        assert_eq!(
+            take_operation(&mut BytesMut::from(&bytes[..prefix_len])),
+            Ok(None)
+        );
     }
     bytes.put_slice(b"more");
     let operation = take_operation(&mut bytes).unwrap().unwrap();
@@ -135,8 +138,11 @@ fn invalid_operations_are_rejected_early() {
     assert_eq!(take(&[0xde, 0xad]), TransferError::Sasl);
     assert_eq!(take(b"GET "), TransferError::Version { found: 0x4745 });
     assert_eq!(take(&[0, 28, 3]), TransferError::Opcode { opcode: 3 });
-    let long = take(&[0, 28, 80, 0xff, 0xff, 0xff, 0x7f]);
-    assert!(matches!(long, TransferError::Length { .. }), "{long}");
+    let too_long = take(&[0, 28, 80, 0xff, 0xff, 0xff, 0x7f]);
+    assert!(
+        matches!(too_long, TransferError::Length { .. }),
+        "{too_long}"
+    );
 }
 
 #[test]
@@ -171,8 +177,11 @@ fn packet_layout_matches_java() {
         0x9a, 0x71, 0xbb, 0x4c, // CRC32C, big-endian
         b'h', b'e', b'l', b'l', b'o',
     ];
-    for cut in 0..bytes.len() {
-        assert_eq!(take_packet(&mut BytesMut::from(&bytes[..cut])), Ok(None));
+    for prefix_len in 0..bytes.len() {
+        assert_eq!(
+            take_packet(&mut BytesMut::from(&bytes[..prefix_len])),
+            Ok(None)
+        );
     }
     let packet = take_packet(&mut BytesMut::from(bytes)).unwrap().unwrap();
     assert_eq!((packet.offset(), packet.header.seqno), (512, 7));
@@ -204,7 +213,7 @@ fn inconsistent_packets_are_rejected() {
     };
     let mut out = BytesMut::new();
     put_packet_head(&mut out, &header(0, 0), &[]);
-    let good = out.clone();
+    let valid = out.clone();
     // Make the header claim more data than the packet holds.
     out[6 + 9 + 9 + 2 + 1] = 1;
     assert!(matches!(
@@ -215,10 +224,10 @@ fn inconsistent_packets_are_rejected() {
     put_packet_head(&mut negative, &header(-1, 0), &[]);
     assert!(take_packet(&mut negative).is_err());
     for length in [[0, 0, 0, 3], [1, 0, 0, 1], [0xff; 4]] {
-        let mut bad = good.clone();
-        bad[..4].copy_from_slice(&length);
+        let mut corrupted = valid.clone();
+        corrupted[..4].copy_from_slice(&length);
         assert!(matches!(
-            packet_length(&bad),
+            packet_length(&corrupted),
             Err(TransferError::Length { .. })
         ));
     }
@@ -227,29 +236,29 @@ fn inconsistent_packets_are_rejected() {
 #[test]
 fn checksums_find_the_bad_chunk() {
     let data: Bytes = (0..2000u32).map(|n| n as u8).collect();
-    let mut bad = data.to_vec();
-    bad[1030] ^= 1;
+    let mut corrupted = data.to_vec();
+    corrupted[1030] ^= 1;
     for kind in [
         ChecksumTypeProto::ChecksumCrc32,
         ChecksumTypeProto::ChecksumCrc32c,
     ] {
-        let wanted = ChecksumProto {
+        let requested = ChecksumProto {
             r#type: kind.into(),
             bytes_per_checksum: 512,
         };
-        let checksum = DataChecksum::parse(&wanted).unwrap();
-        assert_eq!(checksum.to_proto(), wanted);
+        let checksum = DataChecksum::parse(&requested).unwrap();
+        assert_eq!(checksum.to_proto(), requested);
         let sums = checksum.compute(&data);
         assert_eq!(checksum.verify(&data, &sums), Ok(()));
-        assert_eq!(checksum.verify(&bad, &sums), Err(2));
+        assert_eq!(checksum.verify(&corrupted, &sums), Err(2));
         assert_eq!(checksum.verify(&data, &sums[4..]), Err(0));
     }
     for (kind, chunk) in [(7, 512), (2, 0), (2, u32::MAX)] {
-        let wanted = ChecksumProto {
+        let requested = ChecksumProto {
             r#type: kind,
             bytes_per_checksum: chunk,
         };
-        assert!(DataChecksum::parse(&wanted).is_err());
+        assert!(DataChecksum::parse(&requested).is_err());
     }
 }
 

@@ -448,7 +448,7 @@ calls! {
         request: Option<Box<admin::Request>>,
     }
     where kind = Read, paths = [],
-        audit = request.as_ref().map_or(Audit::denials("checkSuperuser"), |it| it.audit()),
+        audit = request.as_ref().map_or(Audit::denials("checkSuperuser"), |inner| inner.audit()),
         cost = Small;
 }
 

@@ -293,8 +293,8 @@ mod tests {
             (&complete, flag(true), None),
             (&complete, denied(), Some(false)),
         ] {
-            let found = request.audit().allowed(&outcome);
-            assert_eq!(found, allowed, "{request:?}: {outcome:?}");
+            let actual = request.audit().allowed(&outcome);
+            assert_eq!(actual, allowed, "{request:?}: {outcome:?}");
         }
     }
 }

@@ -216,21 +216,22 @@ impl Task {
     }
 
     fn set_timer(&mut self, handle: ConnectionHandle, state: &mut ConnectionState) {
-        let wanted = state
+        let next_deadline = state
             .proto
             .poll_timeout()
             .filter(|_| !state.proto.is_drained());
         // If the existing timer fires earlier than necessary, leave it alone. Nearly every packet
         // postpones the deadline, and an early wakeup is cheaper than updating the timer each time.
-        if let (Some(set), Some(wanted)) = (state.timer, wanted)
-            && set <= wanted
+        if let (Some(current), Some(next_deadline)) = (state.timer, next_deadline)
+            && current <= next_deadline
         {
             return;
         }
-        if let Some(set) = std::mem::replace(&mut state.timer, wanted) {
-            self.timers.remove(&(set, handle));
+        if let Some(current) = std::mem::replace(&mut state.timer, next_deadline) {
+            self.timers.remove(&(current, handle));
         }
-        self.timers.extend(wanted.map(|wanted| (wanted, handle)));
+        self.timers
+            .extend(next_deadline.map(|next_deadline| (next_deadline, handle)));
     }
 
     /// Returns `Ready` if a timer may have expired.

@@ -100,8 +100,8 @@ async fn frames_arrive_in_order_and_are_acknowledged() {
                 (n, n * length as u64)
             );
             assert_eq!(frame.aux, &b"checksums"[..]);
-            let want = [pattern(n, length / 2), pattern(n + 1, length / 2)].concat();
-            assert_eq!(frame.payload.concat(), want);
+            let expected = [pattern(n, length / 2), pattern(n + 1, length / 2)].concat();
+            assert_eq!(frame.payload.concat(), expected);
             acks.send(&Ack::of_frame(n, frame.head.offset + length as u64))
                 .await
                 .unwrap();
@@ -128,9 +128,9 @@ async fn payload_pieces_are_forwarded_without_a_copy() {
         .await
         .unwrap();
     let (mut incoming, _) = append_stream(&relay_in).await.into_parts();
-    let (mut onward, _acks) = open_append(&relay_out, PROTOCOL, &1u64).await.unwrap();
+    let (mut forwarder, _acks) = open_append(&relay_out, PROTOCOL, &1u64).await.unwrap();
     let mut frame = incoming.next().await.unwrap().unwrap();
-    onward
+    forwarder
         .send(
             frame.head.kind,
             frame.head.flags,
@@ -140,8 +140,8 @@ async fn payload_pieces_are_forwarded_without_a_copy() {
         )
         .await
         .unwrap();
-    let (mut arriving, _) = append_stream(&last).await.into_parts();
-    let frame = arriving.next().await.unwrap().unwrap();
+    let (mut downstream, _) = append_stream(&last).await.into_parts();
+    let frame = downstream.next().await.unwrap().unwrap();
     assert_eq!(frame.payload.len(), payload.len());
     for (sent, arrived) in payload.iter().zip(&frame.payload) {
         assert_eq!(sent.as_ptr(), arrived.as_ptr());
@@ -163,9 +163,9 @@ async fn small_pieces_are_joined_before_forwarding() {
     let payload = pattern(7, length);
     let sending = async {
         let (mut sender, acks) = open_append(&pair.dialer, PROTOCOL, &1u64).await.unwrap();
-        let mut whole = [payload.clone()];
+        let mut pieces = [payload.clone()];
         sender
-            .send(FrameKind::Data, 0, 0, Bytes::new(), &mut whole)
+            .send(FrameKind::Data, 0, 0, Bytes::new(), &mut pieces)
             .await
             .unwrap();
         (sender, acks)
@@ -175,17 +175,17 @@ async fn small_pieces_are_joined_before_forwarding() {
         let mut frame = incoming.next().await.unwrap().unwrap();
         assert!(frame.payload.len() > length / 1452);
         frame.join_small_pieces();
-        let (mut onward, _acks) = open_append(&relay_out, PROTOCOL, &1u64).await.unwrap();
-        onward
+        let (mut forwarder, _acks) = open_append(&relay_out, PROTOCOL, &1u64).await.unwrap();
+        forwarder
             .send(FrameKind::Data, 0, 0, frame.aux, &mut frame.payload)
             .await
             .unwrap();
         assert!(frame.payload.iter().all(Bytes::is_empty));
-        onward
+        forwarder
     };
-    let (_kept, _onward) = futures_util::join!(sending, relaying);
-    let (mut arriving, _) = append_stream(&last).await.into_parts();
-    let frame = arriving.next().await.unwrap().unwrap();
+    let (_stream, _forwarder) = futures_util::join!(sending, relaying);
+    let (mut downstream, _) = append_stream(&last).await.into_parts();
+    let frame = downstream.next().await.unwrap().unwrap();
     assert_eq!(frame.payload.len(), 1);
     assert_eq!(frame.payload.concat(), payload);
 }
@@ -250,14 +250,14 @@ async fn rejected_append_stream_reports_the_reason() {
         .refuse(FaultClass::DiskFailed);
     let reset = NetErrorKind::Reset(code::of(FaultClass::DiskFailed));
     assert_eq!(acks.next().await.unwrap_err().kind, reset);
-    let refused = loop {
+    let rejection = loop {
         let mut payload = [pattern(1, 10_000)];
         let sent = sender.send(FrameKind::Data, 0, 0, Bytes::new(), &mut payload);
         if let Err(error) = sent.await {
             break error;
         }
     };
-    assert_eq!(refused.kind, reset);
+    assert_eq!(rejection.kind, reset);
 }
 
 #[tokio::test]
@@ -276,7 +276,7 @@ async fn fault_ack_is_delivered_after_stream_is_stopped() {
         pair.listener.closed().await;
     };
     let sending = async {
-        let refused = loop {
+        let rejection = loop {
             let mut payload = [pattern(1, 10_000)];
             let sent = sender.send(FrameKind::Data, 0, 0, Bytes::new(), &mut payload);
             if let Err(error) = sent.await {
@@ -284,7 +284,7 @@ async fn fault_ack_is_delivered_after_stream_is_stopped() {
             }
         };
         assert_eq!(
-            refused.kind,
+            rejection.kind,
             NetErrorKind::Reset(code::of(FaultClass::Fenced))
         );
         assert_eq!(acks.next().await.unwrap(), Some(failed.clone()));
@@ -335,7 +335,7 @@ fn encoded(mut frame: AppendFrame, aux: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn invalid_frames_fail_with_specific_errors() {
-    let good = AppendFrame {
+    let valid = AppendFrame {
         kind: FrameKind::Data,
         flags: 0,
         aux_length: 3,
@@ -344,10 +344,10 @@ async fn invalid_frames_fail_with_specific_errors() {
         sequence: 0,
         offset: 9,
     };
-    let frame = raw_frames(encoded(good, b"abc")).await.unwrap().unwrap();
+    let frame = raw_frames(encoded(valid, b"abc")).await.unwrap().unwrap();
     assert_eq!(frame.aux, &b"abc"[..]);
 
-    let mut flipped = encoded(good, b"abc");
+    let mut flipped = encoded(valid, b"abc");
     flipped[33] ^= 1;
     assert!(matches!(
         raw_frames(flipped).await,
@@ -356,7 +356,7 @@ async fn invalid_frames_fail_with_specific_errors() {
     let gap = encoded(
         AppendFrame {
             sequence: 1,
-            ..good
+            ..valid
         },
         b"abc",
     );
@@ -367,18 +367,18 @@ async fn invalid_frames_fail_with_specific_errors() {
             found: 1
         })
     );
-    let mut cut = encoded(good, b"abc");
-    cut.pop();
+    let mut truncated = encoded(valid, b"abc");
+    truncated.pop();
     assert_eq!(
-        raw_frames(cut).await,
+        raw_frames(truncated).await,
         Err(StreamError::Truncated { sequence: 0 })
     );
-    let over = AppendFrame {
+    let oversized = AppendFrame {
         aux_length: APPEND_AUX_CAP as u32 + 1,
-        ..good
+        ..valid
     };
     assert!(matches!(
-        raw_frames(encoded(over, b"")).await,
+        raw_frames(encoded(oversized, b"")).await,
         Err(StreamError::Malformed(DecodeError::TooLong { .. }))
     ));
     assert_eq!(raw_frames(Vec::new()).await, Ok(None));
@@ -431,11 +431,11 @@ async fn read_returns_reply_then_frames() {
     let pair = pair().await;
     let reading = async {
         let (reply, mut frames): (u64, _) = open_read(&pair.dialer, PROTOCOL, &5u64).await.unwrap();
-        let mut got = Vec::new();
+        let mut received = Vec::new();
         while let Some(frame) = frames.next().await.unwrap() {
-            got.extend(frame.payload);
+            received.extend(frame.payload);
         }
-        (reply, got.concat())
+        (reply, received.concat())
     };
     let serving = async {
         let stream = read_stream(&pair.listener).await;
@@ -451,10 +451,10 @@ async fn read_returns_reply_then_frames() {
         sender.finish();
         sender
     };
-    let ((reply, got), _sender) = futures_util::join!(reading, serving);
+    let ((reply, received), _sender) = futures_util::join!(reading, serving);
     assert_eq!(reply, 6);
-    let want: Vec<_> = (0..3).map(|n| pattern(n, 70_000)).collect();
-    assert_eq!(got, want.concat());
+    let expected: Vec<_> = (0..3).map(|n| pattern(n, 70_000)).collect();
+    assert_eq!(received, expected.concat());
 }
 
 #[tokio::test]
@@ -468,12 +468,12 @@ async fn rejected_read_returns_the_fault() {
         stream.reset(FaultClass::Busy);
     };
     let reading = async {
-        let refused = open_read::<_, _, u64>(&pair.dialer, PROTOCOL, &5u64).await;
+        let rejection = open_read::<_, _, u64>(&pair.dialer, PROTOCOL, &5u64).await;
         let reset = open_read::<_, _, u64>(&pair.dialer, PROTOCOL, &5u64).await;
-        (refused.err().unwrap(), reset.err().unwrap())
+        (rejection.err().unwrap(), reset.err().unwrap())
     };
-    let ((refused, reset), ()) = futures_util::join!(reading, serving);
-    assert_eq!(refused, CallError::Fault(fault.clone()));
+    let ((rejection, reset), ()) = futures_util::join!(reading, serving);
+    assert_eq!(rejection, CallError::Fault(fault.clone()));
     assert_eq!(reset.fault().unwrap().class, FaultClass::Busy);
     assert!(reset.is_retriable());
 }
@@ -506,13 +506,13 @@ async fn dropping_the_reader_stops_the_sender() {
 #[tokio::test]
 async fn oversized_header_fails_without_closing_the_connection() {
     let pair = pair().await;
-    let long = "x".repeat(STREAM_HEADER_CAP);
-    let refused = open_append(&pair.dialer, PROTOCOL, &long).await;
-    assert_eq!(refused.err().unwrap().kind, NetErrorKind::Closed);
-    let refused = open_read::<_, _, u64>(&pair.dialer, PROTOCOL, &long).await;
-    assert!(matches!(refused.err().unwrap(), CallError::Net(_)));
+    let oversized_header = "x".repeat(STREAM_HEADER_CAP);
+    let rejection = open_append(&pair.dialer, PROTOCOL, &oversized_header).await;
+    assert_eq!(rejection.err().unwrap().kind, NetErrorKind::Closed);
+    let rejection = open_read::<_, _, u64>(&pair.dialer, PROTOCOL, &oversized_header).await;
+    assert!(matches!(rejection.err().unwrap(), CallError::Net(_)));
     assert!(!pair.dialer.is_closed());
-    let longest = "x".repeat(STREAM_HEADER_CAP - 4);
-    let opened = open_append(&pair.dialer, PROTOCOL, &longest).await;
+    let largest_header = "x".repeat(STREAM_HEADER_CAP - 4);
+    let opened = open_append(&pair.dialer, PROTOCOL, &largest_header).await;
     assert!(opened.is_ok());
 }

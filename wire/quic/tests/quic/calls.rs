@@ -34,8 +34,8 @@ async fn stream(pair: &Pair) -> CallStream<QuicConn> {
     }
 }
 
-async fn requests(pair: &Pair, unanswered: usize) -> CallRequests<Echo, QuicConn> {
-    let (requests, driver) = stream(pair).await.split_with(unanswered);
+async fn requests(pair: &Pair, max_outstanding: usize) -> CallRequests<Echo, QuicConn> {
+    let (requests, driver) = stream(pair).await.split_with(max_outstanding);
     tokio::spawn(driver);
     requests
 }
@@ -50,12 +50,12 @@ async fn pipelined_calls_complete_out_of_order() {
     let client = client(&pair).await;
     let serve = async {
         let mut requests = requests(&pair, 1024).await;
-        let mut held = Vec::new();
-        while held.len() < 64 {
-            held.push(requests.next().await.unwrap());
+        let mut outstanding = Vec::new();
+        while outstanding.len() < 64 {
+            outstanding.push(requests.next().await.unwrap());
         }
         // All calls are now in flight. Respond to them in reverse order.
-        for (request, responder) in held.into_iter().rev() {
+        for (request, responder) in outstanding.into_iter().rev() {
             responder.answer(Ok(request));
         }
         requests
@@ -64,8 +64,8 @@ async fn pipelined_calls_complete_out_of_order() {
         let client = client.clone();
         async move { client.call(&number(n)).await }
     }));
-    let (answers, _requests) = futures_util::join!(calls, serve);
-    for (n, answer) in answers.into_iter().enumerate() {
+    let (responses, _requests) = futures_util::join!(calls, serve);
+    for (n, answer) in responses.into_iter().enumerate() {
         assert_eq!(answer.unwrap(), number(n as u64));
     }
     assert_eq!(client.in_flight(), 0);
@@ -116,8 +116,8 @@ async fn oversized_request_is_rejected_locally() {
     let calling = async {
         let large = Bytes::from(vec![7; CALL_FRAME_CAP - 64]);
         assert_eq!(client.call(&large).await.unwrap(), large);
-        let larger = Bytes::from(vec![7; CALL_FRAME_CAP]);
-        let error = client.call(&larger).await.unwrap_err();
+        let oversized = Bytes::from(vec![7; CALL_FRAME_CAP]);
+        let error = client.call(&oversized).await.unwrap_err();
         assert_eq!(error.fault().unwrap().class, FaultClass::BadRequest);
         assert_eq!(client.call(&number(3)).await.unwrap(), number(3));
         drop(client);
@@ -139,29 +139,29 @@ async fn request_cap_is_enforced_per_protocol() {
     let pair = pair().await;
     let (client, driver) = CallClient::<Small>::open(&pair.dialer).await.unwrap();
     tokio::spawn(driver);
-    let larger = Bytes::from(vec![7; 2 << 10]);
+    let oversized = Bytes::from(vec![7; 2 << 10]);
     let serve = async {
         let (mut requests, driver) = stream(&pair).await.split::<Small>();
         tokio::spawn(driver);
         let (request, responder) = requests.next().await.unwrap();
         assert_eq!(request, number(1));
-        responder.answer(Ok(larger.clone()));
+        responder.answer(Ok(oversized.clone()));
         requests
     };
     let calling = async {
-        let error = client.call(&larger).await.unwrap_err();
+        let error = client.call(&oversized).await.unwrap_err();
         assert_eq!(error.fault().unwrap().class, FaultClass::BadRequest);
-        assert_eq!(client.call(&number(1)).await.unwrap(), larger);
+        assert_eq!(client.call(&number(1)).await.unwrap(), oversized);
     };
     let ((), _requests) = futures_util::join!(calling, serve);
 
-    let careless = self::client(&pair).await;
+    let uncapped_client = self::client(&pair).await;
     let serve = async {
         let (mut requests, driver) = stream(&pair).await.split::<Small>();
         tokio::spawn(driver);
         assert!(requests.next().await.is_none());
     };
-    let (answer, ()) = futures_util::join!(careless.call(&larger), serve);
+    let (answer, ()) = futures_util::join!(uncapped_client.call(&oversized), serve);
     answer.expect_err("the server should reset the stream");
 }
 
@@ -261,21 +261,21 @@ async fn client_enforces_in_flight_limit() {
         })
         .collect();
     let mut requests = requests(&pair, 1024).await;
-    let mut held = Vec::new();
+    let mut outstanding = Vec::new();
     for _ in 0..4 {
-        held.push(requests.next().await.unwrap());
+        outstanding.push(requests.next().await.unwrap());
     }
     assert_eq!(client.in_flight(), 4);
     for next in 4..10 {
         assert!(requests.next().now_or_never().is_none());
-        let (request, responder) = held.remove(0);
+        let (request, responder) = outstanding.remove(0);
         responder.answer(Ok(request));
-        held.push(requests.next().await.unwrap());
+        outstanding.push(requests.next().await.unwrap());
         // Waiting calls are admitted in arrival order.
-        assert_eq!(held.last().unwrap().0, number(next));
+        assert_eq!(outstanding.last().unwrap().0, number(next));
         assert_eq!(client.in_flight(), 4);
     }
-    for (request, responder) in held {
+    for (request, responder) in outstanding {
         responder.answer(Ok(request));
     }
     for (n, call) in calls.into_iter().enumerate() {
@@ -294,17 +294,17 @@ async fn server_enforces_outstanding_request_limit() {
         })
         .collect();
     let mut requests = requests(&pair, 2).await;
-    let mut held = vec![
+    let mut outstanding = vec![
         requests.next().await.unwrap(),
         requests.next().await.unwrap(),
     ];
     for _ in 2..5 {
         assert!(requests.next().now_or_never().is_none());
-        let (request, responder) = held.remove(0);
+        let (request, responder) = outstanding.remove(0);
         responder.answer(Ok(request));
-        held.push(requests.next().await.unwrap());
+        outstanding.push(requests.next().await.unwrap());
     }
-    for (request, responder) in held {
+    for (request, responder) in outstanding {
         responder.answer(Ok(request));
     }
     for (n, call) in calls.into_iter().enumerate() {
@@ -347,13 +347,13 @@ async fn pending_calls_fail_when_the_connection_ends() {
     let client = client(&pair).await;
     let serve = async {
         let mut requests = requests(&pair, 1024).await;
-        let held = requests.next().await.unwrap();
+        let outstanding = requests.next().await.unwrap();
         pair.listener.close(9, "going away");
         assert!(requests.next().await.is_none());
-        held
+        outstanding
     };
     let request = number(1);
-    let (answer, _held) = futures_util::join!(client.call(&request), serve);
+    let (answer, _outstanding) = futures_util::join!(client.call(&request), serve);
     let Err(CallError::Net(error)) = answer else {
         panic!("the call must fail with a connection error")
     };
@@ -470,14 +470,14 @@ async fn response_to_unknown_call_ends_the_stream() {
 
 #[tokio::test]
 async fn futures_are_send() {
-    fn is_send<T: Send>(value: T) -> T {
+    fn assert_send<T: Send>(value: T) -> T {
         value
     }
     let pair = pair().await;
-    let opened: Result<_, NetError> = is_send(CallClient::<Echo>::open(&pair.dialer)).await;
+    let opened: Result<_, NetError> = assert_send(CallClient::<Echo>::open(&pair.dialer)).await;
     let (client, driver) = opened.unwrap();
-    drop(is_send(driver));
+    drop(assert_send(driver));
     let request = number(1);
-    drop(is_send(client.call(&request)));
-    drop(is_send(accept(&pair.listener)));
+    drop(assert_send(client.call(&request)));
+    drop(assert_send(accept(&pair.listener)));
 }

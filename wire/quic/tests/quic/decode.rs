@@ -76,18 +76,18 @@ proptest! {
         lengths in proptest::collection::vec(1usize..50, 1..8),
     ) {
         let prelude = Prelude { kind, protocol: ProtocolId::Transfer };
-        let mut all = encode(&prelude, FormatVersion::NEWEST).to_vec();
+        let mut stream_bytes = encode(&prelude, FormatVersion::NEWEST).to_vec();
         if kind == StreamKind::Call {
             // Build frames with plausible lengths and arbitrary contents.
             for body in bytes.chunks(40) {
-                all.extend_from_slice(&(body.len() as u32).to_le_bytes());
-                all.extend_from_slice(body);
+                stream_bytes.extend_from_slice(&(body.len() as u32).to_le_bytes());
+                stream_bytes.extend_from_slice(body);
             }
         } else {
-            all.extend_from_slice(&header.to_le_bytes());
-            all.extend_from_slice(&bytes);
+            stream_bytes.extend_from_slice(&header.to_le_bytes());
+            stream_bytes.extend_from_slice(&bytes);
         }
-        prop_assert!(receive(split_into_chunks(Bytes::from(all), &lengths)).now_or_never().is_some());
+        prop_assert!(receive(split_into_chunks(Bytes::from(stream_bytes), &lengths)).now_or_never().is_some());
     }
 
     /// Frames arrive intact no matter how the transport splits the bytes. A flipped bit in a header
@@ -110,18 +110,18 @@ proptest! {
             }
             sender.finish();
             let (_, mut recv) = listener.accept().await.unwrap();
-            let mut all = Vec::new();
+            let mut stream_bytes = Vec::new();
             while let Some(chunk) = hadal_env::RecvStream::read_chunk(&mut recv, usize::MAX).await.unwrap() {
-                all.extend_from_slice(&chunk);
+                stream_bytes.extend_from_slice(&chunk);
             }
             // The first frame's header and `aux` come after the prelude and the length-prefixed
             // stream header.
             let first_head = Prelude::MIN_LEN + 4 + 8;
             if let Some((at, bit)) = flip {
-                all[first_head + at] ^= 1 << bit;
+                stream_bytes[first_head + at] ^= 1 << bit;
             }
             let (mut replay, _) = dialer.open().await.unwrap();
-            for chunk in split_into_chunks(Bytes::from(all), &lengths) {
+            for chunk in split_into_chunks(Bytes::from(stream_bytes), &lengths) {
                 replay.write_chunk(chunk).await.unwrap();
             }
             replay.finish();

@@ -61,7 +61,7 @@ async fn both_sides_agree_on_a_version() {
 /// Users get a lower stream limit than nodes, because a user that only makes calls needs few
 /// streams.
 #[tokio::test]
-async fn users_may_open_fewer_streams_than_nodes() {
+async fn users_have_lower_stream_limit_than_nodes() {
     let options = TransportOptions {
         concurrent_streams: 2,
         node_streams: 5,
@@ -94,8 +94,8 @@ async fn connections_per_user_are_limited() {
     let dn2 = endpoint(&cluster.identity(Role::Datanode, "dn2"), false);
     let mut open = Vec::new();
     for from in [&ann, &ann, &bob, &dn2, &dn2, &dn2] {
-        let both = futures_util::join!(from.connect(addr, &expect), listening.accept());
-        open.push((both.0.unwrap(), both.1.unwrap()));
+        let ends = futures_util::join!(from.connect(addr, &expect), listening.accept());
+        open.push((ends.0.unwrap(), ends.1.unwrap()));
     }
     let refused = tokio::select! {
         outcome = ann.connect(addr, &expect) => outcome,
@@ -105,8 +105,8 @@ async fn connections_per_user_are_limited() {
     assert_eq!(error.kind, NetErrorKind::Closed);
     assert!(error.detail.contains("cluster.user_connections"), "{error}");
     drop(open.remove(0));
-    let both = futures_util::join!(ann.connect(addr, &expect), listening.accept());
-    assert!(both.0.is_ok() && both.1.is_some());
+    let ends = futures_util::join!(ann.connect(addr, &expect), listening.accept());
+    assert!(ends.0.is_ok() && ends.1.is_some());
 }
 
 /// Batches of large datagrams stay within the kernel's size limit, so the path never falls back to
@@ -177,7 +177,7 @@ fn first_flight(cluster: &Cluster) -> impl Future<Output = Vec<u8>> {
     }
 }
 
-async fn connects(cluster: &Cluster, addr: SocketAddr, name: &str) -> hadal_quic::QuicConn {
+async fn connect_as(cluster: &Cluster, addr: SocketAddr, name: &str) -> hadal_quic::QuicConn {
     endpoint(&cluster.identity(Role::Client, name), false)
         .connect(addr, &Expect::role(Role::Namenode))
         .await
@@ -198,7 +198,7 @@ async fn slow_handshake_does_not_block_others() {
     let conns = join_all((0..16).map(|n| {
         let cluster = &cluster;
         let addr = listening.local_addr();
-        async move { connects(cluster, addr, &format!("user{n}")).await }
+        async move { connect_as(cluster, addr, &format!("user{n}")).await }
     }));
     let accepting = async {
         let mut peers = Vec::new();
@@ -242,10 +242,10 @@ async fn replayed_handshake_packets_are_harmless() {
         }
         assert!(listening.half_open() <= options.retry_above);
     }
-    let honest = connects(&cluster, listening.local_addr(), "bob").await;
+    let legitimate = connect_as(&cluster, listening.local_addr(), "bob").await;
     let accepted = listening.accept().await.unwrap();
     assert_eq!(accepted.peer().name, "bob");
-    drop(honest);
+    drop(legitimate);
 }
 
 #[tokio::test]
@@ -256,7 +256,7 @@ async fn address_validation_admits_legitimate_peers() {
         ..long_timeouts()
     };
     let listening = endpoint_with(&cluster.identity(Role::Namenode, "nn1"), true, &options);
-    let _conn = connects(&cluster, listening.local_addr(), "bob").await;
+    let _conn = connect_as(&cluster, listening.local_addr(), "bob").await;
     assert_eq!(listening.accept().await.unwrap().peer().name, "bob");
 }
 
@@ -284,9 +284,9 @@ async fn silent_peer_times_out_as_unreachable() {
         ..long_timeouts()
     };
     let dialing = endpoint_with(&cluster.identity(Role::Client, "bob"), false, &options);
-    let mute = socket();
+    let silent = socket();
     let error = dialing
-        .connect(mute.local_addr().unwrap(), &Expect::role(Role::Namenode))
+        .connect(silent.local_addr().unwrap(), &Expect::role(Role::Namenode))
         .await
         .unwrap_err();
     assert_eq!(error.kind, NetErrorKind::Unreachable);
@@ -294,7 +294,7 @@ async fn silent_peer_times_out_as_unreachable() {
 }
 
 #[tokio::test]
-async fn noise_on_the_port_is_ignored() {
+async fn garbage_datagrams_are_ignored() {
     let cluster = Cluster::new();
     let listening = endpoint(&cluster.identity(Role::Namenode, "nn1"), true);
     let noisy = socket();
@@ -305,7 +305,7 @@ async fn noise_on_the_port_is_ignored() {
                 .unwrap();
         }
     }
-    let _conn = connects(&cluster, listening.local_addr(), "bob").await;
+    let _conn = connect_as(&cluster, listening.local_addr(), "bob").await;
     assert_eq!(listening.accept().await.unwrap().peer().name, "bob");
 }
 
@@ -313,7 +313,7 @@ async fn noise_on_the_port_is_ignored() {
 async fn closing_an_endpoint_closes_connections_and_stops_listening() {
     let cluster = Cluster::new();
     let listening = endpoint(&cluster.identity(Role::Namenode, "nn1"), true);
-    let conn = connects(&cluster, listening.local_addr(), "bob").await;
+    let conn = connect_as(&cluster, listening.local_addr(), "bob").await;
     let accepted = listening.accept().await.unwrap();
     listening.close(3, "node is shutting down");
     assert!(listening.accept().await.is_none());
@@ -329,7 +329,7 @@ async fn closing_an_endpoint_closes_connections_and_stops_listening() {
 async fn connection_outlives_its_endpoint_until_last_clone_is_dropped() {
     let cluster = Cluster::new();
     let listening = endpoint(&cluster.identity(Role::Namenode, "nn1"), true);
-    let conn = connects(&cluster, listening.local_addr(), "bob").await;
+    let conn = connect_as(&cluster, listening.local_addr(), "bob").await;
     let accepted = listening.accept().await.unwrap();
     drop(listening);
     let (client, driver) = hadal_quic::CallClient::<Echo>::open(&conn).await.unwrap();
@@ -353,11 +353,11 @@ async fn connection_outlives_its_endpoint_until_last_clone_is_dropped() {
 }
 
 #[tokio::test]
-async fn out_of_range_options_are_rejected_by_name() {
+async fn out_of_range_error_names_the_option() {
     let cluster = Cluster::new();
     let identity = cluster.identity(Role::Namenode, "nn1");
     let defaults = TransportOptions::default;
-    for (bad, name) in [
+    for (invalid, name) in [
         (
             TransportOptions {
                 mtu: Some(1000),
@@ -405,7 +405,7 @@ async fn out_of_range_options_are_rejected_by_name() {
             socket(),
             std::sync::Arc::new(quinn::TokioRuntime),
             &identity,
-            &bad,
+            &invalid,
             true,
         );
         let Err(TransportError::Option { option, .. }) = refused else {
@@ -461,12 +461,12 @@ async fn restarted_process_resets_its_old_connections() {
     // Keep the socket open so that no unrelated process can take the port between restarts.
     let same_port = || port.try_clone().unwrap();
     let (kill, thread) = process(same_port(), identity.clone(), options.clone());
-    let conn = connects_to(&dialing, address).await;
+    let conn = connect_to(&dialing, address).await;
     kill.abort();
     thread.join().unwrap();
     // A different node on the same port cannot send a reset that the peer will accept.
-    let stranger = cluster.identity(Role::Namenode, "nn2");
-    let (kill, thread) = process(same_port(), stranger, options.clone());
+    let other_node = cluster.identity(Role::Namenode, "nn2");
+    let (kill, thread) = process(same_port(), other_node, options.clone());
     let closed = tokio::time::timeout(Duration::from_millis(300), conn.closed()).await;
     assert!(closed.is_err(), "{closed:?}");
     kill.abort();
@@ -479,25 +479,28 @@ async fn restarted_process_resets_its_old_connections() {
     thread.join().unwrap();
 }
 
-async fn connects_to(dialing: &QuicNet, address: SocketAddr) -> hadal_quic::QuicConn {
+async fn connect_to(dialing: &QuicNet, address: SocketAddr) -> hadal_quic::QuicConn {
     let expect = Expect::node(Role::Namenode, "nn1");
     dialing.connect(address, &expect).await.unwrap()
 }
 
 #[tokio::test]
-async fn node_reaches_itself_in_process_and_others_over_the_network() {
+async fn only_connections_to_self_bypass_the_network() {
     let cluster = Cluster::new();
-    let (own, other) = (
+    let (dn1_identity, dn2_identity) = (
         cluster.identity(Role::Datanode, "dn1"),
         cluster.identity(Role::Datanode, "dn2"),
     );
-    let web = endpoint(&own.in_process(), false);
-    for (node, is_over_network) in [(&own, false), (&other, true)] {
+    let web = endpoint(&dn1_identity.in_process(), false);
+    for (node, is_over_network) in [(&dn1_identity, false), (&dn2_identity, true)] {
         let listener = endpoint(node, true);
         let expect = Expect::node(Role::Datanode, node.principal().name.clone());
         let conn = web.connect(listener.local_addr(), &expect).await.unwrap();
         assert_eq!(conn.stats().udp_tx.datagrams > 0, is_over_network);
-        assert_eq!(listener.accept().await.unwrap().peer(), own.principal());
+        assert_eq!(
+            listener.accept().await.unwrap().peer(),
+            dn1_identity.principal()
+        );
         let impostor = Expect::node(Role::Datanode, "dn3");
         assert!(web.connect(listener.local_addr(), &impostor).await.is_err());
     }

@@ -13,7 +13,7 @@ const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(120);
 /// Fills many streams that are never read, then sends the first byte on a stream that was opened
 /// before them.
 async fn overtake_full_streams(sender: &QuicConn, receiver: &QuicConn) {
-    let (mut first, _answers) = sender.open().await.unwrap();
+    let (mut first, _other_half) = sender.open().await.unwrap();
     let window = Bytes::from(vec![7; long_timeouts().stream_window as usize]);
     let mut full = Vec::new();
     for _ in 0..16 {
@@ -22,7 +22,7 @@ async fn overtake_full_streams(sender: &QuicConn, receiver: &QuicConn) {
         full.push((send, recv));
     }
     first.write_chunk(Bytes::from_static(b"!")).await.unwrap();
-    let (_answers, mut first) = receiver.accept().await.unwrap();
+    let (_other_half, mut first) = receiver.accept().await.unwrap();
     assert_eq!(first.read_chunk(1).await.unwrap().unwrap(), "!");
 }
 

@@ -39,12 +39,12 @@ fn ca_is_created_once_and_can_issue_certificates_after_reload() {
     let now = SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap();
-    let left = identity.not_after_s() - now.as_secs() as i64;
-    assert!((2 * 86_400 - 60..=2 * 86_400).contains(&left));
+    let remaining_s = identity.not_after_s() - now.as_secs() as i64;
+    assert!((2 * 86_400 - 60..=2 * 86_400).contains(&remaining_s));
     std::fs::write(dir.join("ca.pem"), "no certificate").unwrap();
     assert!(matches!(
         ClusterCa::load(&dir),
-        Err(PkiError::Damaged { .. })
+        Err(PkiError::Corrupt { .. })
     ));
 }
 
@@ -61,14 +61,14 @@ fn invalid_certificate_names_are_rejected() {
         "a b",
         &"x".repeat(65),
     ] {
-        let refused = cluster.ca.issue(Role::Client, name, &[], Validity::days(1));
-        assert!(matches!(refused, Err(PkiError::Name { .. })), "{name}");
+        let result = cluster.ca.issue(Role::Client, name, &[], Validity::days(1));
+        assert!(matches!(result, Err(PkiError::Name { .. })), "{name}");
     }
     let san = ["not a name".to_owned()];
-    let refused = cluster
+    let result = cluster
         .ca
         .issue(Role::Client, "alice", &san, Validity::days(1));
-    assert!(matches!(refused, Err(PkiError::AlternativeName { .. })));
+    assert!(matches!(result, Err(PkiError::AlternativeName { .. })));
 }
 
 fn load(ca: &str, cert: &str, key: &str, at: SystemTime) -> IdentityError {
@@ -80,8 +80,8 @@ fn each_identity_problem_has_its_own_error() {
     let (cluster, other) = (Cluster::new(), Cluster::new());
     let now = SystemTime::now();
     let ca = cluster.ca.certificate_pem();
-    let good = cluster.issue(Role::Namenode, "nn1");
-    let (cert, key) = (&good.certificate_pem, &good.key_pem);
+    let valid = cluster.issue(Role::Namenode, "nn1");
+    let (cert, key) = (&valid.certificate_pem, &valid.key_pem);
     Identity::from_pem(ca, cert, key, now).unwrap();
 
     let later = now + Duration::from_secs(2 * 86_400);
@@ -122,16 +122,16 @@ fn each_identity_problem_has_its_own_error() {
         load(ca, ca, key, now),
         IdentityError::NoPrincipal { .. }
     ));
-    let absent = std::path::Path::new("/nonexistent/ca.pem");
-    let error = Identity::load(absent, absent, absent).unwrap_err();
-    assert!(matches!(&error, IdentityError::Read { path, .. } if path == absent));
+    let missing_path = std::path::Path::new("/nonexistent/ca.pem");
+    let error = Identity::load(missing_path, missing_path, missing_path).unwrap_err();
+    assert!(matches!(&error, IdentityError::Read { path, .. } if path == missing_path));
     assert!(error.to_string().contains("/nonexistent/ca.pem"));
 }
 
 #[test]
 fn debug_output_hides_the_private_key() {
     let issued = Cluster::new().issue(Role::Client, "alice");
-    let shown = format!("{issued:?}");
-    assert!(!shown.contains("PRIVATE KEY"));
-    assert!(shown.contains("BEGIN CERTIFICATE"));
+    let debug_output = format!("{issued:?}");
+    assert!(!debug_output.contains("PRIVATE KEY"));
+    assert!(debug_output.contains("BEGIN CERTIFICATE"));
 }

@@ -13,7 +13,7 @@ use tokio::net::UdpSocket;
 use tokio::task::JoinHandle;
 
 const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-const THREE: NonZeroU8 = NonZeroU8::new(3).unwrap();
+const LANE_COUNT: NonZeroU8 = NonZeroU8::new(3).unwrap();
 
 /// A NameNode's port and its lanes.
 struct Port {
@@ -33,7 +33,10 @@ impl Port {
         let bound = udp::bind_lanes(ANY_PORT, 1 << 20, count).unwrap();
         let sockets = bound.into_iter().map(|bound| bound.socket).collect();
         let lanes = QuicNet::lanes(sockets, udp::runtime(), identity, options).unwrap();
-        let lanes: Vec<_> = lanes.into_iter().map(|it| it.listen().unwrap()).collect();
+        let lanes: Vec<_> = lanes
+            .into_iter()
+            .map(|lane| lane.listen().unwrap())
+            .collect();
         let address = lanes[0].local_addr();
         Self { lanes, address }
     }
@@ -52,10 +55,10 @@ impl Port {
 }
 
 impl Connected {
-    async fn carries_bytes(&self) {
-        let (mut send, _answers) = self.dialer.open().await.unwrap();
+    async fn assert_usable(&self) {
+        let (mut send, _other_half) = self.dialer.open().await.unwrap();
         send.write_chunk(Bytes::from_static(b"!")).await.unwrap();
-        let (_answers, mut receive) = self.listener.accept().await.unwrap();
+        let (_other_half, mut receive) = self.listener.accept().await.unwrap();
         assert_eq!(receive.read_chunk(1).await.unwrap().unwrap(), "!");
     }
 }
@@ -114,7 +117,7 @@ async fn connections_are_spread_across_all_lanes() {
         let mut counts = vec![0; count.into()];
         for _ in 0..4 * count {
             let connected = port.connect(&ann, port.address).await.unwrap();
-            connected.carries_bytes().await;
+            connected.assert_usable().await;
             counts[connected.lane] += 1;
         }
         // The counts may not be exactly four each, because the dial counter wraps around and
@@ -131,19 +134,19 @@ async fn connections_survive_client_address_changes() {
     let port = Port::new(
         &cluster.identity(Role::Namenode, "nn1"),
         &long_timeouts(),
-        THREE,
+        LANE_COUNT,
     );
     let ann = endpoint(&cluster.identity(Role::Client, "ann"), false);
     let nat = Nat::new(port.address).await;
-    let mut all = Vec::new();
+    let mut connections = Vec::new();
     for _ in 0..6 {
         let connected = port.connect(&ann, nat.address).await.unwrap();
-        connected.carries_bytes().await;
-        all.push(connected);
+        connected.assert_usable().await;
+        connections.push(connected);
     }
     for _ in 0..3 {
         nat.rebind.send(()).await.unwrap();
-        join_all(all.iter().map(Connected::carries_bytes)).await;
+        join_all(connections.iter().map(Connected::assert_usable)).await;
     }
 }
 
@@ -154,7 +157,11 @@ async fn user_connection_limit_spans_all_lanes() {
         ..long_timeouts()
     };
     let cluster = Cluster::new();
-    let port = Port::new(&cluster.identity(Role::Namenode, "nn1"), &options, THREE);
+    let port = Port::new(
+        &cluster.identity(Role::Namenode, "nn1"),
+        &options,
+        LANE_COUNT,
+    );
     let ann = endpoint(&cluster.identity(Role::Client, "ann"), false);
     let mut open = Vec::new();
     for _ in 0..3 {
@@ -169,9 +176,9 @@ async fn second_node_cannot_share_the_port() {
     let port = Port::new(
         &Cluster::new().identity(Role::Namenode, "nn1"),
         &long_timeouts(),
-        THREE,
+        LANE_COUNT,
     );
-    for count in [NonZeroU8::MIN, THREE] {
+    for count in [NonZeroU8::MIN, LANE_COUNT] {
         let refused = udp::bind_lanes(port.address, 1 << 20, count).unwrap_err();
         assert_eq!(refused.kind(), std::io::ErrorKind::AddrInUse);
     }

@@ -104,18 +104,18 @@ async fn revoked_certificate_is_rejected_until_renewed() {
     let dir = Dir::new();
     let (nn1, alice) = (dir.load("nn1").unwrap(), dir.load("alice").unwrap());
     let (listening, dialing) = (endpoint(&nn1, true), endpoint(&alice, false));
-    for (revoked, informed, whose) in [
+    for (revoked, notified, expected_message) in [
         ("alice", &nn1, "our certificate was revoked"),
         ("nn1", &alice, "the peer's certificate was revoked"),
     ] {
         let (conn, _other_end) = connect(&dialing, &listening).await.unwrap();
         let serial = dir.ca.serial_of(&dir.file(&format!("{revoked}.pem")));
         dir.ca.revoke(dir.path(), &[serial.unwrap()]).unwrap();
-        assert!(informed.refresh(SystemTime::now()).unwrap());
+        assert!(notified.refresh(SystemTime::now()).unwrap());
         conn.closed().await;
         let error = connect(&dialing, &listening).await.unwrap_err();
         assert_eq!(error.kind, NetErrorKind::Untrusted, "{error}");
-        assert!(error.detail.contains(whose), "{error}");
+        assert!(error.detail.contains(expected_message), "{error}");
         let refusal = dir.load(revoked).unwrap_err();
         assert!(
             matches!(refusal, IdentityError::Revoked { .. }),
@@ -184,13 +184,13 @@ async fn invalid_new_files_are_ignored() {
         );
     }
     // A valid certificate that belongs to a different principal.
-    for end in [".pem", "-key.pem"] {
-        let file_for = |name: &str| dir.file(&format!("{name}{end}"));
+    for suffix in [".pem", "-key.pem"] {
+        let file_for = |name: &str| dir.file(&format!("{name}{suffix}"));
         std::fs::copy(file_for("alice"), file_for("nn1")).unwrap();
     }
     let error = nn1.refresh(SystemTime::now()).unwrap_err();
     assert!(
-        matches!(error, IdentityError::OtherHolder { .. }),
+        matches!(error, IdentityError::PrincipalMismatch { .. }),
         "{error}"
     );
     connect(&dialing, &listening).await.unwrap();
@@ -213,11 +213,14 @@ fn renewal_preserves_the_holder() {
     let files = ["dn7.pem", "dn7-key.pem"].map(|name| dir.file(name));
     let before = files.each_ref().map(|file| std::fs::read(file).unwrap());
     let now = SystemTime::now();
-    for (days, left) in [(None, 39..=40), (Some(90), 89..=90)] {
+    for (days, expected_days) in [(None, 39..=40), (Some(90), 89..=90)] {
         let holder = dir.ca.renew(dir.path(), "dn7", days).unwrap();
         assert_eq!(holder.to_string(), "datanode/dn7");
         let identity = dir.load("dn7").unwrap();
-        assert!(left.contains(&identity.days_left(now)), "{identity:?}");
+        assert!(
+            expected_days.contains(&identity.days_left(now)),
+            "{identity:?}"
+        );
     }
     let after = files.each_ref().map(|file| std::fs::read(file).unwrap());
     assert!(
@@ -227,8 +230,8 @@ fn renewal_preserves_the_holder() {
     let mode = std::fs::metadata(&files[1]).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let certificate = CertificateDer::from_pem_slice(&after[0]).unwrap();
-    let has = |bytes: &[u8]| certificate.windows(bytes.len()).any(|part| part == bytes);
-    assert!(has(b"dn7.example.com") && has(&[10, 0, 0, 7]));
+    let contains_bytes = |bytes: &[u8]| certificate.windows(bytes.len()).any(|part| part == bytes);
+    assert!(contains_bytes(b"dn7.example.com") && contains_bytes(&[10, 0, 0, 7]));
     // No temporary files are left behind.
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 8);
 }

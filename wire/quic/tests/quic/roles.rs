@@ -88,14 +88,14 @@ async fn rejected_caller_gets_the_reason() {
 #[tokio::test]
 async fn garbage_on_a_stream_does_not_close_the_connection() {
     let pair = pair_with(Role::Client, &long_timeouts()).await;
-    for noise in [
+    for garbage in [
         &b"GET / HTTP/1.1\r\n"[..],
         b"HADL\x09\x01\x01\x00",
         b"HADL\x01\x63\x01\x00",
         b"HAD",
     ] {
         let (mut send, mut recv) = pair.dialer.open().await.unwrap();
-        send.write_chunk(Bytes::from_static(noise)).await.unwrap();
+        send.write_chunk(Bytes::from_static(garbage)).await.unwrap();
         send.finish();
         let error = tokio::select! {
             read = recv.read_chunk(1) => read.unwrap_err(),
@@ -117,8 +117,8 @@ async fn rejections_do_not_flood_the_log() {
     assert!(limit.admit(uptime()).is_some());
     for _ in 0..200 {
         let (mut send, mut recv) = pair.dialer.open().await.unwrap();
-        let noise = Bytes::from_static(b"GET / HTTP/1.1\r\n");
-        send.write_chunk(noise).await.unwrap();
+        let garbage = Bytes::from_static(b"GET / HTTP/1.1\r\n");
+        send.write_chunk(garbage).await.unwrap();
         tokio::select! {
             read = recv.read_chunk(1) => drop(read.unwrap_err()),
             _ = accept(&pair.listener) => panic!("the stream must be rejected"),

@@ -33,9 +33,9 @@ fn assert_untrusted(error: &NetError, words: &[&str]) {
 
 /// Asserts that no earlier connection was accepted and that a legitimate peer can still connect.
 async fn assert_only_valid_peer_connects(cluster: &Cluster, listening: &QuicNet) {
-    let honest = endpoint(&cluster.identity(Role::Client, "honest"), false);
+    let legitimate = endpoint(&cluster.identity(Role::Client, "honest"), false);
     let expect = Expect::role(listening_role());
-    let conn = honest.connect(listening.local_addr(), &expect).await;
+    let conn = legitimate.connect(listening.local_addr(), &expect).await;
     assert_eq!(listening.accept().await.unwrap().peer().name, "honest");
     assert!(listening.accept().now_or_never().is_none());
     drop(conn.unwrap());
@@ -131,7 +131,7 @@ async fn listener_rejects_certificate_without_role() {
     let listening = listen(&cluster);
     // Build a certificate by hand that is signed with the right key but has no organizational unit.
     let (ca, ca_key) = hadal_quic::ClusterCa::generate("test cluster", Validity::days(1)).unwrap();
-    let by_hand = {
+    let roleless = {
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
         let issuer_key = rcgen::KeyPair::from_pem(&ca_key).unwrap();
         let issuer = rcgen::Issuer::from_ca_cert_pem(ca.certificate_pem(), issuer_key).unwrap();
@@ -145,16 +145,16 @@ async fn listener_rejects_certificate_without_role() {
             key_pem: key.serialize_pem(),
         }
     };
-    let hand_made = Cluster { ca };
-    let hand_made_listener = listen(&hand_made);
-    let config = raw_client(&hand_made, Some(&by_hand), b"hadal/1");
-    let error = raw_dial(config, hand_made_listener.local_addr()).await;
+    let custom_cluster = Cluster { ca };
+    let custom_listener = listen(&custom_cluster);
+    let config = raw_client(&custom_cluster, Some(&roleless), b"hadal/1");
+    let error = raw_dial(config, custom_listener.local_addr()).await;
     let quinn::ConnectionError::ApplicationClosed(close) = error else {
         panic!("expected a rejection after chain verification, got: {error}")
     };
     let reason = String::from_utf8_lossy(&close.reason).into_owned();
     assert!(reason.contains("organizational unit"), "{reason}");
-    assert_only_valid_peer_connects(&hand_made, &hand_made_listener).await;
+    assert_only_valid_peer_connects(&custom_cluster, &custom_listener).await;
     assert_only_valid_peer_connects(&cluster, &listening).await;
 }
 
@@ -169,9 +169,9 @@ async fn listener_rejects_invalid_dialers_with_a_reason() {
         &dial(&expired, addr, &expect).await,
         &["our certificate has expired", "hadal tls renew"],
     );
-    let early = cluster.outside_validity(Role::Client, "alice", false);
+    let not_yet_valid = cluster.outside_validity(Role::Client, "alice", false);
     assert_untrusted(
-        &dial(&early, addr, &expect).await,
+        &dial(&not_yet_valid, addr, &expect).await,
         &["our certificate is not yet valid", "clocks"],
     );
     // This dialer trusts the cluster's CA but has a certificate from a different one.
@@ -194,13 +194,13 @@ async fn dialer_rejects_invalid_listeners_with_a_reason() {
     let (cluster, other) = (Cluster::new(), Cluster::new());
     let alice = cluster.identity(Role::Client, "alice");
     let expect = Expect::node(Role::Namenode, "nn1");
-    let refused = async |identity: Identity, words: &[&str]| {
+    let assert_rejected = async |identity: Identity, words: &[&str]| {
         let listening = endpoint(&identity, true);
         let error = dial(&alice, listening.local_addr(), &expect).await;
         assert_untrusted(&error, words);
         assert!(listening.accept().now_or_never().is_none());
     };
-    refused(
+    assert_rejected(
         cluster.outside_validity(Role::Namenode, "nn1", true),
         &[
             "the peer's certificate has expired",
@@ -208,17 +208,17 @@ async fn dialer_rejects_invalid_listeners_with_a_reason() {
         ],
     )
     .await;
-    refused(
+    assert_rejected(
         cluster.outside_validity(Role::Namenode, "nn1", false),
         &["the peer's certificate is not yet valid"],
     )
     .await;
-    refused(
+    assert_rejected(
         other.identity(Role::Namenode, "nn1"),
         &["the peer's certificate was issued by a foreign CA"],
     )
     .await;
-    refused(
+    assert_rejected(
         cluster.identity(Role::Datanode, "nn1"),
         &[
             "the peer's certificate has the wrong role",

@@ -182,8 +182,8 @@ pub(crate) async fn keep_for_recovery<E: Env>(
         Some(Err(error)) => error.to_string(),
         None => shard.busy(block).to_string(),
     };
-    if let Some(left_out) = shard.may_log() {
-        tracing::warn!("cannot flush {block}: {reason}{left_out}");
+    if let Some(suppressed) = shard.may_log() {
+        tracing::warn!("cannot flush {block}: {reason}{suppressed}");
     }
 }
 

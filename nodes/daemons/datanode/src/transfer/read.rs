@@ -74,10 +74,10 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
             }
             // Dropping the sender resets the stream and frees its buffers.
             None => {
-                if let Some(left_out) = shard.may_log() {
+                if let Some(suppressed) = shard.may_log() {
                     let (block, waited_ms) = (header.block, shard.send_timeout_ms());
                     tracing::info!(
-                        "closing the stream to a reader of {block} that has not accepted data for {waited_ms} ms{left_out}"
+                        "closing the stream to a reader of {block} that has not accepted data for {waited_ms} ms{suppressed}"
                     );
                 }
                 return;
@@ -139,8 +139,8 @@ pub(crate) async fn step<E: Env, T>(
     let outcome = shard.within(shard.work_timeout_ms(), read).await;
     outcome.ok_or_else(|| shard.busy(block))?.map_err(|error| {
         if matches!(error, StoreError::Corrupt { .. } | StoreError::Disk(_)) {
-            if let Some(left_out) = shard.may_log() {
-                tracing::warn!("cannot read {block}: {error}{left_out}");
+            if let Some(suppressed) = shard.may_log() {
+                tracing::warn!("cannot read {block}: {error}{suppressed}");
             }
             scanner::suspect(shard, block.id);
         }

@@ -287,8 +287,8 @@ async fn finalize<E: Env>(
     let block = match finished {
         Ok(block) => block,
         Err(error) => {
-            if let Some(left_out) = shard.may_log() {
-                tracing::warn!("cannot finalize {}: {error}{left_out}", header.block);
+            if let Some(suppressed) = shard.may_log() {
+                tracing::warn!("cannot finalize {}: {error}{suppressed}", header.block);
             }
             if is_copy(header) {
                 discard_copy(shard, header).await;

@@ -209,12 +209,12 @@ impl CallLog {
         if let Some((began, done)) = evaluated
             && self.slow_call_ms > 0
             && now.ms_since(arrived) >= self.slow_call_ms
-            && let Some(left_out) = self.slow_call_limit.admit(now)
+            && let Some(suppressed) = self.slow_call_limit.admit(now)
         {
             tracing::warn!(
                 %client,
                 call = number.0,
-                "a call took {} ms ({} ms queued, {} ms in the namespace, {} ms waiting to respond): {event}{left_out}",
+                "a call took {} ms ({} ms queued, {} ms in the namespace, {} ms waiting to respond): {event}{suppressed}",
                 now.ms_since(arrived),
                 began.ms_since(arrived),
                 done.ms_since(began),

@@ -297,7 +297,7 @@ fn requests<E: Env, P: Protocol>(
 ) -> Requests<P, NetConn<E>> {
     let requests = split(env, stream);
     if by == ReadBy::Namespace {
-        return Requests::Here(requests);
+        return Requests::Local(requests);
     }
     let (relayed, reading) = requests.relay();
     env.spawn("namenode requests", reading);

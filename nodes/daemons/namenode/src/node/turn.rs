@@ -117,9 +117,9 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
             block,
             generation_stamp,
         } => {
-            if let Some(left_out) = limit.admit(now) {
+            if let Some(suppressed) = limit.admit(now) {
                 tracing::warn!(
-                    "DataNodes have replicas that no NameNode allocated, up to {block} and generation stamp {generation_stamp}: a client was able to create them because cluster.block_tokens is off. They are kept for a week{left_out}"
+                    "DataNodes have replicas that no NameNode allocated, up to {block} and generation stamp {generation_stamp}: a client was able to create them because cluster.block_tokens is off. They are kept for a week{suppressed}"
                 );
             }
         }
@@ -128,18 +128,18 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
             holder,
             block,
         } => {
-            if let Some(left_out) = limit.admit(now) {
+            if let Some(suppressed) = limit.admit(now) {
                 let block = block.map_or_else(String::new, |(id, recovery)| {
                     format!(" and its last block {id} (recovery ID {recovery})")
                 });
                 tracing::info!(
-                    "recovering the lease of {holder} on inode {inode}{block}{left_out}"
+                    "recovering the lease of {holder} on inode {inode}{block}{suppressed}"
                 );
             }
         }
         NamesystemEvent::LeaseRecovered { inode } => {
-            if let Some(left_out) = limit.admit(now) {
-                tracing::info!("lease recovery closed inode {inode}{left_out}");
+            if let Some(suppressed) = limit.admit(now) {
+                tracing::info!("lease recovery closed inode {inode}{suppressed}");
             }
         }
         NamesystemEvent::Block(event) => log_block_event(event),
