@@ -113,7 +113,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         self.wait_ms(self.below(self.operation_mix.pause_ms)).await;
     }
 
-    fn some_path(&self) -> String {
+    fn random_path(&self) -> String {
         format!("{DIR}/name{}", self.below(self.operation_mix.names))
     }
 
@@ -169,7 +169,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
 
     async fn create(&self) {
         let (path, overwrite) = (
-            self.some_path(),
+            self.random_path(),
             self.operation_mix.removes && self.chance(3),
         );
         if let Some((stream, session)) = self.create_file(&path, overwrite).await {
@@ -193,7 +193,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     }
 
     async fn append(&self) {
-        let path = self.some_path();
+        let path = self.random_path();
         let new_block = self.chance(4);
         let options = AppendOptions { new_block };
         let opening = self.dfs.append(&path, &options);
@@ -325,7 +325,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
 
     /// Writes a file under a temporary name and renames it over the target, like `-put -f`.
     async fn replace(&self) {
-        let path = self.some_path();
+        let path = self.random_path();
         self.next.set(self.next.get() + 1);
         let (name, next) = (path.trim_start_matches(DIR), self.next.get());
         let name = name.trim_start_matches('/');
@@ -341,7 +341,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     }
 
     async fn rename(&self) {
-        let (from, to) = (self.some_path(), self.some_path());
+        let (from, to) = (self.random_path(), self.random_path());
         if from != to {
             self.move_to(&from, &to).await;
         }
@@ -359,7 +359,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     }
 
     async fn delete(&self) {
-        let path = self.some_path();
+        let path = self.random_path();
         let removal = self.ledger().removal_begins();
         let result = self.dfs.delete(&path, false).await;
         let outcome = match result {
@@ -372,7 +372,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
 
     /// Looks up the file at a path and removes it by inode, regardless of which client wrote it.
     async fn remove_by_inode(&self) {
-        let path = self.some_path();
+        let path = self.random_path();
         let Some(inode) = self.inode_of(&path).await else {
             return;
         };
@@ -386,7 +386,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     }
 
     async fn cut(&self) {
-        let path = self.some_path();
+        let path = self.random_path();
         let Ok(Some(status)) = self.dfs.try_file_status(&path).await else {
             return;
         };
@@ -414,7 +414,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     }
 
     async fn recover(&self) {
-        let path = self.some_path();
+        let path = self.random_path();
         let recovery = self.ledger().recovery_begins();
         let result = self.dfs.recover_lease(&path).await;
         self.ledger().recovery_ended(recovery, outcome(&result));
@@ -423,7 +423,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
 
     /// Reads a file, sometimes slowly enough that it is modified or renamed during the read.
     async fn read(&self) {
-        let path = self.some_path();
+        let path = self.random_path();
         let pause_ms = match self.below(3) {
             0 => 0,
             1 => self.operation_mix.pause_ms,

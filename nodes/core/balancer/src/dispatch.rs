@@ -133,16 +133,16 @@ impl Dispatch {
         Some(*id)
     }
 
-    /// Adds a page of blocks from `source`. `more` is true if more pages follow.
+    /// Adds a page of blocks from `source`. `has_more` is true if more pages follow.
     pub fn handle_blocks(
         &mut self,
         source: DatanodeUuid,
         blocks: impl IntoIterator<Item = Candidate>,
-        more: bool,
+        has_more: bool,
     ) {
         if let Some(source) = self.sources.get_mut(&source) {
             source.requested = false;
-            source.exhausted = !more;
+            source.exhausted = !has_more;
             source.candidates.extend(blocks);
         }
     }
@@ -172,44 +172,44 @@ impl Dispatch {
             let levels = &self.levels;
             source
                 .tasks
-                .retain(|task| levels.would_even_out(id, task.target, 1));
+                .retain(|task| levels.improves_balance(id, task.target, 1));
         }
         loop {
             let source = self.sources.get(&id)?;
             let candidate = source.candidates.front()?;
             let block = candidate.block;
-            let mut waits = false;
+            let mut must_wait = false;
             let mut too_large = false;
             let mut chosen = None;
             if candidate.holders.contains(&id) && !self.moved.contains(&block.id) {
-                for (at, task) in source.tasks.iter().enumerate() {
+                for (index, task) in source.tasks.iter().enumerate() {
                     if !self.may_move(&candidate.holders, task) {
                         continue;
                     }
                     let levels = &self.levels;
-                    if !levels.would_even_out(id, task.target, block.length) {
+                    if !levels.improves_balance(id, task.target, block.length) {
                         too_large = true;
                         continue;
                     }
                     let proxy = self.proxy(&candidate.holders, task.target);
                     if let Some(proxy) = proxy.filter(|_| self.is_free(task.target)) {
-                        chosen = Some((at, task.target, proxy));
+                        chosen = Some((index, task.target, proxy));
                         break;
                     }
-                    waits = true;
+                    must_wait = true;
                 }
             }
-            if waits && chosen.is_none() {
+            if must_wait && chosen.is_none() {
                 return None;
             }
             self.too_large += u64::from(too_large && chosen.is_none());
             let source = self.sources.get_mut(&id)?;
             source.candidates.pop_front();
-            if let Some((at, target, proxy)) = chosen {
-                let task = &mut source.tasks[at];
+            if let Some((index, target, proxy)) = chosen {
+                let task = &mut source.tasks[index];
                 task.bytes = task.bytes.saturating_sub(block.length);
                 if task.bytes == 0 {
-                    source.tasks.remove(at);
+                    source.tasks.remove(index);
                 }
                 return Some(Move {
                     block,
@@ -244,7 +244,7 @@ impl Dispatch {
         if holders.contains(&task.target) || self.reached_failure_limit(task.target) {
             return false;
         }
-        let spread = |nodes: &mut dyn Iterator<Item = DatanodeUuid>| {
+        let count_per_rack = |nodes: &mut dyn Iterator<Item = DatanodeUuid>| {
             let mut racks: BTreeMap<&str, usize> = BTreeMap::new();
             for node in nodes {
                 if let Some(rack) = self.rack(node) {
@@ -253,9 +253,9 @@ impl Dispatch {
             }
             racks
         };
-        let before = spread(&mut holders.iter().copied());
-        let staying = holders.iter().copied().filter(|node| *node != task.source);
-        let after = spread(&mut staying.chain([task.target]));
+        let before = count_per_rack(&mut holders.iter().copied());
+        let other_holders = holders.iter().copied().filter(|node| *node != task.source);
+        let after = count_per_rack(&mut other_holders.chain([task.target]));
         let max_per_rack = before.values().copied().max().unwrap_or_default().max(2);
         let on_rack = self.rack(task.target).and_then(|rack| after.get(rack));
         after.len() >= before.len() && on_rack.is_some_and(|count| *count <= max_per_rack)
@@ -268,13 +268,17 @@ impl Dispatch {
         eligible
             .filter(|node| self.is_free(*node) && !self.reached_failure_limit(*node))
             .min_by_key(|node| {
-                let far = self.rack(*node) != self.rack(target);
-                (far, self.busy.get(node).copied().unwrap_or_default(), *node)
+                let is_off_rack = self.rack(*node) != self.rack(target);
+                (
+                    is_off_rack,
+                    self.busy.get(node).copied().unwrap_or_default(),
+                    *node,
+                )
             })
     }
 
-    /// Records the end of a move. `arrived` is true if the target received the replica.
-    pub fn handle_done(&mut self, block: BlockId, arrived: bool) {
+    /// Records the end of a move. `succeeded` is true if the target received the replica.
+    pub fn handle_done(&mut self, block: BlockId, succeeded: bool) {
         let Some(done) = self.running.remove(&block) else {
             return;
         };
@@ -282,13 +286,13 @@ impl Dispatch {
             if let Some(busy) = self.busy.get_mut(&node) {
                 *busy = busy.saturating_sub(1);
             }
-            if arrived {
+            if succeeded {
                 self.failures.remove(&node);
             } else {
                 *self.failures.entry(node).or_default() += 1;
             }
         }
-        if arrived {
+        if succeeded {
             self.bytes_moved += done.block.length;
             self.moves += 1;
         } else {
@@ -352,7 +356,11 @@ mod tests {
             .collect()
     }
 
-    fn dispatch(racks_of: &[(u64, &str)], tasks: &[(u64, u64, u64)], per_node: usize) -> Dispatch {
+    fn dispatch(
+        node_racks: &[(u64, &str)],
+        tasks: &[(u64, u64, u64)],
+        per_node: usize,
+    ) -> Dispatch {
         let tasks: Vec<Task> = tasks
             .iter()
             .map(|(source, target, bytes)| Task {
@@ -368,15 +376,15 @@ mod tests {
         // Set the utilization levels so far apart that every move improves the balance.
         let mut levels = Levels::new(50.0);
         for task in &tasks {
-            levels.enter(task.source, 90_000, 100_000);
-            levels.enter(task.target, 10_000, 100_000);
+            levels.add_node(task.source, 90_000, 100_000);
+            levels.add_node(task.target, 10_000, 100_000);
         }
         let plan = Plan {
             tasks,
             levels,
             ..Plan::default()
         };
-        Dispatch::new(&plan, racks(racks_of), BTreeSet::new(), limits)
+        Dispatch::new(&plan, racks(node_racks), BTreeSet::new(), limits)
     }
 
     #[test]
@@ -412,7 +420,7 @@ mod tests {
         let racks = [(1, "/a"), (2, "/b"), (3, "/b")];
         let mut dispatch = dispatch(&racks, &[(1, 3, 1000)], 2);
         assert_eq!(dispatch.poll_source(), Some(id(1)));
-        let blocks: Vec<_> = (0..4).map(|at| candidate(at, 100, &[1])).collect();
+        let blocks: Vec<_> = (0..4).map(|index| candidate(index, 100, &[1])).collect();
         dispatch.handle_blocks(id(1), blocks, false);
         let (first, second) = (dispatch.poll_move(), dispatch.poll_move());
         assert!(first.is_some() && second.is_some());
@@ -438,7 +446,7 @@ mod tests {
         let racks = [(1, "/a"), (2, "/a"), (3, "/a")];
         let mut short = dispatch(&racks, &[(1, 2, 150)], 10);
         assert_eq!(short.poll_source(), Some(id(1)));
-        let blocks: Vec<_> = (0..9).map(|at| candidate(at, 100, &[1])).collect();
+        let blocks: Vec<_> = (0..9).map(|index| candidate(index, 100, &[1])).collect();
         short.handle_blocks(id(1), blocks.clone(), true);
         assert!(short.poll_move().is_some() && short.poll_move().is_some());
         assert_eq!(short.poll_move(), None, "moving 150 bytes takes two blocks");
@@ -474,21 +482,21 @@ mod tests {
     }
 
     /// An in-memory cluster that tracks which DataNodes have each block.
-    struct World {
+    struct TestCluster {
         nodes: Vec<NodeUsage>,
         blocks: BTreeMap<u64, (u64, BTreeSet<DatanodeUuid>)>,
     }
 
-    impl World {
+    impl TestCluster {
         fn new(seed: u64, nodes: u64, filled: u64, blocks: u64) -> Self {
             let mut state = seed;
-            let mut random = |below: u64| {
+            let mut random = |bound: u64| {
                 state = state
                     .wrapping_mul(6_364_136_223_846_793_005)
                     .wrapping_add(1);
-                (state >> 33) % below
+                (state >> 33) % bound
             };
-            let mut world = Self {
+            let mut cluster = Self {
                 nodes: (0..nodes)
                     .map(|node| NodeUsage {
                         datanode: id(node),
@@ -506,17 +514,18 @@ mod tests {
                 while (holders.len() as u64) < 1 + block % 3 {
                     holders.insert(id(random(filled)));
                 }
-                world.blocks.insert(block, (50 + random(100), holders));
+                cluster.blocks.insert(block, (50 + random(100), holders));
             }
-            world.count();
-            world
+            cluster.count();
+            cluster
         }
 
         fn count(&mut self) {
             for node in &mut self.nodes {
-                let held = self.blocks.values();
-                let held = held.filter(|(_, holders)| holders.contains(&node.datanode));
-                node.used = held.map(|(length, _)| length).sum();
+                let stored_blocks = self.blocks.values();
+                let stored_blocks =
+                    stored_blocks.filter(|(_, holders)| holders.contains(&node.datanode));
+                node.used = stored_blocks.map(|(length, _)| length).sum();
                 node.pool_used = node.used;
                 node.remaining = node.capacity - node.used;
             }
@@ -540,7 +549,7 @@ mod tests {
     #[test]
     fn random_clusters_balance_without_losing_redundancy() {
         for seed in 0..20 {
-            let mut world = World::new(seed, 9, 5 + seed % 4, 1_500);
+            let mut cluster = TestCluster::new(seed, 9, 5 + seed % 4, 1_500);
             let options = PlanOptions {
                 threshold_percent: 4.0,
                 policy: Policy::Datanode,
@@ -550,7 +559,7 @@ mod tests {
             let mut moved = BTreeSet::new();
             let mut iterations = 0_u64;
             loop {
-                let plan = plan(&world.nodes, &options);
+                let plan = plan(&cluster.nodes, &options);
                 if plan.bytes_left == 0 {
                     break;
                 }
@@ -559,7 +568,7 @@ mod tests {
                     iterations < 50,
                     "seed {seed}: the balancer did not converge: {plan:?}"
                 );
-                let racks = world.nodes.iter();
+                let racks = cluster.nodes.iter();
                 let racks = racks.map(|node| (node.datanode, node.rack.clone()));
                 let limits = Limits {
                     moves_per_node: 3,
@@ -569,7 +578,7 @@ mod tests {
                     Dispatch::new(&plan, racks.collect(), core::mem::take(&mut moved), limits);
                 while !dispatch.is_finished() {
                     if let Some(source) = dispatch.poll_source() {
-                        let candidates: Vec<Candidate> = world
+                        let candidates: Vec<Candidate> = cluster
                             .blocks
                             .iter()
                             .filter(|(_, (_, holders))| holders.contains(&source))
@@ -594,17 +603,17 @@ mod tests {
                         dispatch.handle_done(first, !(first.0 + iterations).is_multiple_of(7));
                         continue;
                     };
-                    let holders = world.blocks[&next.block.id.0].1.clone();
+                    let holders = cluster.blocks[&next.block.id.0].1.clone();
                     assert!(holders.contains(&next.source) && holders.contains(&next.proxy));
                     assert!(!holders.contains(&next.target));
                     let mut after = holders.clone();
                     after.insert(next.target);
                     after.remove(&next.source);
-                    let (before, now) = (world.racks(&holders), world.racks(&after));
+                    let (before, now) = (cluster.racks(&holders), cluster.racks(&after));
                     assert_eq!(after.len(), holders.len());
                     assert!(now.len() >= before.len(), "{before:?} {now:?}");
                     if !(next.block.id.0 + iterations).is_multiple_of(7) {
-                        world
+                        cluster
                             .blocks
                             .get_mut(&next.block.id.0)
                             .expect("the block should exist")
@@ -621,7 +630,7 @@ mod tests {
                 } else {
                     dispatch.into_moved()
                 };
-                world.count();
+                cluster.count();
             }
         }
     }

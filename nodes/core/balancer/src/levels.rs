@@ -44,7 +44,7 @@ impl Levels {
     }
 
     /// Adds a DataNode. `capacity` must be nonzero.
-    pub(crate) fn enter(&mut self, node: DatanodeUuid, used: u64, capacity: u64) {
+    pub(crate) fn add_node(&mut self, node: DatanodeUuid, used: u64, capacity: u64) {
         let level = Level {
             used: used as f64,
             capacity: capacity as f64,
@@ -55,7 +55,7 @@ impl Levels {
     /// Returns whether moving `bytes` from `source` to `target` improves the balance. The move must
     /// narrow the gap between the two DataNodes. It must also reduce their maximum deviation from
     /// the average.
-    pub(crate) fn would_even_out(
+    pub(crate) fn improves_balance(
         &self,
         source: DatanodeUuid,
         target: DatanodeUuid,
@@ -69,9 +69,11 @@ impl Levels {
         let before = (source.percent(), target.percent());
         let after = (source.with(-bytes).percent(), target.with(bytes).percent());
         let distance = |percent: f64| (percent - self.average_percent).abs();
-        let farthest = |(a, b): (f64, f64)| distance(a).max(distance(b));
+        let max_deviation = |(a, b): (f64, f64)| distance(a).max(distance(b));
         let gap = before.0 - before.1;
-        gap > 0.0 && after.1 - after.0 <= gap * OVERSHOOT_MAX && farthest(after) < farthest(before)
+        gap > 0.0
+            && after.1 - after.0 <= gap * OVERSHOOT_MAX
+            && max_deviation(after) < max_deviation(before)
     }
 
     /// Counts `bytes` as moved from `source` to `target`.
@@ -92,28 +94,28 @@ mod tests {
     fn move_must_narrow_the_gap() {
         let [a, b, c] = [1, 2, 3].map(DatanodeUuid);
         let mut levels = Levels::new(20.0);
-        levels.enter(a, 300, 1000);
-        levels.enter(b, 100, 1000);
-        levels.enter(c, 100, 100_000);
-        assert!(levels.would_even_out(a, b, 1) && levels.would_even_out(a, b, 150));
+        levels.add_node(a, 300, 1000);
+        levels.add_node(b, 100, 1000);
+        levels.add_node(c, 100, 100_000);
+        assert!(levels.improves_balance(a, b, 1) && levels.improves_balance(a, b, 150));
         assert!(
-            !levels.would_even_out(a, b, 151),
+            !levels.improves_balance(a, b, 151),
             "a move that overshoots too far should be rejected"
         );
         assert!(
-            !levels.would_even_out(b, a, 1),
+            !levels.improves_balance(b, a, 1),
             "a move to a fuller node should be rejected"
         );
         // This move would barely change the large node's utilization, but would leave the small
         // node the emptiest of all.
-        assert!(!levels.would_even_out(a, c, 299 + 101));
+        assert!(!levels.improves_balance(a, c, 299 + 101));
         levels.shift(a, b, 100);
         assert!(
-            !levels.would_even_out(a, b, 1),
+            !levels.improves_balance(a, b, 1),
             "the nodes are already balanced"
         );
         assert!(
-            !levels.would_even_out(a, DatanodeUuid(9), 1),
+            !levels.improves_balance(a, DatanodeUuid(9), 1),
             "a move to an unknown node should be rejected"
         );
     }

@@ -85,17 +85,17 @@ impl Plan {
 }
 
 /// A DataNode and the number of bytes that it can still send or receive in this iteration.
-struct Side<'a> {
+struct NodeBudget<'a> {
     node: &'a NodeUsage,
-    room: u64,
+    available: u64,
 }
 
-fn percent(part: u64, whole: u64) -> f64 {
-    part as f64 * 100.0 / whole as f64
+fn percent(part: u64, total: u64) -> f64 {
+    part as f64 * 100.0 / total as f64
 }
 
-fn bytes_of(percent: f64, whole: u64) -> u64 {
-    (percent * whole as f64 / 100.0) as u64
+fn percent_to_bytes(percent: f64, total: u64) -> u64 {
+    (percent * total as f64 / 100.0) as u64
 }
 
 /// Plans an iteration. DataNodes with no capacity are ignored.
@@ -123,38 +123,41 @@ pub fn plan(nodes: &[NodeUsage], options: &PlanOptions) -> Plan {
     };
     let (mut over, mut above) = (Vec::new(), Vec::new());
     let (mut below, mut under) = (Vec::new(), Vec::new());
-    let (mut too_much, mut too_little) = (0u64, 0u64);
+    let (mut excess_bytes, mut deficit_bytes) = (0u64, 0u64);
     for node in usable() {
         let level = (node.datanode, used(node), node.capacity);
-        plan.levels.enter(level.0, level.1, level.2);
+        plan.levels.add_node(level.0, level.1, level.2);
         let distance = percent(used(node), node.capacity) - average;
-        let outside = distance.abs() - options.threshold_percent;
-        let room = bytes_of(distance.abs(), node.capacity).min(options.max_bytes_per_node);
+        let beyond_threshold = distance.abs() - options.threshold_percent;
+        let available =
+            percent_to_bytes(distance.abs(), node.capacity).min(options.max_bytes_per_node);
         if distance > 0.0 {
             if !options.sources.is_empty() && !options.sources.contains(&node.datanode) {
                 continue;
             }
-            let side = Side { node, room };
-            if outside > 0.0 {
-                too_much = too_much.saturating_add(bytes_of(outside, node.capacity).max(1));
+            let budget = NodeBudget { node, available };
+            if beyond_threshold > 0.0 {
+                excess_bytes = excess_bytes
+                    .saturating_add(percent_to_bytes(beyond_threshold, node.capacity).max(1));
                 plan.over.push(node.datanode);
-                over.push(side);
+                over.push(budget);
             } else {
-                above.push(side);
+                above.push(budget);
             }
         } else {
-            let room = room.min(node.remaining);
-            let side = Side { node, room };
-            if outside > 0.0 {
-                too_little = too_little.saturating_add(bytes_of(outside, node.capacity).max(1));
+            let available = available.min(node.remaining);
+            let budget = NodeBudget { node, available };
+            if beyond_threshold > 0.0 {
+                deficit_bytes = deficit_bytes
+                    .saturating_add(percent_to_bytes(beyond_threshold, node.capacity).max(1));
                 plan.under.push(node.datanode);
-                under.push(side);
+                under.push(budget);
             } else {
-                below.push(side);
+                below.push(budget);
             }
         }
     }
-    plan.bytes_left = too_much.max(too_little);
+    plan.bytes_left = excess_bytes.max(deficit_bytes);
     if plan.bytes_left == 0 {
         return plan;
     }
@@ -168,19 +171,19 @@ pub fn plan(nodes: &[NodeUsage], options: &PlanOptions) -> Plan {
 
 /// Pairs sources with targets. If `same_rack` is set, pairs only nodes on the same rack.
 fn pair(
-    sources: &mut [Side<'_>],
-    targets: &mut [Side<'_>],
+    sources: &mut [NodeBudget<'_>],
+    targets: &mut [NodeBudget<'_>],
     same_rack: bool,
     tasks: &mut Vec<Task>,
 ) {
     for source in sources {
         for target in targets.iter_mut() {
-            let bytes = source.room.min(target.room);
+            let bytes = source.available.min(target.available);
             if bytes == 0 || same_rack && source.node.rack != target.node.rack {
                 continue;
             }
-            source.room -= bytes;
-            target.room -= bytes;
+            source.available -= bytes;
+            target.available -= bytes;
             tasks.push(Task {
                 source: source.node.datanode,
                 target: target.node.datanode,
@@ -280,22 +283,22 @@ mod tests {
     }
 
     #[test]
-    fn sources_limits_and_pools_are_respected() {
+    fn plan_honors_source_list_byte_limit_and_policy() {
         let nodes = vec![
             node(1, "/a", 1000, 900),
             node(2, "/a", 1000, 900),
             node(3, "/a", 1000, 0),
         ];
-        let mut wanted = options();
-        wanted.sources.insert(DatanodeUuid(2));
-        wanted.max_bytes_per_node = 50;
-        assert_eq!(plan(&nodes, &wanted).tasks, [task(2, 3, 50)]);
+        let mut custom_options = options();
+        custom_options.sources.insert(DatanodeUuid(2));
+        custom_options.max_bytes_per_node = 50;
+        assert_eq!(plan(&nodes, &custom_options).tasks, [task(2, 3, 50)]);
         let mut nodes = nodes;
         for node in &mut nodes {
             node.pool_used = 100;
         }
-        wanted.policy = Policy::Blockpool;
-        assert_eq!(plan(&nodes, &wanted).bytes_left, 0);
+        custom_options.policy = Policy::Blockpool;
+        assert_eq!(plan(&nodes, &custom_options).bytes_left, 0);
         // If other data has nearly filled a target, the plan sends it only as much as fits.
         nodes[2].remaining = 7;
         let plan = plan(&nodes, &options());

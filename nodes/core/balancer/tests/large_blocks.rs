@@ -10,15 +10,15 @@ const CAPACITY: u64 = 1 << 30;
 
 /// Tracks which DataNodes have each block. Every block is 64 MB.
 #[derive(Clone, Debug)]
-struct World {
+struct TestCluster {
     nodes: u128,
     holders: Vec<BTreeSet<DatanodeUuid>>,
 }
 
-impl World {
+impl TestCluster {
     fn used(&self, node: DatanodeUuid) -> u64 {
-        let held = self.holders.iter();
-        64 * MB * held.filter(|holders| holders.contains(&node)).count() as u64
+        let blocks = self.holders.iter();
+        64 * MB * blocks.filter(|holders| holders.contains(&node)).count() as u64
     }
 
     fn ids(&self) -> impl Iterator<Item = DatanodeUuid> + use<> {
@@ -96,19 +96,19 @@ fn terminates_with_large_blocks_and_second_run_moves_nothing() {
             for replication in 1..nodes {
                 // Put every replica on the first DataNodes, as if the others had just been added.
                 let holders: BTreeSet<_> = (0..replication).map(DatanodeUuid).collect();
-                let mut world = World {
+                let mut cluster = TestCluster {
                     nodes,
                     holders: vec![holders; files],
                 };
-                let before = world.spread();
-                let moved = world.balance();
-                assert!(world.spread() <= before, "{world:?}");
+                let before = cluster.spread();
+                let moved = cluster.balance();
+                assert!(cluster.spread() <= before, "{cluster:?}");
                 assert!(
-                    world.spread() <= 64 * MB,
-                    "one more block could move: {world:?}"
+                    cluster.spread() <= 64 * MB,
+                    "one more block could move: {cluster:?}"
                 );
-                assert_eq!(moved > 0, files > 1, "{world:?}");
-                assert_eq!(world.clone().balance(), 0, "{world:?}");
+                assert_eq!(moved > 0, files > 1, "{cluster:?}");
+                assert_eq!(cluster.clone().balance(), 0, "{cluster:?}");
             }
         }
     }

@@ -10,7 +10,7 @@ use hadal_types::Tick;
 #[derive(Clone, Debug)]
 pub(crate) struct AckTracker {
     /// Each frame's sequence number and end offset in the block, in order.
-    open: VecDeque<(u64, u64)>,
+    unacked: VecDeque<(u64, u64)>,
     /// The last sequence number processed on this node.
     local: Option<u64>,
     /// The last sequence number acknowledged by the next node.
@@ -22,7 +22,7 @@ impl AckTracker {
     /// Creates an empty tracker. `has_downstream` is false for the last node in the pipeline.
     pub(crate) fn new(has_downstream: bool) -> Self {
         Self {
-            open: VecDeque::new(),
+            unacked: VecDeque::new(),
             local: None,
             downstream: None,
             has_downstream,
@@ -31,15 +31,15 @@ impl AckTracker {
 
     /// The number of frames not yet acknowledged upstream.
     pub(crate) fn open_frames(&self) -> usize {
-        self.open.len()
+        self.unacked.len()
     }
 
     /// Records the arrival of a frame that ends at block offset `end`.
     pub(crate) fn handle_received(&mut self, sequence: u64, end: u64) {
-        if let Some((last, _)) = self.open.back() {
+        if let Some((last, _)) = self.unacked.back() {
             assert!(sequence > *last, "frames arrive in order");
         }
-        self.open.push_back((sequence, end));
+        self.unacked.push_back((sequence, end));
     }
 
     /// Records that this node has processed all frames up to `sequence`, including any
@@ -69,7 +69,7 @@ impl AckTracker {
     /// Returns whether the downstream nodes have acknowledged every frame received so far. If they
     /// have, it is not an error for the downstream connection to close.
     pub(crate) fn downstream_is_complete(&self) -> bool {
-        self.open
+        self.unacked
             .back()
             .is_none_or(|(sequence, _)| self.downstream_has(*sequence))
     }
@@ -77,18 +77,18 @@ impl AckTracker {
     /// Returns the next acknowledgment to send upstream, if any. It consists of the sequence number
     /// and the number of block bytes that this node and all downstream nodes have.
     pub(crate) fn poll_ack(&mut self) -> Option<(u64, u64)> {
-        let reach = if self.has_downstream {
+        let ack_limit = if self.has_downstream {
             self.local.min(self.downstream)
         } else {
             self.local
         };
         let mut newest = None;
-        while let Some(&(sequence, end)) = self.open.front() {
-            if Some(sequence) > reach {
+        while let Some(&(sequence, end)) = self.unacked.front() {
+            if Some(sequence) > ack_limit {
                 break;
             }
             newest = Some((sequence, end));
-            self.open.pop_front();
+            self.unacked.pop_front();
         }
         newest
     }
@@ -180,7 +180,7 @@ mod tests {
             at(129),
             "the timer runs from the oldest frame"
         );
-        let more = AckTimer::after_ack(at(100), false);
-        assert_eq!(more.deadline(at(110), 60), at(160));
+        let restarted = AckTimer::after_ack(at(100), false);
+        assert_eq!(restarted.deadline(at(110), 60), at(160));
     }
 }

@@ -59,7 +59,7 @@ pub struct Actor {
     /// What the NameNode requested for the next round of the current digest report.
     next_round: Option<(StorageUuid, DigestRequest)>,
     /// Storages whose next report must be a full report because an operator requested one.
-    full: BTreeSet<StorageUuid>,
+    needs_full_report: BTreeSet<StorageUuid>,
     report_in_flight: bool,
     report_id: u64,
     heartbeat_in_flight: bool,
@@ -90,7 +90,7 @@ impl Actor {
             due_reports: BTreeSet::new(),
             granted: None,
             next_round: None,
-            full: BTreeSet::new(),
+            needs_full_report: BTreeSet::new(),
             report_in_flight: false,
             report_id: 0,
             heartbeat_in_flight: false,
@@ -151,7 +151,7 @@ impl Actor {
             reason: reason.into(),
         };
         self.heartbeat_in_flight = false;
-        self.forget_report();
+        self.abandon_report();
     }
 
     /// If the NameNode has rejected this DataNode, retries immediately in case the cause has been
@@ -163,7 +163,7 @@ impl Actor {
     }
 
     /// Abandons any granted or in-progress report. The storage still needs to be reported.
-    fn forget_report(&mut self) {
+    fn abandon_report(&mut self) {
         self.report_in_flight = false;
         self.granted = None;
         self.next_round = None;
@@ -189,7 +189,7 @@ impl Actor {
         self.heartbeat_in_flight = false;
         self.pending.handle_failed();
         self.error_reports.handle_disconnected();
-        self.forget_report();
+        self.abandon_report();
     }
 
     /// Moves on to registration after the NameNode's version and identity have been accepted.
@@ -220,7 +220,7 @@ impl Actor {
         self.pending.clear();
         self.deletes_due = Tick::NEVER;
         self.heartbeat_in_flight = false;
-        self.forget_report();
+        self.abandon_report();
         let random = self.random.next_u64();
         self.schedule
             .start(now, self.config.report_initial_delay_ms, random);
@@ -246,7 +246,7 @@ impl Actor {
             in_flight: false,
         };
         self.heartbeat_in_flight = false;
-        self.forget_report();
+        self.abandon_report();
     }
 
     /// Handles a heartbeat response. If the NameNode granted a report slot, `slot` is the storage
@@ -283,7 +283,7 @@ impl Actor {
     /// Records that the NameNode received a complete block report.
     pub fn handle_report_done(&mut self, now: Tick, storage: StorageUuid) {
         self.report_in_flight = false;
-        self.full.remove(&storage);
+        self.needs_full_report.remove(&storage);
         self.due_reports.remove(&storage);
         if self.due_reports.is_empty() {
             let random = self.random.next_u64();
@@ -403,7 +403,7 @@ impl Actor {
     /// Sends a full report for every storage as soon as the NameNode grants a slot, even if the
     /// digests match (`dfsadmin -triggerBlockReport`).
     pub fn full_report_now(&mut self, now: Tick) {
-        self.full = self.storages.iter().copied().collect();
+        self.needs_full_report = self.storages.iter().copied().collect();
         self.report_now(now);
     }
 
@@ -470,9 +470,9 @@ impl Actor {
             if self.schedule.report_due(now) && self.due_reports.is_empty() {
                 self.due_reports = self.storages.iter().copied().collect();
             }
-            let wants =
+            let needs_slot =
                 self.schedule.report_due(now) && !self.report_in_flight && !self.has_report();
-            let wants_report = if wants {
+            let wants_report = if needs_slot {
                 self.due_reports.iter().copied().collect()
             } else {
                 Vec::new()
@@ -504,7 +504,8 @@ impl Actor {
         }
         let report_id = self.report_id;
         let is_full = ask == Some(DigestRequest::Full)
-            || (ask.is_none() && (self.full.contains(&storage) || !self.config.digest_reports));
+            || (ask.is_none()
+                && (self.needs_full_report.contains(&storage) || !self.config.digest_reports));
         Some(if is_full {
             ActorOutput::SendReport {
                 storage,

@@ -66,7 +66,7 @@ pub struct DiskTime {
     /// while it is idle.
     level: u64,
     /// The earliest time that the next background read can start.
-    free_from: Tick,
+    next_read_at: Tick,
 }
 
 impl DiskTime {
@@ -79,7 +79,7 @@ impl DiskTime {
             next_id: 0,
             used: [0; WorkClass::COUNT],
             level: 0,
-            free_from: Tick(0),
+            next_read_at: Tick(0),
         }
     }
 
@@ -113,8 +113,8 @@ impl DiskTime {
             if self.next_reader() != Some(id) {
                 return Some(clients_until);
             }
-            if now < self.free_from {
-                return Some(self.free_from.min(clients_until));
+            if now < self.next_read_at {
+                return Some(self.next_read_at.min(clients_until));
             }
         }
         self.level = self.level.max(self.used[class as usize]);
@@ -133,11 +133,11 @@ impl DiskTime {
         *phase = Phase::Idle;
         // Charge at least 1 ns per read. If instant reads were free, one class could starve the
         // others.
-        let took = now.0.saturating_sub(since.0).max(1);
+        let elapsed = now.0.saturating_sub(since.0).max(1);
         let used = &mut self.used[*class as usize];
-        *used = used.saturating_add(took.saturating_mul(class.weight()));
-        let pause = took.saturating_mul(100 - self.percent) / self.percent;
-        self.free_from = Tick(now.0.saturating_add(pause.min(PAUSE_MAX_NS)));
+        *used = used.saturating_add(elapsed.saturating_mul(class.weight()));
+        let pause = elapsed.saturating_mul(100 - self.percent) / self.percent;
+        self.next_read_at = Tick(now.0.saturating_add(pause.min(PAUSE_MAX_NS)));
     }
 
     /// Returns the task that reads next while clients are active, or `None` if a read is in
@@ -172,10 +172,10 @@ mod tests {
         time: &mut DiskTime,
         tasks: &[TaskId],
         read_ms: u64,
-        between_ms: Range<u64>,
+        period_ms: Range<u64>,
     ) -> Vec<u64> {
-        let mut now = Tick::from_ms(between_ms.start);
-        let until = Tick::from_ms(between_ms.end);
+        let mut now = Tick::from_ms(period_ms.start);
+        let until = Tick::from_ms(period_ms.end);
         let mut read = alloc::vec![0; tasks.len()];
         while now < until {
             let mut next_poll = Tick::NEVER;
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_that_was_idle_does_not_catch_up() {
+    fn idle_class_does_not_accumulate_credit() {
         let mut time = DiskTime::new(50);
         let copy = time.add(Rereplication);
         drive(&mut time, &[copy], 1, 0..60_000);

@@ -11,7 +11,7 @@ use hadal_types::{Block, DatanodeUuid};
 
 /// Maximum number of corrupt replicas queued for one NameNode. Further reports are dropped, since
 /// the next read or scan will find the corruption again.
-const BAD_MAX: usize = 1_000;
+const BAD_REPLICAS_MAX: usize = 1_000;
 /// Maximum number of queued transfer failures. Any more are dropped, since the transfers will time
 /// out on the NameNode.
 const FAILED_TRANSFERS_MAX: usize = 1_000;
@@ -27,8 +27,8 @@ pub(crate) struct ErrorReports {
     bad_in_flight: Vec<BadReplica>,
     errors: VecDeque<String>,
     error_in_flight: Option<String>,
-    copies: VecDeque<(Block, DatanodeUuid)>,
-    copy_in_flight: Option<(Block, DatanodeUuid)>,
+    failed_transfers: VecDeque<(Block, DatanodeUuid)>,
+    failed_transfer_in_flight: Option<(Block, DatanodeUuid)>,
 }
 
 /// Returns whether the same report could succeed later.
@@ -44,11 +44,11 @@ fn should_resend(failure: &Failure<'_>) -> bool {
 
 impl ErrorReports {
     pub(crate) fn push_bad(&mut self, bad: BadReplica) {
-        let known = |other: &BadReplica| {
+        let is_duplicate = |other: &BadReplica| {
             (other.block.id, other.datanode, other.storage)
                 == (bad.block.id, bad.datanode, bad.storage)
         };
-        if self.bad.len() < BAD_MAX && !self.bad.iter().any(known) {
+        if self.bad.len() < BAD_REPLICAS_MAX && !self.bad.iter().any(is_duplicate) {
             self.bad.push(bad);
         }
     }
@@ -60,8 +60,8 @@ impl ErrorReports {
     }
 
     pub(crate) fn push_failed_copy(&mut self, block: Block, target: DatanodeUuid) {
-        if self.copies.len() < FAILED_TRANSFERS_MAX {
-            self.copies.push_back((block, target));
+        if self.failed_transfers.len() < FAILED_TRANSFERS_MAX {
+            self.failed_transfers.push_back((block, target));
         }
     }
 
@@ -69,8 +69,8 @@ impl ErrorReports {
     /// because the transfer may have failed due to a corrupt source replica. If the NameNode did
     /// not know about the corruption, it could choose the same source again.
     fn can_report_failed_transfer(&self) -> bool {
-        !self.copies.is_empty()
-            && self.copy_in_flight.is_none()
+        !self.failed_transfers.is_empty()
+            && self.failed_transfer_in_flight.is_none()
             && self.bad.is_empty()
             && self.bad_in_flight.is_empty()
     }
@@ -98,9 +98,9 @@ impl ErrorReports {
             return Some(ActorOutput::SendErrorReport { message });
         }
         if self.can_report_failed_transfer()
-            && let Some((block, target)) = self.copies.pop_front()
+            && let Some((block, target)) = self.failed_transfers.pop_front()
         {
-            self.copy_in_flight = Some((block, target));
+            self.failed_transfer_in_flight = Some((block, target));
             return Some(ActorOutput::SendTransferFailed { block, target });
         }
         None
@@ -122,10 +122,10 @@ impl ErrorReports {
     }
 
     pub(crate) fn handle_transfer_failed(&mut self, failure: Option<&Failure<'_>>) {
-        if let Some(copy) = self.copy_in_flight.take()
+        if let Some(transfer) = self.failed_transfer_in_flight.take()
             && failure.is_some_and(should_resend)
         {
-            self.copies.push_front(copy);
+            self.failed_transfers.push_front(transfer);
         }
     }
 

@@ -123,7 +123,7 @@ impl OfferService {
         }
     }
 
-    fn follow(&mut self, claim: &Claim) {
+    fn record_claim(&mut self, claim: &Claim) {
         self.last_claim = Some((claim.epoch, claim.txid));
         self.committed = self.committed.max((claim.txid, claim.epoch));
     }
@@ -148,24 +148,24 @@ impl OfferService {
             self.info = Some(found.clone());
             return Ok(true);
         };
-        let differs = |what, known: String, found: String| {
+        let check_match = |what, known: String, found: String| {
             if known == found {
                 Ok(())
             } else {
                 Err(IdentityError { what, known, found })
             }
         };
-        differs(
+        check_match(
             "Blockpool ID",
             known.block_pool_id.to_string(),
             found.block_pool_id.to_string(),
         )?;
-        differs(
+        check_match(
             "Namespace ID",
             known.namespace_id.to_string(),
             found.namespace_id.to_string(),
         )?;
-        differs(
+        check_match(
             "Cluster ID",
             known.cluster_id.to_string(),
             found.cluster_id.to_string(),
@@ -183,7 +183,7 @@ impl OfferService {
                 // Responses can be reordered, so a late one may carry a lower txid.
                 if Some(pair) > self.last_claim {
                     let newer_epoch = self.last_claim.is_none_or(|(epoch, _)| claim.epoch > epoch);
-                    self.follow(claim);
+                    self.record_claim(claim);
                     if newer_epoch {
                         return ClaimOutcome::Acknowledged { taken_over: false };
                     }
@@ -205,7 +205,7 @@ impl OfferService {
                 }
                 let taken_over = self.active.is_some();
                 self.active = Some(actor);
-                self.follow(claim);
+                self.record_claim(claim);
                 ClaimOutcome::Acknowledged { taken_over }
             }
             (_, true) => {

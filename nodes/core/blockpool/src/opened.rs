@@ -14,7 +14,7 @@ const BLOCKS_MAX: usize = 16_384;
 /// DataNode, because the same block ID can occur in several block pools.
 #[derive(Debug)]
 pub struct OpenedBlocks<B> {
-    span_bytes: u64,
+    capacity_bytes: u64,
     /// The total length of all remembered blocks.
     bytes: u64,
     /// The sequence number to assign to the next open.
@@ -26,12 +26,12 @@ pub struct OpenedBlocks<B> {
 }
 
 impl<B: Copy + Ord> OpenedBlocks<B> {
-    /// Creates an empty set that remembers up to 16,384 blocks totaling at most `span_bytes`, which
+    /// Creates an empty set that remembers up to 16,384 blocks totaling at most `capacity_bytes`, which
     /// should be about the size of the page cache.
     #[must_use]
-    pub fn new(span_bytes: u64) -> Self {
+    pub fn new(capacity_bytes: u64) -> Self {
         Self {
-            span_bytes,
+            capacity_bytes,
             bytes: 0,
             next: 0,
             blocks: BTreeMap::new(),
@@ -48,7 +48,7 @@ impl<B: Copy + Ord> OpenedBlocks<B> {
         self.order.insert(self.next, block);
         self.next += 1;
         self.bytes = self.bytes.saturating_add(length);
-        while self.bytes > self.span_bytes || self.blocks.len() > BLOCKS_MAX {
+        while self.bytes > self.capacity_bytes || self.blocks.len() > BLOCKS_MAX {
             let Some((_, oldest)) = self.order.first_key_value() else {
                 break;
             };
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_reopened_beyond_the_span_are_not_recognized() {
+    fn blocks_are_forgotten_when_capacity_is_exceeded() {
         let mut opened = OpenedBlocks::new(100);
         for _ in 0..3 {
             for block in 0..11 {

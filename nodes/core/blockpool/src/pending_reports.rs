@@ -19,22 +19,22 @@ pub struct PendingReports {
     /// number, because the NameNode may already have applied it.
     sent: bool,
     next_order: u64,
-    bound: usize,
+    capacity: usize,
     /// Whether `changes` contains a change that should be sent immediately.
     urgent: bool,
     sequence: u64,
 }
 
 impl PendingReports {
-    /// Creates an empty queue that holds at most `bound` changes.
+    /// Creates an empty queue that holds at most `capacity` changes.
     #[must_use]
-    pub fn new(bound: usize) -> Self {
+    pub fn new(capacity: usize) -> Self {
         Self {
             changes: BTreeMap::new(),
             in_flight: Vec::new(),
             sent: false,
             next_order: 0,
-            bound,
+            capacity,
             urgent: false,
             sequence: 0,
         }
@@ -57,17 +57,17 @@ impl PendingReports {
     /// the next batch.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
-        (self.urgent && !self.changes.is_empty()) || self.wants_resend()
+        (self.urgent && !self.changes.is_empty()) || self.needs_resend()
     }
 
-    fn wants_resend(&self) -> bool {
+    fn needs_resend(&self) -> bool {
         !self.sent && !self.in_flight.is_empty()
     }
 
     /// Returns whether any changes are waiting to be sent.
     #[must_use]
     pub fn has_unsent(&self) -> bool {
-        !self.changes.is_empty() || self.wants_resend()
+        !self.changes.is_empty() || self.needs_resend()
     }
 
     /// Returns whether a batch is in flight.
@@ -85,7 +85,7 @@ impl PendingReports {
     /// Queues a replica change. Returns `true` if the queue was full, in which case all changes,
     /// including this one, are dropped and a block report must follow.
     pub fn push(&mut self, change: ReplicaChange) -> bool {
-        if self.len() >= self.bound {
+        if self.len() >= self.capacity {
             self.changes.clear();
             self.in_flight.clear();
             self.sent = false;
@@ -107,7 +107,7 @@ impl PendingReports {
     /// Returns the next batch and its sequence number. The batch has at most `limit` changes,
     /// oldest first, and is kept until it is acknowledged.
     pub fn take_batch(&mut self, limit: usize) -> Option<(u64, Vec<ReplicaChange>)> {
-        if self.wants_resend() {
+        if self.needs_resend() {
             self.sent = true;
             return Some((self.sequence, self.in_flight.clone()));
         }
@@ -145,7 +145,7 @@ impl PendingReports {
     /// Drops all pending changes and resets the sequence number. Call this after re-registering,
     /// since a block report will follow.
     pub fn clear(&mut self) {
-        *self = Self::new(self.bound);
+        *self = Self::new(self.capacity);
     }
 }
 

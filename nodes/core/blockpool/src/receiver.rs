@@ -110,7 +110,7 @@ enum Phase {
 
 /// Whether all nodes are set up, and whether the writer has been notified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum SetUp {
+enum SetupState {
     Pending,
     Confirmed,
     Reported,
@@ -122,7 +122,7 @@ pub struct BlockReceiver {
     block: Block,
     slow_ms: u64,
     phase: Phase,
-    set_up: SetUp,
+    setup: SetupState,
     acks: AckTracker,
     /// Tracks how long this node has been waiting for the next node's acknowledgment.
     ack_timer: AckTimer,
@@ -130,7 +130,7 @@ pub struct BlockReceiver {
     /// next node.
     slow_downstream: u64,
     /// Whether this node's last write or flush took too long.
-    slow_here: bool,
+    is_slow: bool,
     /// Whether the replica must be synced to the device before the last frame is acknowledged.
     sync_at_end: bool,
     /// Whether the writer has paused and the replica's buffers have been freed.
@@ -142,19 +142,20 @@ impl BlockReceiver {
     /// at least `slow_ms`. A value of 0 disables this.
     #[must_use]
     pub fn new(block: Block, downstream: Downstream, sync_at_end: bool, slow_ms: u64) -> Self {
-        let waits = downstream != Downstream::None && !Planted::AckBeforeDownstream.is_on();
+        let waits_for_downstream =
+            downstream != Downstream::None && !Planted::AckBeforeDownstream.is_on();
         Self {
             block,
             slow_ms,
             phase: Phase::Open,
-            set_up: match downstream {
-                Downstream::Opening => SetUp::Pending,
-                Downstream::None | Downstream::Ready => SetUp::Confirmed,
+            setup: match downstream {
+                Downstream::Opening => SetupState::Pending,
+                Downstream::None | Downstream::Ready => SetupState::Confirmed,
             },
-            acks: AckTracker::new(waits),
+            acks: AckTracker::new(waits_for_downstream),
             ack_timer: AckTimer::default(),
             slow_downstream: 0,
-            slow_here: false,
+            is_slow: false,
             sync_at_end,
             is_resting: false,
         }
@@ -211,10 +212,10 @@ impl BlockReceiver {
         })
     }
 
-    /// Records that this node finished the work for frame `sequence`, which took `took_ms`
+    /// Records that this node finished the work for frame `sequence`, which took `elapsed_ms`
     /// milliseconds.
-    pub fn handle_done(&mut self, sequence: u64, took_ms: u64) {
-        self.slow_here = self.slow_ms > 0 && took_ms >= self.slow_ms;
+    pub fn handle_done(&mut self, sequence: u64, elapsed_ms: u64) {
+        self.is_slow = self.slow_ms > 0 && elapsed_ms >= self.slow_ms;
         self.acks.handle_local(sequence);
     }
 
@@ -239,11 +240,11 @@ impl BlockReceiver {
     /// # Errors
     /// Fails if the acknowledgment reports a fault.
     pub fn handle_ack(&mut self, now: Tick, ack: &Ack) -> Result<(), PipelineError> {
-        if let Some(broken) = PipelineError::from_ack(ack) {
-            return Err(broken);
+        if let Some(error) = PipelineError::from_ack(ack) {
+            return Err(error);
         }
-        if self.set_up == SetUp::Pending {
-            self.set_up = SetUp::Confirmed;
+        if self.setup == SetupState::Pending {
+            self.setup = SetupState::Confirmed;
         }
         if let Some(sequence) = ack.sequence {
             self.slow_downstream = ack.slow_nodes;
@@ -278,13 +279,13 @@ impl BlockReceiver {
     /// the caller must first make all bytes up to its offset visible to readers, because every new
     /// reader must see data whose flush has been acknowledged.
     pub fn poll_ack(&mut self) -> Option<Ack> {
-        if self.set_up == SetUp::Confirmed {
-            self.set_up = SetUp::Reported;
+        if self.setup == SetupState::Confirmed {
+            self.setup = SetupState::Reported;
             return Some(Ack::of_stream(0));
         }
         let (sequence, offset) = self.acks.poll_ack()?;
         Some(Ack {
-            slow_nodes: self.slow_downstream << 1 | u64::from(self.slow_here),
+            slow_nodes: self.slow_downstream << 1 | u64::from(self.is_slow),
             ..Ack::of_frame(sequence, offset)
         })
     }

@@ -5,11 +5,11 @@ use hadal_types::Tick;
 
 /// The approximate number of samples that the average covers. Older samples carry progressively
 /// less weight.
-const SPAN: u64 = 64;
+const WINDOW_SAMPLES: u64 = 64;
 /// The minimum number of samples needed to report a mean.
 const COUNT_MIN: u64 = 8;
 /// The mean is discarded after this long without a sample.
-const VALID_MS: u64 = 600_000;
+const EXPIRY_MS: u64 = 600_000;
 
 /// A moving average of recent durations.
 #[derive(Clone, Copy, Debug, Default)]
@@ -22,11 +22,11 @@ pub struct RecentMean {
 impl RecentMean {
     /// Adds a sample measured at `now`.
     pub fn add(&mut self, now: Tick, duration: Duration) {
-        if now.ms_since(self.last) >= VALID_MS {
+        if now.ms_since(self.last) >= EXPIRY_MS {
             *self = Self::default();
         }
         let us = u64::from(u32::try_from(duration.as_micros()).unwrap_or(u32::MAX));
-        self.count = (self.count + 1).min(SPAN);
+        self.count = (self.count + 1).min(WINDOW_SAMPLES);
         self.mean_us = (self.mean_us * (self.count - 1) + us) / self.count;
         self.last = now;
     }
@@ -35,7 +35,7 @@ impl RecentMean {
     /// samples.
     #[must_use]
     pub fn get(&self, now: Tick) -> Option<u32> {
-        let is_known = self.count >= COUNT_MIN && now.ms_since(self.last) < VALID_MS;
+        let is_known = self.count >= COUNT_MIN && now.ms_since(self.last) < EXPIRY_MS;
         is_known.then(|| u32::try_from(self.mean_us).unwrap_or(u32::MAX).max(1))
     }
 }
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn mean_tracks_recent_samples() {
-        let (mut mean, now) = (RecentMean::default(), Tick::from_ms(VALID_MS));
+        let (mut mean, now) = (RecentMean::default(), Tick::from_ms(EXPIRY_MS));
         let add = |mean: &mut RecentMean, count: u64, ms: u64| {
             (0..count).for_each(|_| mean.add(now, Duration::from_millis(ms)));
         };
@@ -54,9 +54,9 @@ mod tests {
         assert_eq!(mean.get(now), None, "too few samples");
         add(&mut mean, 1, 18);
         assert_eq!(mean.get(now), Some(11_000));
-        add(&mut mean, 20 * SPAN, 2);
+        add(&mut mean, 20 * WINDOW_SAMPLES, 2);
         assert!(mean.get(now).is_some_and(|us| us.abs_diff(2_000) < 100));
-        let later = now.after_ms(VALID_MS);
+        let later = now.after_ms(EXPIRY_MS);
         assert_eq!(mean.get(later), None, "the samples have expired");
         mean.add(later, Duration::from_secs(9));
         assert_eq!(mean.get(later), None, "the average starts over");

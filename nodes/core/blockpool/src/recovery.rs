@@ -130,7 +130,10 @@ pub enum RecoveryError {
     },
 }
 
-fn join<'a>(work: &RecoveryWork, reasons: impl Iterator<Item = (usize, &'a str)>) -> String {
+fn join_reasons<'a>(
+    work: &RecoveryWork,
+    reasons: impl Iterator<Item = (usize, &'a str)>,
+) -> String {
     let mut text = String::new();
     for (index, reason) in reasons {
         let separator = if text.is_empty() { "" } else { "; " };
@@ -187,7 +190,7 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
             _ => None,
         })
         .collect();
-    let reasons = || match join(work, failures.iter().copied()) {
+    let reasons = || match join_reasons(work, failures.iter().copied()) {
         reasons if reasons.is_empty() => "they have not registered with the NameNode".into(),
         reasons => reasons,
     };
@@ -196,10 +199,10 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
         return Err(RecoveryError::AllFailed { block, reasons });
     }
     let replicas = usable_replicas(block, responses);
-    let with_bytes = replicas.iter().filter(|it| it.1.block.length > 0);
-    let Some(best) = with_bytes.clone().map(|(_, info)| info.state).max() else {
-        let is_proven = replicas.iter().any(|it| it.1.state != ReplicaState::Rwr);
-        if !is_proven && (work.awaits_others || !failures.is_empty()) {
+    let non_empty = replicas.iter().filter(|it| it.1.block.length > 0);
+    let Some(best) = non_empty.clone().map(|(_, info)| info.state).max() else {
+        let is_known_empty = replicas.iter().any(|it| it.1.state != ReplicaState::Rwr);
+        if !is_known_empty && (work.awaits_others || !failures.is_empty()) {
             let reasons = reasons();
             return Err(RecoveryError::Unknown { block, reasons });
         }
@@ -213,10 +216,7 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
         let reasons = reasons();
         return Err(RecoveryError::OnlyRestarted { block, reasons });
     }
-    let candidates: Vec<_> = with_bytes
-        .filter(|it| it.1.state == best)
-        .copied()
-        .collect();
+    let candidates: Vec<_> = non_empty.filter(|it| it.1.state == best).copied().collect();
     if let Some(wanted) = work.truncate_to {
         return plan_truncation(block, wanted, &candidates);
     }
@@ -300,8 +300,8 @@ pub fn conclude(
         results.len(),
         "every participant has a result"
     );
-    let both = || plan.participants.iter().zip(results);
-    let nodes: Vec<ReplicaTarget> = both()
+    let pairs = || plan.participants.iter().zip(results);
+    let nodes: Vec<ReplicaTarget> = pairs()
         .filter_map(|(participant, result)| {
             let storage = *result.as_ref().ok()?;
             Some(ReplicaTarget {
@@ -311,13 +311,13 @@ pub fn conclude(
         })
         .collect();
     if nodes.is_empty() && !plan.participants.is_empty() {
-        let failed = both().filter_map(|(participant, result)| {
+        let failed = pairs().filter_map(|(participant, result)| {
             let reason = result.as_ref().err()?;
             Some((participant.location, reason.as_str()))
         });
         return Err(RecoveryError::UpdatesFailed {
             block: work.block,
-            reasons: join(work, failed),
+            reasons: join_reasons(work, failed),
         });
     }
     Ok(Synchronization {
@@ -416,12 +416,12 @@ mod tests {
     }
 
     #[test]
-    fn finalized_takes_precedence_over_rbw() {
+    fn finalized_replica_takes_precedence_over_rbw() {
         let same = [replica(Finalized, N), replica(Rbw, N)];
         assert_eq!(decide(&same), Ok((N, vec![0, 1])));
         for other in [M, N + 1] {
-            let differ = [replica(Finalized, N), replica(Rbw, other)];
-            assert_eq!(decide(&differ), Ok((N, vec![0])));
+            let mismatched = [replica(Finalized, N), replica(Rbw, other)];
+            assert_eq!(decide(&mismatched), Ok((N, vec![0])));
         }
     }
 
@@ -438,8 +438,8 @@ mod tests {
     #[test]
     fn shortest_open_replica_sets_the_length() {
         for state in [Rbw, Rwr] {
-            let both = [replica(state, N), replica(state, M)];
-            assert_eq!(decide(&both), Ok((M, vec![0, 1])));
+            let pairs = [replica(state, N), replica(state, M)];
+            assert_eq!(decide(&pairs), Ok((M, vec![0, 1])));
         }
     }
 

@@ -103,7 +103,7 @@ pub enum ScanStep {
 
 /// The result of checking a replica once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reading {
+pub enum CheckResult {
     /// All of the data matches its checksums.
     Sound,
     /// Some of the data is corrupt or unreadable.
@@ -131,14 +131,14 @@ pub struct BlockScanner {
     config: ScannerConfig,
     cursor: Cursor,
     /// The earliest time at which the rate limit allows the next read.
-    allowed_from: Tick,
-    /// The remainder left over from rounding `allowed_from`, in thousandths of a byte.
-    rest: u64,
+    next_read_at: Tick,
+    /// The remainder left over from rounding `next_read_at`, in thousandths of a byte.
+    remainder: u64,
     suspects: VecDeque<BlockId>,
     /// Recent suspects, each with the time at which it can be queued again.
     recent: BTreeMap<BlockId, Tick>,
     /// The number of consecutive failed checks of the current replica.
-    bad: u32,
+    failed_checks: u32,
     unsaved: bool,
     save_at: Tick,
     rounds: u64,
@@ -161,11 +161,11 @@ impl BlockScanner {
         Self {
             config,
             cursor,
-            allowed_from: now,
-            rest: 0,
+            next_read_at: now,
+            remainder: 0,
             suspects: VecDeque::new(),
             recent: BTreeMap::new(),
-            bad: 0,
+            failed_checks: 0,
             unsaved: saved.is_none(),
             save_at: now.after_ms(config.save_interval_ms),
             rounds: 0,
@@ -208,19 +208,19 @@ impl BlockScanner {
     /// Returns the next step. Each suspect is returned only once. `now` and `wall_ms` must
     /// represent the same instant.
     pub fn poll_step(&mut self, now: Tick, wall_ms: u64) -> ScanStep {
-        self.bad = 0;
+        self.failed_checks = 0;
         if let Some(id) = self.suspects.pop_front() {
             return ScanStep::Suspect(id);
         }
         if self.config.bytes_per_second == 0 {
             return ScanStep::Wait(Tick::NEVER);
         }
-        if now < self.allowed_from {
-            return ScanStep::Wait(self.allowed_from);
+        if now < self.next_read_at {
+            return ScanStep::Wait(self.next_read_at);
         }
-        let early = self.cursor.round_ms.saturating_sub(wall_ms);
-        if early > 0 {
-            return ScanStep::Wait(now.after_ms(early.min(self.config.period_ms)));
+        let until_start_ms = self.cursor.round_ms.saturating_sub(wall_ms);
+        if until_start_ms > 0 {
+            return ScanStep::Wait(now.after_ms(until_start_ms.min(self.config.period_ms)));
         }
         ScanStep::After(self.cursor.after)
     }
@@ -232,22 +232,22 @@ impl BlockScanner {
         if rate == 0 {
             return now;
         }
-        let owed = bytes.saturating_mul(1000).saturating_add(self.rest);
-        self.rest = owed % rate;
-        self.allowed_from = self.allowed_from.max(now).after_ms(owed / rate);
-        self.allowed_from
+        let millibytes = bytes.saturating_mul(1000).saturating_add(self.remainder);
+        self.remainder = millibytes % rate;
+        self.next_read_at = self.next_read_at.max(now).after_ms(millibytes / rate);
+        self.next_read_at
     }
 
     /// Handles the result of checking a replica.
-    pub fn handle_reading(&mut self, reading: Reading) -> Verdict {
-        match reading {
-            Reading::Sound | Reading::Unknown => Verdict::Next,
-            Reading::Bad if self.bad == 0 => {
-                self.bad = 1;
+    pub fn handle_reading(&mut self, result: CheckResult) -> Verdict {
+        match result {
+            CheckResult::Sound | CheckResult::Unknown => Verdict::Next,
+            CheckResult::Bad if self.failed_checks == 0 => {
+                self.failed_checks = 1;
                 Verdict::ReadAgain
             }
-            Reading::Bad if Planted::SilentScanner.is_on() => Verdict::Next,
-            Reading::Bad => Verdict::Report,
+            CheckResult::Bad if Planted::SilentScanner.is_on() => Verdict::Next,
+            CheckResult::Bad => Verdict::Report,
         }
     }
 
@@ -331,7 +331,7 @@ mod tests {
                         Some((id, bytes)) => {
                             read.push((*id, now));
                             scanner.handle_read(now, *bytes);
-                            assert_eq!(scanner.handle_reading(Reading::Sound), Verdict::Next);
+                            assert_eq!(scanner.handle_reading(CheckResult::Sound), Verdict::Next);
                             scanner.handle_done(*id);
                         }
                         None => drop(scanner.handle_end(WALL + now.0 / 1_000_000)),
@@ -383,15 +383,16 @@ mod tests {
         let saved = Cursor::decode(&saved.encode()).expect("the cursor round-trips");
         let restarted_at = start.after_ms(12_000);
         let mut scanner = BlockScanner::new(config(), Some(saved), restarted_at, WALL + 12_000);
-        let rest = drive(
+        let remainder = drive(
             &mut scanner,
             &replicas(),
             restarted_at,
             start.after_ms(99_999),
         );
-        assert!(first.len() > 3 && first.len() + rest.len() == 20);
+        assert!(first.len() > 3 && first.len() + remainder.len() == 20);
         assert!(
-            rest.iter()
+            remainder
+                .iter()
                 .all(|(id, _)| first.iter().all(|(other, _)| other != id))
         );
         // The next round stays on the original schedule.
@@ -407,7 +408,7 @@ mod tests {
     /// Suspects bypass the rate limit, but the same suspect is not accepted again until its hold
     /// time expires.
     #[test]
-    fn suspects_come_first_and_are_bounded() {
+    fn suspects_have_priority_and_their_queue_is_bounded() {
         let now = Tick(0);
         let mut scanner = BlockScanner::new(config(), None, now, WALL);
         scanner.handle_read(now, 1 << 30);
@@ -429,12 +430,12 @@ mod tests {
         let now = Tick(0);
         let mut scanner = BlockScanner::new(config(), None, now, WALL);
         for (second, verdict) in [
-            (Reading::Bad, Verdict::Report),
-            (Reading::Sound, Verdict::Next),
-            (Reading::Unknown, Verdict::Next),
+            (CheckResult::Bad, Verdict::Report),
+            (CheckResult::Sound, Verdict::Next),
+            (CheckResult::Unknown, Verdict::Next),
         ] {
             scanner.poll_step(now, WALL);
-            assert_eq!(scanner.handle_reading(Reading::Bad), Verdict::ReadAgain);
+            assert_eq!(scanner.handle_reading(CheckResult::Bad), Verdict::ReadAgain);
             assert_eq!(scanner.handle_reading(second), verdict);
         }
     }
@@ -442,7 +443,7 @@ mod tests {
     /// Suspects are still read when the rate is 0. After a round that overran its period, the next
     /// one starts immediately. A clock that jumped backward does not delay the next round.
     #[test]
-    fn odd_settings_and_clocks_do_not_stop_the_scanner() {
+    fn scanner_tolerates_zero_rate_overrun_and_clock_jump() {
         let now = Tick(0);
         let off = ScannerConfig {
             bytes_per_second: 0,
@@ -483,7 +484,7 @@ mod tests {
 
     /// Random bytes are either rejected or decode to a cursor that encodes back to the same bytes.
     #[test]
-    fn every_cursor_has_one_encoding() {
+    fn cursor_encoding_is_canonical() {
         let mut random = 88_172_645_463_325_252u64;
         let mut read = 0;
         for round in 0..20_000 {

@@ -12,7 +12,7 @@ pub struct ReportSchedule {
     next_report: Tick,
     /// Whether to randomize the gap between the next report and the one after it. This spreads out
     /// the reports of DataNodes that started together.
-    reset_next: bool,
+    randomize_next: bool,
 }
 
 impl ReportSchedule {
@@ -28,7 +28,7 @@ impl ReportSchedule {
             report_interval_ms,
             next_heartbeat: Tick::NEVER,
             next_report: Tick::NEVER,
-            reset_next: true,
+            randomize_next: true,
         }
     }
 
@@ -45,7 +45,7 @@ impl ReportSchedule {
     pub fn schedule_report(&mut self, now: Tick, delay_ms: u64, random: u64) {
         let wait = if delay_ms == 0 { 0 } else { random % delay_ms };
         self.next_report = now.after_ms(wait);
-        self.reset_next = true;
+        self.randomize_next = true;
     }
 
     /// Schedules a heartbeat as soon as possible.
@@ -88,9 +88,9 @@ impl ReportSchedule {
     /// that time. A late report does not shift the schedule, so DataNodes stay spread across the
     /// interval.
     pub fn handle_report_sent(&mut self, now: Tick, random: u64) {
-        if self.reset_next {
+        if self.randomize_next {
             self.next_report = now.after_ms(random % self.report_interval_ms);
-            self.reset_next = false;
+            self.randomize_next = false;
             return;
         }
         let late_ms = now.ms_since(self.next_report);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_two_reports_come_at_random_times() {
+    fn first_two_report_times_are_randomized() {
         for random in [0, 1, 999, u64::MAX, u64::MAX / 3] {
             for now in [Tick(0), Tick::from_ms(1 << 40)] {
                 let mut schedule = ReportSchedule::new(3000, HOUR);

@@ -58,7 +58,7 @@ pub enum RecoveryError {
     #[error(
         "no live DataNode holds a replica of {block}, but these may: {names}. Start one of them, or add any that are permanently lost to the exclude list"
     )]
-    Away {
+    HoldersUnavailable {
         /// The block to recover.
         block: BlockId,
         /// The node IDs of the first few unavailable DataNodes.

@@ -12,12 +12,12 @@ use hadal_types::TxId;
 const IMMEDIATE_MAX: usize = 1_000;
 /// Maximum number of queued changes. Beyond this limit, queuing a change first applies the oldest
 /// one, which slows down the caller.
-const WAITING_MAX: usize = 1_000_000;
+const QUEUED_MAX: usize = 1_000_000;
 
 /// Queued block changes, in edit order.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    waiting: VecDeque<(TxId, PartitionCommand)>,
+    queue: VecDeque<(TxId, PartitionCommand)>,
     /// The txid of the newest edit, and the number of blocks that were updated immediately for that
     /// edit.
     newest: (TxId, usize),
@@ -25,7 +25,7 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.queue.is_empty()
     }
 }
 
@@ -39,7 +39,7 @@ impl BlockManager {
 
     /// Runs a command immediately or queues it for a later step. Use this only if nothing depends
     /// on the command having run.
-    pub(crate) fn command_soon(&mut self, txid: TxId, command: PartitionCommand) {
+    pub(crate) fn run_or_defer(&mut self, txid: TxId, command: PartitionCommand) {
         let backlog = &mut self.backlog;
         if backlog.newest.0 != txid {
             backlog.newest = (txid, 0);
@@ -48,15 +48,15 @@ impl BlockManager {
             backlog.newest.1 += 1;
             return self.command(txid, command);
         }
-        backlog.waiting.push_back((txid, command));
-        if backlog.waiting.len() > WAITING_MAX {
-            self.command_next();
+        backlog.queue.push_back((txid, command));
+        if backlog.queue.len() > QUEUED_MAX {
+            self.run_oldest();
         }
     }
 
     /// Runs the oldest queued command. Returns `false` if the queue is empty.
-    fn command_next(&mut self) -> bool {
-        let Some((txid, command)) = self.backlog.waiting.pop_front() else {
+    fn run_oldest(&mut self) -> bool {
+        let Some((txid, command)) = self.backlog.queue.pop_front() else {
             return false;
         };
         self.command(txid, command);
@@ -64,7 +64,7 @@ impl BlockManager {
     }
 
     pub(crate) fn continue_backlog(&mut self, budget: &mut Budget) {
-        while !budget.is_spent() && self.command_next() {
+        while !budget.is_spent() && self.run_oldest() {
             budget.spend(1);
         }
     }

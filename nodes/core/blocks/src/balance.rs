@@ -20,7 +20,7 @@ const PAGE_MAX: usize = 1_000;
 /// Maximum number of block map entries examined per page. This takes about a millisecond.
 const ENTRIES_MAX: usize = 50_000;
 /// Maximum number of the DataNode's blocks examined per page. This also takes about a millisecond.
-const CANDIDATES: usize = 5_000;
+const CANDIDATES_MAX: usize = 5_000;
 
 impl Partition {
     /// Returns a block's storages if one of its replicas can be moved. The block must be COMPLETE,
@@ -37,12 +37,12 @@ impl Partition {
             return None;
         }
         let replicas = self.live_replicas(key);
-        let settled = |storage: &u32| {
+        let is_stable = |storage: &u32| {
             view.nodes.is_usable(*storage)
                 && !view.nodes.storage(*storage).content_stale
                 && !view.nodes.owner(*storage).is_leaving()
         };
-        (replicas.len() == usize::from(entry.replication) && replicas.iter().all(settled))
+        (replicas.len() == usize::from(entry.replication) && replicas.iter().all(is_stable))
             .then_some(replicas)
     }
 }
@@ -65,8 +65,8 @@ impl BlockManager {
         let (storages, view) = (&self.nodes.node(node).storages, self.view());
         let limit = limit.clamp(1, PAGE_MAX);
         let mut page = BlocksPage::default();
-        let mut known: BTreeMap<u32, u32> = BTreeMap::new();
-        let mut budget = Budget::new(ENTRIES_MAX, CANDIDATES);
+        let mut holder_indices: BTreeMap<u32, u32> = BTreeMap::new();
+        let mut budget = Budget::new(ENTRIES_MAX, CANDIDATES_MAX);
         let mut from = after.map_or(Some(0), |after| after.checked_add(1));
         while let Some(first) = from {
             if budget.is_spent() {
@@ -74,7 +74,7 @@ impl BlockManager {
                 break;
             }
             let partition = &self.partitions[partition_at(first)];
-            let (keys, next) = partition.next_on(storages, first, &mut budget);
+            let (keys, next) = partition.scan_storages(storages, first, &mut budget);
             for key in keys {
                 let Some(replicas) = partition.movable(key, min_bytes, &view) else {
                     continue;
@@ -83,7 +83,7 @@ impl BlockManager {
                     continue;
                 };
                 let holders = replicas.into_iter().map(|storage| {
-                    *known.entry(storage).or_insert_with(|| {
+                    *holder_indices.entry(storage).or_insert_with(|| {
                         page.holders.push(self.nodes.target(storage));
                         (page.holders.len() - 1) as u32
                     })

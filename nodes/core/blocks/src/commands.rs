@@ -52,11 +52,16 @@ impl Outbox {
         // Merge transfers from the same round into one command, because the number of outstanding
         // commands is limited.
         if let Action::Transfer { work } = &mut action
-            && let Some((last, Action::Transfer { work: before })) = self.waiting.back_mut()
+            && let Some((
+                last,
+                Action::Transfer {
+                    work: previous_work,
+                },
+            )) = self.waiting.back_mut()
             && *last == cause
-            && before.len() + work.len() <= TRANSFERS_MAX
+            && previous_work.len() + work.len() <= TRANSFERS_MAX
         {
-            before.append(work);
+            previous_work.append(work);
             return;
         }
         let is_reissued = matches!(
@@ -136,14 +141,14 @@ pub(crate) struct Deletion {
 /// restarts.
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
-    listed: BTreeMap<u64, Deletion>,
+    pending: BTreeMap<u64, Deletion>,
     unsent: VecDeque<u64>,
     sent: VecDeque<(Tick, u64)>,
 }
 
 impl Deletions {
     pub(crate) fn len(&self) -> usize {
-        self.listed.len()
+        self.pending.len()
     }
 
     pub(crate) fn clear(&mut self) {
@@ -154,7 +159,7 @@ impl Deletions {
     /// stamp.
     pub(crate) fn add(&mut self, key: u64, block: Block, storage: u32, cause: TxId) {
         if self
-            .listed
+            .pending
             .get(&key)
             .is_some_and(|old| old.block.generation_stamp == block.generation_stamp)
         {
@@ -167,31 +172,31 @@ impl Deletions {
             sent: None,
             ever_sent: false,
         };
-        self.listed.insert(key, deletion);
+        self.pending.insert(key, deletion);
         self.unsent.push_back(key);
     }
 
     pub(crate) fn get(&self, key: u64) -> Option<&Deletion> {
-        self.listed.get(&key)
+        self.pending.get(&key)
     }
 
     /// Cancels a deletion. Returns `false` if it has already been sent or is not listed.
     pub(crate) fn revoke(&mut self, key: u64) -> bool {
-        let unsent = self.listed.get(&key).is_some_and(|it| !it.ever_sent);
+        let unsent = self.pending.get(&key).is_some_and(|it| !it.ever_sent);
         if unsent {
-            self.listed.remove(&key);
+            self.pending.remove(&key);
         }
         unsent
     }
 
     /// Records that the replica has been deleted.
     pub(crate) fn done(&mut self, key: u64) {
-        self.listed.remove(&key);
+        self.pending.remove(&key);
     }
 
     /// Returns the keys in the given range that are listed for `storage`.
     pub(crate) fn between(&self, (first, last): (u64, u64), storage: u32) -> Vec<u64> {
-        self.listed
+        self.pending
             .range(first..=last)
             .filter(|(_, deletion)| deletion.storage == storage)
             .map(|(key, _)| *key)
@@ -200,7 +205,7 @@ impl Deletions {
 
     /// Returns all deletions listed for `storage`, in key order.
     pub(crate) fn of(&self, storage: u32) -> impl Iterator<Item = (u64, &Block)> {
-        self.listed
+        self.pending
             .iter()
             .filter(move |(_, deletion)| deletion.storage == storage)
             .map(|(key, deletion)| (*key, &deletion.block))
@@ -215,7 +220,7 @@ impl Deletions {
     }
 
     fn requeue(&mut self, key: u64) {
-        if let Some(deletion) = self.listed.get_mut(&key)
+        if let Some(deletion) = self.pending.get_mut(&key)
             && deletion.sent.take().is_some()
         {
             self.unsent.push_back(key);
@@ -236,7 +241,7 @@ impl Deletions {
         {
             self.sent.pop_front();
             if self
-                .listed
+                .pending
                 .get(&key)
                 .is_some_and(|deletion| deletion.sent == Some(sent))
             {
@@ -244,11 +249,11 @@ impl Deletions {
             }
         }
         let mut blocks = Vec::new();
-        let mut held = Vec::new();
+        let mut uncommitted = Vec::new();
         while blocks.len() < limit
             && let Some(key) = self.unsent.pop_front()
         {
-            let Some(deletion) = self.listed.get_mut(&key) else {
+            let Some(deletion) = self.pending.get_mut(&key) else {
                 continue;
             };
             if deletion.sent.is_some() {
@@ -257,7 +262,7 @@ impl Deletions {
             if deletion.cause > committed {
                 // Txids increase along the queue, except for a few resent deletions. Stop here,
                 // because the remaining deletions are not committed either.
-                held.push(key);
+                uncommitted.push(key);
                 break;
             }
             deletion.sent = Some(now);
@@ -265,7 +270,7 @@ impl Deletions {
             blocks.push(deletion.block);
             self.sent.push_back((now, key));
         }
-        for key in held {
+        for key in uncommitted {
             self.unsent.push_front(key);
         }
         blocks
@@ -321,7 +326,7 @@ mod tests {
     /// During a long quorum outage, nothing is committed and the outbox fills up. Commands that are
     /// never reissued must still be accepted.
     #[test]
-    fn one_shot_commands_fit_into_a_full_outbox() {
+    fn full_outbox_accepts_one_shot_commands() {
         let recovery = || Action::RecoverBlock { work: Vec::new() };
         let mut outbox = Outbox::default();
         for _ in 0..2 * WAITING_MAX {
@@ -343,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn deletions_stay_listed_until_done_and_are_sent_again() {
+    fn deletions_are_resent_until_confirmed() {
         let mut deletions = Deletions::default();
         let now = Tick::from_ms(10);
         for id in 1..=3 {

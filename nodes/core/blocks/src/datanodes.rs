@@ -2,7 +2,7 @@
 //! first step, registration, is in `registration.rs`.
 
 use crate::decommission::AdminState;
-use crate::departures::Gone;
+use crate::departures::DepartureKind;
 use crate::entry::STORAGES_MAX;
 use crate::upgrade::deletions;
 use crate::{BlockEvent, BlockManager};
@@ -76,10 +76,11 @@ impl BlockManager {
                 }
                 let caller = self.nodes.find_name(from);
                 let caller = caller.map(|node| self.nodes.node(node).uuid);
-                let is_own = |bad: &BadReplica| Some(bad.datanode) == caller;
-                let (own, others): (Vec<_>, Vec<_>) = blocks.into_iter().partition(is_own);
-                self.report_bad_blocks(now, &own);
-                self.suspect_blocks(now, &others);
+                let is_on_caller = |bad: &BadReplica| Some(bad.datanode) == caller;
+                let (confirmed, suspected): (Vec<_>, Vec<_>) =
+                    blocks.into_iter().partition(is_on_caller);
+                self.report_bad_blocks(now, &confirmed);
+                self.suspect_blocks(now, &suspected);
                 Ok(Response::Done)
             }
             Request::ErrorReport { .. } => Ok(Response::Done),
@@ -179,16 +180,16 @@ impl BlockManager {
                 return Err(too_many_storages(name));
             }
             if !self.nodes.has_room() {
-                return Err(no_room(name));
+                return Err(storage_limit_reached(name));
             }
         }
-        let storage = self.nodes.enter_storage(node, report);
+        let storage = self.nodes.find_or_add_storage(node, report);
         self.nodes.refresh_storage(storage, report);
-        match (report.failed, self.nodes.storage(storage).gone) {
+        match (report.failed, self.nodes.storage(storage).lost) {
             (true, false) => self.remove_storage(storage),
             (false, true) if !self.is_departing(storage) => {
                 let entry = self.nodes.storage_mut(storage);
-                entry.gone = false;
+                entry.lost = false;
                 entry.reported = false;
                 entry.content_stale = true;
             }
@@ -212,14 +213,14 @@ impl BlockManager {
             ..StorageReport::default()
         };
         self.note_storage(node, &report)?;
-        Ok(self.nodes.enter_storage(node, &report))
+        Ok(self.nodes.find_or_add_storage(node, &report))
     }
 
     /// Marks a storage as lost. Its replicas stay in the map until they are removed separately.
-    pub(crate) fn mark_storage_gone(&mut self, storage: u32) {
+    pub(crate) fn mark_storage_lost(&mut self, storage: u32) {
         self.admission.release(storage);
         let entry = self.nodes.storage_mut(storage);
-        entry.gone = true;
+        entry.lost = true;
         entry.session = None;
         entry.digest = None;
         entry.last_report = None;
@@ -230,7 +231,7 @@ impl BlockManager {
 
     /// Marks a DataNode in maintenance as dead. Its replicas stay in the map because the node is
     /// expected to return with them.
-    fn keep_dead_node(&mut self, node: u32) {
+    fn mark_dead_in_maintenance(&mut self, node: u32) {
         for storage in self.mark_dead(node) {
             self.admission.release(storage);
             let entry = self.nodes.storage_mut(storage);
@@ -300,7 +301,7 @@ impl BlockManager {
         let claim = self.claim(committed);
         let node = match self.caller(from, heartbeat.uuid) {
             Ok(node)
-                if !self.nodes.node(node).register_again
+                if !self.nodes.node(node).must_reregister
                     && !self.upgrades.must_restore_replicas(heartbeat) =>
             {
                 node
@@ -365,7 +366,7 @@ impl BlockManager {
         };
         let wants_report = self.nodes.node(node).storages.iter().any(|storage| {
             let storage = self.nodes.storage(*storage);
-            storage.reported && !storage.gone && (storage.content_stale || storage.has_unknown)
+            storage.reported && !storage.lost && (storage.content_stale || storage.has_unknown)
         });
         let upgrade = self.upgrades.upgrade_at(committed);
         let (config, partitions) = (&self.config, &self.partitions);
@@ -434,11 +435,11 @@ impl BlockManager {
                     self.nodes.node(node).admin_state,
                     AdminState::InMaintenance { .. }
                 ) {
-                    self.begin_departure(node, Gone::Datanode);
+                    self.begin_departure(node, DepartureKind::Datanode);
                     continue;
                 }
                 // The node is in maintenance, so it is expected to return with its replicas.
-                self.keep_dead_node(node);
+                self.mark_dead_in_maintenance(node);
                 let entry = self.nodes.node(node);
                 let event = BlockEvent::Dead {
                     datanode: entry.uuid,
@@ -460,7 +461,7 @@ pub(crate) fn too_many_storages(name: &str) -> Fault {
     )
 }
 
-fn no_room(name: &str) -> Fault {
+fn storage_limit_reached(name: &str) -> Fault {
     Fault::new(
         FaultClass::BadRequest,
         format!(

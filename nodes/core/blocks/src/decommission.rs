@@ -10,7 +10,7 @@
 //! DataNodes. The node can then be stopped until its maintenance ends. Its replicas count as
 //! present whether the node is dead or alive, so no further copies are made.
 
-use crate::departures::Gone;
+use crate::departures::DepartureKind;
 use crate::entry::Entry;
 use crate::partition::{Counters, Partition};
 use crate::registry::id_of;
@@ -38,15 +38,15 @@ pub struct HostLists {
 }
 
 /// Maximum number of example blocks recorded for a DataNode that cannot leave service yet.
-const HELD_MAX: usize = 5;
+const BLOCKERS_MAX: usize = 5;
 
 /// A block that prevents a DataNode from finishing decommissioning or entering maintenance.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct HeldBlock {
+pub struct BlockingBlock {
     /// The block as recorded in the block map.
     pub stored: StoredBlock,
     /// The number of replicas on in-service DataNodes.
-    pub staying: usize,
+    pub in_service: usize,
     /// The number of replicas required on in-service DataNodes.
     pub needed: usize,
 }
@@ -72,14 +72,15 @@ impl HostLists {
         self.include.is_empty() || aliases.any(|alias| self.include.contains(&alias))
     }
 
-    fn wanted(&self, read: Tick, name: &str, address: SocketAddr) -> WantedState {
+    fn wanted(&self, loaded_at: Tick, name: &str, address: SocketAddr) -> WantedState {
         let aliases = Self::aliases(name, address);
         if aliases.iter().any(|alias| self.exclude.contains(alias)) {
             return WantedState::Decommission;
         }
         match aliases.iter().find_map(|alias| self.maintenance.get(alias)) {
-            Some(left_ms) => WantedState::Maintenance {
-                until: left_ms.map_or(Tick::NEVER, |left_ms| read.after_ms(left_ms)),
+            Some(duration_ms) => WantedState::Maintenance {
+                until: duration_ms
+                    .map_or(Tick::NEVER, |duration_ms| loaded_at.after_ms(duration_ms)),
             },
             None => WantedState::InService,
         }
@@ -113,11 +114,11 @@ pub(crate) enum AdminState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Standing {
     /// The replicas count normally.
-    Staying,
+    InService,
     /// The replicas do not count, because the DataNode is leaving permanently.
     Leaving,
     /// The replicas are expected to return, because the DataNode is in maintenance.
-    Maintained,
+    Maintenance,
 }
 
 /// The progress of recounting a DataNode's replicas, in key order.
@@ -139,19 +140,19 @@ pub(crate) struct Check {
 impl AdminState {
     pub(crate) fn standing(self) -> Standing {
         match self {
-            Self::Normal => Standing::Staying,
+            Self::Normal => Standing::InService,
             Self::Decommissioning { .. } | Self::Decommissioned => Standing::Leaving,
-            Self::EnteringMaintenance { .. } | Self::InMaintenance { .. } => Standing::Maintained,
+            Self::EnteringMaintenance { .. } | Self::InMaintenance { .. } => Standing::Maintenance,
         }
     }
 
     /// Returns whether the node is in or entering maintenance.
     pub(crate) fn is_maintained(self) -> bool {
-        self.standing() == Standing::Maintained
+        self.standing() == Standing::Maintenance
     }
 
     /// Returns the next state on the way to `wanted`, or `None` if nothing changes.
-    fn towards(self, wanted: WantedState, alive: bool) -> Option<Self> {
+    fn next_state(self, wanted: WantedState, alive: bool) -> Option<Self> {
         match (wanted, self) {
             (WantedState::InService, Self::Normal)
             | (WantedState::Decommission, Self::Decommissioning { .. } | Self::Decommissioned) => {
@@ -201,20 +202,20 @@ impl AdminState {
 impl Partition {
     /// Returns the number of replicas that count toward a block's replication, which are the good
     /// replicas on in-service DataNodes.
-    pub(crate) fn staying(&self, entry: &Entry, view: &View<'_>) -> usize {
+    pub(crate) fn in_service(&self, entry: &Entry, view: &View<'_>) -> usize {
         if view.nodes.leaving == 0 {
             self.live(entry)
         } else {
-            self.staying_replicas(entry.key, view).len()
+            self.in_service_replicas(entry.key, view).len()
         }
     }
 
-    /// Returns the storages of the replicas that [`Self::staying`] counts.
-    pub(crate) fn staying_replicas(&self, key: u64, view: &View<'_>) -> Vec<u32> {
+    /// Returns the storages of the replicas that [`Self::in_service`] counts.
+    pub(crate) fn in_service_replicas(&self, key: u64, view: &View<'_>) -> Vec<u32> {
         let mut replicas = self.live_replicas(key);
         if view.nodes.leaving > 0 {
             let standing = |storage: &u32| view.nodes.owner(*storage).standing(key);
-            replicas.retain(|storage| standing(storage) == Standing::Staying);
+            replicas.retain(|storage| standing(storage) == Standing::InService);
         }
         replicas
     }
@@ -231,7 +232,7 @@ impl Partition {
         let replicas = self.live_replicas(entry.key).into_iter();
         let maintained = replicas
             .filter(|storage| {
-                view.nodes.owner(*storage).standing(entry.key) == Standing::Maintained
+                view.nodes.owner(*storage).standing(entry.key) == Standing::Maintenance
             })
             .count();
         let minimum = usize::from(view.config.maintenance_min_replication).min(wanted);
@@ -254,7 +255,7 @@ impl Partition {
     fn shortfall(&self, key: u64, maintenance: bool, view: &View<'_>) -> Option<(usize, usize)> {
         let entry = self.table.get(key)?;
         let min = usize::from(view.config.min_replication);
-        let (staying, needed) = match entry.state() {
+        let (in_service, needed) = match entry.state() {
             BlockState::Complete => {
                 let minimum = usize::from(view.config.maintenance_min_replication);
                 let needed = if maintenance {
@@ -262,7 +263,7 @@ impl Partition {
                 } else {
                     self.wanted(entry, view)
                 };
-                (self.staying(entry, view), needed)
+                (self.in_service(entry, view), needed)
             }
             _ => {
                 let mut nodes: BTreeSet<u32> = BTreeSet::new();
@@ -276,11 +277,11 @@ impl Partition {
                 (nodes.len(), min)
             }
         };
-        (staying < needed).then_some((staying, needed))
+        (in_service < needed).then_some((in_service, needed))
     }
 
     /// Returns the combined contribution of these blocks to the counters.
-    fn counters_of_all(&self, keys: &[u64], view: &View<'_>) -> Counters {
+    fn sum_counters(&self, keys: &[u64], view: &View<'_>) -> Counters {
         let mut sum = Counters::default();
         for key in keys {
             sum.add(self.counters_of(*key, view));
@@ -296,7 +297,7 @@ impl BlockManager {
     pub fn set_hosts(&mut self, now: Tick, hosts: HostLists) {
         self.advance(now);
         self.hosts = hosts;
-        self.hosts_read = now;
+        self.hosts_loaded_at = now;
         self.with_first_step(|this| {
             for node in 0..this.nodes.nodes.len() as u32 {
                 if !this.nodes.is_known(node) {
@@ -305,7 +306,7 @@ impl BlockManager {
                 let entry = this.nodes.node(node);
                 let admitted = this.hosts.admits(&entry.name, entry.address);
                 if !admitted && entry.alive {
-                    this.begin_departure(node, Gone::Datanode);
+                    this.begin_departure(node, DepartureKind::Datanode);
                 }
                 this.apply_exclusion(node);
             }
@@ -318,7 +319,7 @@ impl BlockManager {
         let entry = self.nodes.node(node);
         let wanted = self
             .hosts
-            .wanted(self.hosts_read, &entry.name, entry.address);
+            .wanted(self.hosts_loaded_at, &entry.name, entry.address);
         // The list may still name a DataNode whose maintenance has ended.
         let has_expired = matches!(wanted, WantedState::Maintenance { until } if until <= self.now);
         self.set_admin_state(
@@ -339,14 +340,14 @@ impl BlockManager {
             return;
         }
         let (before, alive) = (entry.admin_state, entry.alive);
-        let Some(admin_state) = before.towards(wanted, alive) else {
+        let Some(admin_state) = before.next_state(wanted, alive) else {
             return;
         };
         entry.admin_state = admin_state;
         if before.standing() == admin_state.standing() {
             return;
         }
-        entry.held.clear();
+        entry.blockers.clear();
         entry.recount = Some(Recount {
             next: 0,
             before: before.standing(),
@@ -360,7 +361,7 @@ impl BlockManager {
         // A dead node's replicas were kept only because the node was in maintenance, so remove them
         // now.
         if !alive && matches!(before, AdminState::InMaintenance { .. }) {
-            self.begin_departure(node, Gone::Datanode);
+            self.begin_departure(node, DepartureKind::Datanode);
         }
     }
 
@@ -369,7 +370,7 @@ impl BlockManager {
         while !budget.is_spent()
             && let Some(node) = self.recounts.front().copied()
         {
-            self.recount_some(node, budget);
+            self.recount_batch(node, budget);
             if self.nodes.node(node).recount.is_none() {
                 self.recounts.pop_front();
                 self.nodes.index();
@@ -381,14 +382,14 @@ impl BlockManager {
         }
     }
 
-    fn recount_some(&mut self, node: u32, budget: &mut Budget) {
+    fn recount_batch(&mut self, node: u32, budget: &mut Budget) {
         let entry = self.nodes.node(node);
         let Some(recount) = entry.recount else { return };
         let storages = entry.storages.clone();
         let at = partition_at(recount.next);
         let (keys, next, before) = self.with_partition(at, |partition, view, _| {
-            let (keys, next) = partition.next_on(&storages, recount.next, budget);
-            let before = partition.counters_of_all(&keys, view);
+            let (keys, next) = partition.scan_storages(&storages, recount.next, budget);
+            let before = partition.sum_counters(&keys, view);
             (keys, next, before)
         });
         self.nodes.node_mut(node).recount = next.map(|next| Recount { next, ..recount });
@@ -396,7 +397,7 @@ impl BlockManager {
             return;
         }
         self.with_partition(at, |partition, view, out| {
-            let after = partition.counters_of_all(&keys, view);
+            let after = partition.sum_counters(&keys, view);
             partition.counters.replace(before, after);
             if view.populated {
                 for key in keys {
@@ -422,17 +423,18 @@ impl BlockManager {
     /// Returns examples of blocks that prevent a DataNode from leaving service, as of the last
     /// check.
     #[must_use]
-    pub fn held_up(&self, datanode: DatanodeUuid) -> Vec<HeldBlock> {
+    pub fn held_up(&self, datanode: DatanodeUuid) -> Vec<BlockingBlock> {
         let node = self.nodes.find(datanode).map(|node| self.nodes.node(node));
-        let held = node.into_iter().flat_map(|node| &node.held);
-        held.filter_map(|(block, staying, needed)| {
-            Some(HeldBlock {
-                stored: self.stored(*block)?,
-                staying: *staying,
-                needed: *needed,
+        let blockers = node.into_iter().flat_map(|node| &node.blockers);
+        blockers
+            .filter_map(|(block, in_service, needed)| {
+                Some(BlockingBlock {
+                    stored: self.stored(*block)?,
+                    in_service: *in_service,
+                    needed: *needed,
+                })
             })
-        })
-        .collect()
+            .collect()
     }
 
     /// Returns whether a block is holding up a decommission, meaning that it has a replica on a
@@ -475,7 +477,7 @@ impl BlockManager {
         while !budget.is_spent()
             && let Some(check) = self.checks.pop_front()
         {
-            if let Some(rest) = self.check_some(check, budget) {
+            if let Some(rest) = self.check_batch(check, budget) {
                 self.checks.push_front(rest);
             }
         }
@@ -483,7 +485,7 @@ impl BlockManager {
 
     /// Checks a batch of blocks on a DataNode that is leaving service, and returns the work left in
     /// this round.
-    fn check_some(&mut self, check: Check, budget: &mut Budget) -> Option<Check> {
+    fn check_batch(&mut self, check: Check, budget: &mut Budget) -> Option<Check> {
         let entry = self.nodes.node(check.node);
         let (AdminState::Decommissioning { next: from, clean }
         | AdminState::EnteringMaintenance {
@@ -497,29 +499,30 @@ impl BlockManager {
         // Until the node has reported, its blocks are unknown and it would appear to have none.
         let has_reported = storages.iter().all(|storage| {
             let storage = self.nodes.storage(*storage);
-            storage.reported || storage.gone
+            storage.reported || storage.lost
         });
         if !entry.alive || entry.recount.is_some() || !has_reported {
             return None;
         }
-        let (checked, next, held) =
+        let (checked, next, blockers) =
             self.with_partition(partition_at(from), |partition, view, _| {
-                let (keys, next) = partition.next_or_open_on(view.nodes, &storages, from, budget);
-                let lacking = keys.iter().filter_map(|key| {
-                    let (staying, needed) = partition.shortfall(*key, until.is_some(), view)?;
-                    Some((id_of(*key), staying, needed))
+                let (keys, next) =
+                    partition.scan_storages_with_open(view.nodes, &storages, from, budget);
+                let under_replicated = keys.iter().filter_map(|key| {
+                    let (in_service, needed) = partition.shortfall(*key, until.is_some(), view)?;
+                    Some((id_of(*key), in_service, needed))
                 });
-                let held: Vec<_> = lacking.take(HELD_MAX).collect();
-                (keys.len(), next, held)
+                let blockers: Vec<_> = under_replicated.take(BLOCKERS_MAX).collect();
+                (keys.len(), next, blockers)
             });
-        let is_held = !held.is_empty();
+        let is_blocked = !blockers.is_empty();
         let entry = self.nodes.node_mut(check.node);
-        entry.held = held;
-        let ready = clean && !is_held && next.is_none();
+        entry.blockers = blockers;
+        let ready = clean && !is_blocked && next.is_none();
         // If a block is under-replicated, check this batch again in the next round. After the last
         // block, start a new pass.
         let (next, clean) = match next {
-            _ if is_held => (from, false),
+            _ if is_blocked => (from, false),
             Some(next) => (next, clean),
             None => (0, true),
         };

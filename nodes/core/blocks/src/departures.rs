@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 /// What was lost in a departure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Gone {
+pub(crate) enum DepartureKind {
     /// A DataNode that died or is no longer allowed in the cluster.
     Datanode,
     /// A DataNode whose name or identity was taken over by another node.
@@ -21,7 +21,7 @@ pub(crate) enum Gone {
 #[derive(Debug)]
 pub(crate) struct Departure {
     node: u32,
-    gone: Gone,
+    kind: DepartureKind,
     storages: Vec<u32>,
     /// Blocks below this key have been processed.
     next: u64,
@@ -31,7 +31,13 @@ pub(crate) struct Departure {
 
 impl Partition {
     /// Removes a block's good replicas from the given storages.
-    fn lose(&mut self, key: u64, storages: &[u32], view: &View<'_>, out: &mut Vec<Effect>) {
+    fn remove_replicas_on(
+        &mut self,
+        key: u64,
+        storages: &[u32],
+        view: &View<'_>,
+        out: &mut Vec<Effect>,
+    ) {
         for storage in self.table.replicas(key) {
             if storages.contains(&storage) {
                 self.remove_replica(key, storage, view, out);
@@ -43,18 +49,19 @@ impl Partition {
 impl BlockManager {
     /// Marks a DataNode as dead. Each of its replicas still counts until
     /// [`Self::continue_departures`] removes it, but readers are no longer sent to the node.
-    pub(crate) fn begin_departure(&mut self, node: u32, gone: Gone) {
+    pub(crate) fn begin_departure(&mut self, node: u32, kind: DepartureKind) {
         let storages = self.mark_dead(node);
-        let departs = |it: &Departure| it.node == node && it.gone != Gone::Storages;
-        if self.departures.iter().any(departs) {
+        let is_same_departure =
+            |it: &Departure| it.node == node && it.kind != DepartureKind::Storages;
+        if self.departures.iter().any(is_same_departure) {
             return;
         }
         for storage in &storages {
-            self.mark_storage_gone(*storage);
+            self.mark_storage_lost(*storage);
         }
         self.departures.push_back(Departure {
             node,
-            gone,
+            kind,
             storages,
             next: 0,
             replicas: 0,
@@ -63,18 +70,18 @@ impl BlockManager {
 
     /// Starts removing the replicas of a storage that has failed or is no longer in use.
     pub(crate) fn remove_storage(&mut self, storage: u32) {
-        self.mark_storage_gone(storage);
+        self.mark_storage_lost(storage);
         let node = self.nodes.node_of(storage);
         // Storages that fail together are removed in one pass.
         if let Some(last) = self.departures.back_mut()
-            && (last.node, last.gone, last.next) == (node, Gone::Storages, 0)
+            && (last.node, last.kind, last.next) == (node, DepartureKind::Storages, 0)
         {
             last.storages.push(storage);
             return;
         }
         self.departures.push_back(Departure {
             node,
-            gone: Gone::Storages,
+            kind: DepartureKind::Storages,
             storages: alloc::vec![storage],
             next: 0,
             replicas: 0,
@@ -93,7 +100,7 @@ impl BlockManager {
         while !budget.is_spent()
             && let Some(mut departure) = self.departures.pop_front()
         {
-            match self.remove_some(&mut departure, budget) {
+            match self.remove_batch(&mut departure, budget) {
                 Some(next) => {
                     departure.next = next;
                     self.departures.push_front(departure);
@@ -104,19 +111,19 @@ impl BlockManager {
     }
 
     /// Removes replicas from one partition and returns the key at which to resume.
-    fn remove_some(&mut self, departure: &mut Departure, budget: &mut Budget) -> Option<u64> {
+    fn remove_batch(&mut self, departure: &mut Departure, budget: &mut Budget) -> Option<u64> {
         let at = partition_at(departure.next);
         let storages = &departure.storages;
         let (removed, next) = self.with_partition(at, |partition, view, out| {
-            let (keys, next) = partition.next_on(storages, departure.next, budget);
+            let (keys, next) = partition.scan_storages(storages, departure.next, budget);
             for key in &keys {
-                partition.lose(*key, storages, view, out);
+                partition.remove_replicas_on(*key, storages, view, out);
             }
             if next.is_none_or(|next| partition_at(next) > at) {
                 for storage in storages {
                     partition.forget_storage(*storage, view, out);
                 }
-                if departure.gone != Gone::Storages {
+                if departure.kind != DepartureKind::Storages {
                     partition.expire_pending(Some(departure.node), view, out);
                 }
             }
@@ -128,9 +135,9 @@ impl BlockManager {
 
     fn end_departure(&mut self, departure: &Departure) {
         for storage in &departure.storages {
-            self.end_remembering(*storage);
+            self.drop_remembered_storage(*storage);
         }
-        if departure.gone == Gone::Storages {
+        if departure.kind == DepartureKind::Storages {
             return;
         }
         let entry = self.nodes.node_mut(departure.node);
@@ -142,7 +149,7 @@ impl BlockManager {
             replicas: departure.replicas,
         };
         self.nodes.index();
-        if departure.gone == Gone::Datanode {
+        if departure.kind == DepartureKind::Datanode {
             self.event(event);
         }
     }

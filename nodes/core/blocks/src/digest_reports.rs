@@ -36,13 +36,13 @@ impl BlockManager {
     ) -> Result<Response, Fault> {
         let node = self.caller(from, report.uuid)?;
         let storage = self.storage_for(node, report.storage)?;
-        if self.nodes.node(node).register_again {
+        if self.nodes.node(node).must_reregister {
             return Err(Fault::new(
                 FaultClass::UnregisteredNode,
                 format!("reports from datanode {from} were dropped; register again"),
             ));
         }
-        check(&report.round)?;
+        check_round(&report.round)?;
         let ask = if !self.config.digest_reports {
             self.admit_report(storage)?;
             Some(DigestRequest::Full)
@@ -67,7 +67,7 @@ impl BlockManager {
     ) -> Result<Option<DigestRequest>, Fault> {
         let applied = self.nodes.node(node).incremental;
         let is_list = matches!(report.round, DigestRound::Replicas { .. });
-        let fits = if is_list {
+        let is_in_sequence = if is_list {
             self.nodes
                 .node(node)
                 .recent_changes
@@ -75,7 +75,7 @@ impl BlockManager {
         } else {
             report.includes == applied
         };
-        if !fits {
+        if !is_in_sequence {
             return Err(self.sequence_fault(storage, report.includes, applied));
         }
         self.admit_report(storage)?;
@@ -90,7 +90,7 @@ impl BlockManager {
                     .recent_changes
                     .keys(storage, report.includes);
                 self.forget_unlisted(storage, &session, &newer);
-                self.take_open(storage, &report.open, &newer);
+                self.apply_open_replicas(storage, &report.open, &newer);
                 let DigestSession {
                     report_id,
                     acknowledged,
@@ -197,7 +197,7 @@ impl BlockManager {
                     .node(node)
                     .recent_changes
                     .keys(storage, report.includes);
-                self.take_leaves(storage, session, leaves, finalized, &newer)?;
+                self.merge_leaves(storage, session, leaves, finalized, &newer)?;
                 self.next_leaves(session)
             }
         })
@@ -207,14 +207,14 @@ impl BlockManager {
     /// report would. This handles the leaves that matched, because `merge` has already handled the
     /// leaves that differed.
     fn forget_unlisted(&mut self, storage: u32, session: &DigestSession, newer: &[u64]) {
-        let agreed = |key: u64| {
+        let is_in_matching_leaf = |key: u64| {
             !session.merged.contains(&(digest_leaf(key) as u16))
                 && newer.binary_search(&key).is_err()
         };
         for at in 0..self.partitions.len() {
             if !self.partitions[at].corrupt.is_empty() {
                 self.with_partition(at, |partition, _, _| {
-                    partition.drop_open_corrupt(storage, agreed);
+                    partition.drop_open_corrupt(storage, is_in_matching_leaf);
                 });
             }
         }
@@ -226,11 +226,11 @@ impl BlockManager {
             .of(storage)
             .filter(|(key, block)| {
                 let partition = &self.partitions[partition_of(block.id)];
-                let is_listed = match partition.believes(*key, storage) {
+                let is_listed = match partition.believed_replica(*key, storage) {
                     Some(believed) => believed.generation_stamp == block.generation_stamp,
                     None => partition.table.get(*key).is_none(),
                 };
-                !is_listed && agreed(*key)
+                !is_listed && is_in_matching_leaf(*key)
             })
             .map(|(key, _)| key)
             .collect();
@@ -250,7 +250,7 @@ impl BlockManager {
     }
 
     /// Merges the replicas listed for the given leaves.
-    fn take_leaves(
+    fn merge_leaves(
         &mut self,
         storage: u32,
         session: &mut DigestSession,
@@ -318,7 +318,9 @@ impl BlockManager {
         }
         for (key, block) in self.nodes.owner(storage).deletions.of(storage) {
             let partition = &self.partitions[partition_of(block.id)];
-            if partition.table.get(key).is_none() && partition.believes(key, storage).is_none() {
+            if partition.table.get(key).is_none()
+                && partition.believed_replica(key, storage).is_none()
+            {
                 leaves[digest_leaf(key)].add(partition.digests.hash(block));
             }
         }
@@ -374,10 +376,10 @@ impl BlockManager {
 }
 
 /// Rejects a malformed round before it is processed.
-fn check(round: &DigestRound) -> Result<(), Fault> {
-    let is_ascending = |list: &[u16], below: usize| {
+fn check_round(round: &DigestRound) -> Result<(), Fault> {
+    let is_ascending = |list: &[u16], bound: usize| {
         list.windows(2).all(|pair| pair[0] < pair[1])
-            && list.last().is_none_or(|last| usize::from(*last) < below)
+            && list.last().is_none_or(|last| usize::from(*last) < bound)
     };
     let good = match round {
         DigestRound::Root { .. } => true,

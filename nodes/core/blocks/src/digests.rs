@@ -119,7 +119,7 @@ impl Partition {
     }
 
     /// Returns the FINALIZED replica of a block that `storage` is believed to hold, if any.
-    pub(crate) fn believes(&self, key: u64, storage: u32) -> Option<Block> {
+    pub(crate) fn believed_replica(&self, key: u64, storage: u32) -> Option<Block> {
         let believed = self.believed(key);
         let mut on_storage = believed.into_iter().filter(|(of, _)| *of == storage);
         on_storage.next().map(|(_, block)| block)
@@ -173,7 +173,7 @@ impl Partition {
     /// Returns whether the digests match the block map, and whether the cached digest sums for
     /// remembered locations are correct. This scans the whole partition and is intended for tests.
     pub(crate) fn digests_hold(&self) -> bool {
-        if !self.sums_hold() {
+        if !self.sums_are_consistent() {
             return false;
         }
         let mut recomputed = PartitionDigests::new(self.digests.key);

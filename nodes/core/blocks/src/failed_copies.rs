@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 /// Maximum number of sources remembered per block. The same limit applies to targets. Beyond it,
 /// the oldest entry is dropped.
-const REMEMBERED_MAX: usize = 16;
+const FAILURES_MAX: usize = 16;
 
 /// The failed transfers of one block, kept until the block needs no more replicas.
 #[derive(Clone, Debug, Default)]
@@ -21,9 +21,9 @@ pub(crate) struct FailedCopies {
     targets: SmallVec<[u32; 2]>,
 }
 
-fn note(list: &mut SmallVec<[u32; 2]>, node: u32) {
+fn push_most_recent(list: &mut SmallVec<[u32; 2]>, node: u32) {
     list.retain(|other| *other != node);
-    if list.len() == REMEMBERED_MAX {
+    if list.len() == FAILURES_MAX {
         list.remove(0);
     }
     list.push(node);
@@ -31,23 +31,23 @@ fn note(list: &mut SmallVec<[u32; 2]>, node: u32) {
 
 impl FailedCopies {
     pub(crate) fn note_source(&mut self, node: u32) {
-        note(&mut self.sources, node);
+        push_most_recent(&mut self.sources, node);
     }
 
     fn note_target(&mut self, node: u32) {
-        note(&mut self.targets, node);
+        push_most_recent(&mut self.targets, node);
     }
 
     /// Returns the sources that have not failed. If all have failed, returns the source with the
     /// oldest failure.
     pub(crate) fn best(&self, sources: &[u32]) -> Vec<u32> {
         let age = |node: &u32| self.sources.iter().position(|other| other == node);
-        let fresh: Vec<u32> = sources
+        let untried: Vec<u32> = sources
             .iter()
             .copied()
             .filter(|node| age(node).is_none())
             .collect();
-        if fresh.is_empty() {
+        if untried.is_empty() {
             sources
                 .iter()
                 .copied()
@@ -55,7 +55,7 @@ impl FailedCopies {
                 .into_iter()
                 .collect()
         } else {
-            fresh
+            untried
         }
     }
 
@@ -112,6 +112,6 @@ mod tests {
         for node in 0..100 {
             failed.note_source(node);
         }
-        assert_eq!(failed.sources.len(), REMEMBERED_MAX);
+        assert_eq!(failed.sources.len(), FAILURES_MAX);
     }
 }

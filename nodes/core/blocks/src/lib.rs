@@ -71,11 +71,11 @@ mod view;
 
 pub use api::{BlockEvent, BlockStats, PlacementRequest, RecoveryError, StoredBlock};
 pub use config::BlockConfig;
-pub use decommission::{HeldBlock, HostLists};
+pub use decommission::{BlockingBlock, HostLists};
 pub use entry::REPLICAS_MAX;
 pub use helpers::{Helpers, Piece};
 pub use loading::{Sorted, Sorting, Staged};
 pub use manager::BlockManager;
 pub use pipeline::{PIPELINE_MAX, Pipeline};
-pub use placement_error::{LeftOut, NotEnoughTargets, Reason};
+pub use placement_error::{NotEnoughTargets, Reason, SkippedNodes};
 pub use stale_metadata::DiscardedMetadata;

@@ -17,11 +17,11 @@ pub(crate) struct Piece {
     pub(crate) entries: Vec<Entry>,
     /// Remembered locations that did not fit inline, as pairs of block key and index into the
     /// image's storage list.
-    pub(crate) more: Vec<(u64, u32)>,
+    pub(crate) overflow: Vec<(u64, u32)>,
 }
 
 /// The bookkeeping information for a block that was just loaded.
-pub(crate) struct Added {
+pub(crate) struct LoadedBlock {
     pub(crate) counters: Counters,
     pub(crate) is_open: bool,
 }
@@ -37,21 +37,21 @@ impl Piece {
         replication: u16,
         open: bool,
         image_indices: &[u32],
-    ) -> Added {
+    ) -> LoadedBlock {
         let state = if open {
             BlockState::UnderConstruction
         } else {
             BlockState::Complete
         };
         let mut entry = Entry::new(key, block, inode, replication, state);
-        let added = Added {
+        let added = LoadedBlock {
             counters: Counters::of(&entry, 0, (0, usize::from(replication)), 1),
             is_open: !entry.is_complete(),
         };
-        let (inline, more) = image_indices.split_at(image_indices.len().min(INLINE));
+        let (inline, overflow) = image_indices.split_at(image_indices.len().min(INLINE));
         entry.set_image_indices(inline);
-        self.more
-            .extend(more.iter().map(|image_index| (entry.key, *image_index)));
+        self.overflow
+            .extend(overflow.iter().map(|image_index| (entry.key, *image_index)));
         self.entries.push(entry);
         added
     }
@@ -62,7 +62,7 @@ impl Piece {
             .entries
             .iter()
             .map(|entry| entry.image_indices().count());
-        image_indices.sum::<usize>() + self.more.len()
+        image_indices.sum::<usize>() + self.overflow.len()
     }
 }
 
@@ -88,16 +88,16 @@ impl Staged {
     pub fn with_room(blocks: usize) -> Self {
         // Keys are evenly distributed, so few partitions exceed the average size by more than an
         // eighth.
-        let share = blocks / PARTITION_COUNT;
-        let room = if blocks == 0 {
+        let per_partition = blocks / PARTITION_COUNT;
+        let capacity = if blocks == 0 {
             0
         } else {
-            share + share / 8 + 8
+            per_partition + per_partition / 8 + 8
         };
         let part = || StagedPart {
             piece: Piece {
-                entries: Vec::with_capacity(room),
-                more: Vec::new(),
+                entries: Vec::with_capacity(capacity),
+                overflow: Vec::new(),
             },
             ..StagedPart::default()
         };
@@ -163,10 +163,12 @@ impl BlockManager {
     pub fn reserve(&mut self, blocks: u64) {
         // Keys are evenly distributed, so few partitions exceed the average size by more than a few
         // percent.
-        let share = blocks as usize / PARTITION_COUNT;
+        let per_partition = blocks as usize / PARTITION_COUNT;
         for partition in &mut self.partitions {
             let piece = partition.table.open_piece();
-            piece.entries.reserve_exact(share + share / 32);
+            piece
+                .entries
+                .reserve_exact(per_partition + per_partition / 32);
         }
     }
 

@@ -44,7 +44,7 @@ pub struct BlockManager {
     /// The include, exclude and maintenance lists.
     pub(crate) hosts: HostLists,
     /// When `hosts` was last set.
-    pub(crate) hosts_read: Tick,
+    pub(crate) hosts_loaded_at: Tick,
     pub(crate) refusals: Refusals,
     pub(crate) safe_mode: SafeMode,
     pub(crate) admission: Admission,
@@ -68,7 +68,7 @@ pub struct BlockManager {
     pub(crate) next_block: BlockId,
     pub(crate) stamp: GenerationStamp,
     /// When to stop waiting for storages that are listed in the image but have not registered.
-    pub(crate) absent_at: Tick,
+    pub(crate) registration_deadline: Tick,
     /// When this NameNode last became active.
     pub(crate) active_since: Tick,
     /// The time of the most recent input.
@@ -110,7 +110,7 @@ impl BlockManager {
             totals: Counters::default(),
             nodes: Registry::default(),
             hosts: HostLists::default(),
-            hosts_read: Tick(0),
+            hosts_loaded_at: Tick(0),
             refusals: Refusals::default(),
             safe_mode: SafeMode::new(),
             admission: Admission::default(),
@@ -126,7 +126,7 @@ impl BlockManager {
             txid: TxId(0),
             next_block: BlockId(0),
             stamp: GenerationStamp(0),
-            absent_at: Tick::NEVER,
+            registration_deadline: Tick::NEVER,
             active_since: Tick(0),
             now: Tick(0),
             round: Tick(0),
@@ -171,7 +171,7 @@ impl BlockManager {
         for at in 0..self.partitions.len() {
             self.with_partition(at, |_, _, _| {});
         }
-        self.absent_at = now.after_ms(self.config.dead_interval_ms);
+        self.registration_deadline = now.after_ms(self.config.dead_interval_ms);
         self.round = now.after_ms(self.config.replication_interval_ms);
     }
 
@@ -325,14 +325,14 @@ impl BlockManager {
     /// all of their known replicas.
     pub fn removed(&mut self, txid: TxId, blocks: &[BlockId]) {
         for block in blocks {
-            self.command_soon(txid, PartitionCommand::Remove { block: *block });
+            self.run_or_defer(txid, PartitionCommand::Remove { block: *block });
         }
     }
 
     /// Changes the replication factor of the given blocks.
     pub fn replication_changed(&mut self, txid: TxId, blocks: &[BlockId], replication: u16) {
         for block in blocks {
-            self.command_soon(
+            self.run_or_defer(
                 txid,
                 PartitionCommand::SetReplication {
                     block: *block,
@@ -489,7 +489,11 @@ impl BlockManager {
 
     fn delete(&mut self, storage: u32, block: Block) {
         let node = self.nodes.node_of(storage);
-        let is_kept = self.newer.kept.iter().any(|given_up| given_up.has(&block));
+        let is_kept = self
+            .newer
+            .kept
+            .iter()
+            .any(|discarded| discarded.has(&block));
         if !self.is_active() || !self.nodes.node(node).alive || is_kept {
             return;
         }
@@ -505,10 +509,10 @@ impl BlockManager {
     /// Handles an overflow of the report queue. Drops the DataNode's queued reports, and makes it
     /// re-register and send full reports.
     fn drop_queued(&mut self, node: u32) {
-        if self.nodes.node(node).register_again {
+        if self.nodes.node(node).must_reregister {
             return;
         }
-        self.nodes.node_mut(node).register_again = true;
+        self.nodes.node_mut(node).must_reregister = true;
         let name = self.nodes.node(node).name.clone();
         self.event(BlockEvent::ReportsDropped { name });
         self.forget_queued(node);
@@ -570,7 +574,7 @@ impl BlockManager {
             .storages
             .iter()
             .filter(|storage| {
-                !storage.reported && !storage.gone && self.nodes.node(storage.node).alive
+                !storage.reported && !storage.lost && self.nodes.node(storage.node).alive
             })
             .count() as u64
     }

@@ -97,7 +97,7 @@ pub(crate) fn has(entry: &Entry, storage: u32, spill: &BTreeMap<u64, Vec<u32>>) 
         || (usize::from(entry.count) > INLINE
             && spill
                 .get(&entry.key)
-                .is_some_and(|more| more.contains(&storage)))
+                .is_some_and(|spilled| spilled.contains(&storage)))
 }
 
 /// Adds replicas for one storage without going through the general path, [`Partition::reported`].
@@ -130,7 +130,7 @@ impl FastPath {
     fn add(&mut self, entry: &mut Entry, view: &View<'_>) -> bool {
         let count = usize::from(entry.count);
         let wanted = usize::from(entry.replication);
-        let simple = self.allowed
+        let is_eligible = self.allowed
             && entry.is_plain()
             && view.nodes.leaving == 0
             && count < INLINE
@@ -139,7 +139,7 @@ impl FastPath {
                 .inline()
                 .iter()
                 .any(|other| view.nodes.node_of(*other) == self.node);
-        if simple {
+        if is_eligible {
             entry.set_replica(count, self.storage);
             entry.count += 1;
             self.added += 1;
@@ -147,7 +147,7 @@ impl FastPath {
             self.counters.safe += u64::from(count + 1 == self.min);
             self.counters.under -= u64::from(count + 1 == wanted);
         }
-        simple
+        is_eligible
     }
 
     /// Writes the updated counts back to the partition.
@@ -175,9 +175,12 @@ impl Partition {
         self.forget_remembered(storage, report.keys, view);
         let mut tally = MergeTally::default();
         let mut slow_path: Vec<Block> = Vec::new();
-        let known = self.pass(report, view, &mut slow_path, &mut tally)?;
-        let whole = report.keys == partition_keys(self.index);
-        if !whole || u64::from(self.table.count(storage)) != known || !report.newer.is_empty() {
+        let known = self.merge_sorted(report, view, &mut slow_path, &mut tally)?;
+        let is_whole_partition = report.keys == partition_keys(self.index);
+        if !is_whole_partition
+            || u64::from(self.table.count(storage)) != known
+            || !report.newer.is_empty()
+        {
             for key in self.missing_from(report) {
                 self.change_block(key, |partition| {
                     partition.remove_replica(key, storage, view, out);
@@ -186,7 +189,7 @@ impl Partition {
             }
         }
         if !self.corrupt.is_empty() {
-            let gone: Vec<u64> = self
+            let unlisted: Vec<u64> = self
                 .corrupt
                 .range(report.keys.0..=report.keys.1)
                 .filter(|(key, replicas)| {
@@ -196,7 +199,7 @@ impl Partition {
                 })
                 .map(|(key, _)| *key)
                 .collect();
-            for key in gone {
+            for key in unlisted {
                 self.change_block(key, |partition| {
                     partition.drop_corrupt(key, |replica| replica.storage != storage);
                 });
@@ -217,7 +220,7 @@ impl Partition {
 
     /// Walks the report and the table together. Returns how many of the listed replicas are now in
     /// the table, and adds those that need the general path to `slow_path`.
-    fn pass(
+    fn merge_sorted(
         &mut self,
         report: Reported<'_>,
         view: &View<'_>,
@@ -248,11 +251,11 @@ impl Partition {
                 if report.is_newer(key) {
                     continue;
                 }
-                let home = self.table.bucket_of(key);
-                if home != bucket {
-                    (bucket, at) = (home, 0);
+                let key_bucket = self.table.bucket_of(key);
+                if key_bucket != bucket {
+                    (bucket, at) = (key_bucket, 0);
                 }
-                let entries = &mut self.table.buckets[home];
+                let entries = &mut self.table.buckets[key_bucket];
                 while at < entries.len() && entries[at].key < key {
                     at += 1;
                 }
@@ -285,7 +288,7 @@ impl Partition {
     /// lists them with their current generation stamps and lengths. `keys` must be sorted, and
     /// `sums` holds their combined digests, if known. Returns the number of replicas added and the
     /// keys that need the general path.
-    pub(crate) fn pass_keys(
+    pub(crate) fn merge_keys(
         &mut self,
         storage: u32,
         keys: &[u64],
@@ -298,11 +301,11 @@ impl Partition {
         let (mut added, mut slow_path) = (0, Vec::new());
         let (mut bucket, mut at) = (usize::MAX, 0);
         for key in keys {
-            let home = self.table.bucket_of(*key);
-            if home != bucket {
-                (bucket, at) = (home, 0);
+            let key_bucket = self.table.bucket_of(*key);
+            if key_bucket != bucket {
+                (bucket, at) = (key_bucket, 0);
             }
-            let entries = &mut self.table.buckets[home];
+            let entries = &mut self.table.buckets[key_bucket];
             while at < entries.len() && entries[at].key < *key {
                 at += 1;
             }

@@ -26,8 +26,8 @@ enum Section {
     Waiting,
     Missing,
     Postponed,
-    Copied,
-    Deleted,
+    Reconstructing,
+    PendingDeletion,
     Corrupt,
     Datanodes,
 }
@@ -36,8 +36,8 @@ const SECTIONS: [Section; 7] = [
     Section::Waiting,
     Section::Missing,
     Section::Postponed,
-    Section::Copied,
-    Section::Deleted,
+    Section::Reconstructing,
+    Section::PendingDeletion,
     Section::Corrupt,
     Section::Datanodes,
 ];
@@ -58,14 +58,14 @@ impl BlockManager {
         let section = *SECTIONS.get(part / PARTS)?;
         let mut text = String::new();
         let written = match part % PARTS {
-            0 => self.title(section, &mut text),
-            at => self.blocks_in(section, &self.partitions[at - 1], &path_of, &mut text),
+            0 => self.write_title(section, &mut text),
+            at => self.write_blocks(section, &self.partitions[at - 1], &path_of, &mut text),
         };
         written.expect("writing to a String cannot fail");
         Some(text)
     }
 
-    fn title(&self, section: Section, out: &mut String) -> core::fmt::Result {
+    fn write_title(&self, section: Section, out: &mut String) -> core::fmt::Result {
         let BlockStats {
             live_datanodes,
             dead_datanodes,
@@ -94,11 +94,11 @@ impl BlockManager {
             Section::Postponed => {
                 writeln!(out, "Mis-replicated blocks that have been postponed:")
             }
-            Section::Copied => writeln!(
+            Section::Reconstructing => writeln!(
                 out,
                 "Metasave: Blocks being reconstructed: {pending_replication}"
             ),
-            Section::Deleted => {
+            Section::PendingDeletion => {
                 let nodes = self.nodes.alive.iter();
                 let nodes = nodes.filter(|node| self.nodes.node(**node).deletions.len() > 0);
                 writeln!(
@@ -112,7 +112,7 @@ impl BlockManager {
         }
     }
 
-    fn blocks_in(
+    fn write_blocks(
         &self,
         section: Section,
         partition: &Partition,
@@ -122,28 +122,30 @@ impl BlockManager {
         match section {
             Section::Waiting => {
                 let levels = partition.levels.0[..LEVELS - 1].iter().flatten();
-                self.list(partition, levels, path_of, out)
+                self.write_block_list(partition, levels, path_of, out)
             }
             Section::Missing => {
                 let level = partition.levels.0[LEVELS - 1].iter();
-                self.list(partition, level, path_of, out)
+                self.write_block_list(partition, level, path_of, out)
             }
-            Section::Postponed => self.list(partition, partition.postponed.iter(), path_of, out),
-            Section::Copied => {
+            Section::Postponed => {
+                self.write_block_list(partition, partition.postponed.iter(), path_of, out)
+            }
+            Section::Reconstructing => {
                 for (key, pending) in &partition.pending {
                     if let Some(entry) = partition.table.get(*key) {
                         let (block, copies) = (entry.block(), pending.targets.len());
-                        let for_s = self.now.ms_since(pending.since) / 1_000;
+                        let age_s = self.now.ms_since(pending.since) / 1_000;
                         writeln!(
                             out,
-                            "{} StartTime: {for_s} s ago NumReconstructInProgress: {copies}",
+                            "{} StartTime: {age_s} s ago NumReconstructInProgress: {copies}",
                             name(&block)
                         )?;
                     }
                 }
                 Ok(())
             }
-            Section::Deleted => {
+            Section::PendingDeletion => {
                 for node in &self.nodes.alive {
                     let node = self.nodes.node(*node);
                     for storage in &node.storages {
@@ -159,17 +161,17 @@ impl BlockManager {
             }
             Section::Corrupt => {
                 for (key, replicas) in &partition.corrupt {
-                    let all = partition.table.replicas(*key).len();
+                    let replica_count = partition.table.replicas(*key).len();
                     for replica in replicas {
                         let storage = self.nodes.storage(replica.storage);
-                        let state = if storage.gone { "FAILED" } else { "NORMAL" };
+                        let state = if storage.lost { "FAILED" } else { "NORMAL" };
                         let reason = match replica.reason {
                             CorruptReason::Stale => "GENSTAMP_MISMATCH",
                             CorruptReason::Checksum => "CORRUPTION_REPORTED",
                         };
                         writeln!(
                             out,
-                            "Block={}\tSize={}\tNode={}\tStorageID={}\tStorageState={state}\tTotalReplicas={all}\tReason={reason}",
+                            "Block={}\tSize={}\tNode={}\tStorageID={}\tStorageState={state}\tTotalReplicas={replica_count}\tReason={reason}",
                             name(&replica.block),
                             replica.block.length,
                             self.nodes.owner(replica.storage).address,
@@ -184,7 +186,7 @@ impl BlockManager {
     }
 
     /// Lists the given blocks along with the state of their replicas.
-    fn list<'a>(
+    fn write_block_list<'a>(
         &self,
         partition: &Partition,
         keys: impl Iterator<Item = &'a u64>,

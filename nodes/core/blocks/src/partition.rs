@@ -80,12 +80,12 @@ pub(crate) struct Counters {
 
 impl Counters {
     /// Returns one block's contribution to the counters. `live` is the number of good replicas.
-    /// `staying` is the number of good replicas on in-service DataNodes, and `needed` is the number
+    /// `in_service` is the number of good replicas on in-service DataNodes, and `needed` is the number
     /// required on those DataNodes.
     pub(crate) fn of(
         entry: &Entry,
         live: usize,
-        (staying, needed): (usize, usize),
+        (in_service, needed): (usize, usize),
         min: u16,
     ) -> Self {
         if !entry.is_complete() {
@@ -95,9 +95,9 @@ impl Counters {
         Self {
             complete: 1,
             safe: u64::from(live >= usize::from(min)),
-            under: u64::from(staying < needed),
+            under: u64::from(in_service < needed),
             missing: u64::from(live == 0),
-            over: u64::from(staying > wanted),
+            over: u64::from(in_service > wanted),
         }
     }
 
@@ -301,11 +301,11 @@ impl Partition {
     /// the result to [`Self::block_changed`] afterward.
     pub(crate) fn counters_of(&self, key: u64, view: &View<'_>) -> Counters {
         self.table.get(key).map_or_else(Counters::default, |entry| {
-            let staying = (self.staying(entry, view), self.wanted(entry, view));
+            let in_service = (self.in_service(entry, view), self.wanted(entry, view));
             Counters::of(
                 entry,
                 self.live(entry),
-                staying,
+                in_service,
                 view.config.min_replication,
             )
         })
@@ -336,7 +336,7 @@ impl Partition {
         if view.populated {
             self.evaluate(key, view, out);
         }
-        self.report_again(obsolete, view, out);
+        self.reevaluate_reports(obsolete, view, out);
     }
 
     /// Adds a good FINALIZED replica.

@@ -9,12 +9,12 @@ use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget};
 use hadal_types::{BlockId, DatanodeUuid, StorageUuid, mix};
 
 /// The number of random picks to try before checking every node in a scope.
-const TRIES: usize = 8;
+const RANDOM_PICKS: usize = 8;
 
 /// Where to look for the next node.
 #[derive(Clone, Copy, Debug)]
 enum Scope<'a> {
-    These(&'a [u32]),
+    Nodes(&'a [u32]),
     Rack(u32),
     NotRack(u32),
     Any,
@@ -22,7 +22,7 @@ enum Scope<'a> {
 
 /// The requirements for a node. They are relaxed step by step until a node qualifies.
 #[derive(Clone, Copy, Debug)]
-struct Strictness {
+struct Constraints {
     /// Whether to skip stale and overloaded nodes.
     healthy: bool,
     /// Maximum number of replicas per rack.
@@ -31,7 +31,7 @@ struct Strictness {
 
 /// The nodes and storages chosen so far for one block.
 #[derive(Debug)]
-struct Choice<'a> {
+struct Selection<'a> {
     /// Nodes that have or will have a replica, with existing replicas first.
     nodes: Vec<u32>,
     storages: Vec<u32>,
@@ -62,7 +62,7 @@ impl BlockManager {
         };
         let (existing, excluded) = (find(request.existing), find(request.exclude));
         let writers = self.nodes.on_host(request.writer_host);
-        let Choice {
+        let Selection {
             nodes,
             mut storages,
             ..
@@ -86,19 +86,19 @@ impl BlockManager {
         request: &PlacementRequest<'_>,
         existing: &[u32],
         excluded: &'a [u32],
-    ) -> Choice<'a> {
-        let mut choice = Choice {
+    ) -> Selection<'a> {
+        let mut selection = Selection {
             nodes: existing.to_vec(),
             storages: Vec::new(),
             excluded,
             bytes: request.block_size,
         };
-        let strictness = Strictness {
+        let constraints = Constraints {
             healthy: true,
             rack_max: usize::MAX,
         };
         for address in request.favored {
-            if choice.storages.len() == request.count {
+            if selection.storages.len() == request.count {
                 break;
             }
             let mut nodes = self.nodes.on_host(Some(address.ip()));
@@ -106,12 +106,13 @@ impl BlockManager {
             if nodes.iter().any(is_exact) {
                 nodes.retain(is_exact);
             }
-            if let Some((node, storage)) = self.pick(Scope::These(&nodes), strictness, &choice) {
-                choice.nodes.push(node);
-                choice.storages.push(storage);
+            if let Some((node, storage)) = self.pick(Scope::Nodes(&nodes), constraints, &selection)
+            {
+                selection.nodes.push(node);
+                selection.storages.push(storage);
             }
         }
-        choice
+        selection
     }
 
     /// Runs the placement algorithm and returns the chosen storage indices.
@@ -123,7 +124,7 @@ impl BlockManager {
         existing: &[u32],
         excluded: &[u32],
     ) -> Vec<u32> {
-        let mut choice = Choice {
+        let mut selection = Selection {
             nodes: existing.to_vec(),
             storages: Vec::new(),
             excluded,
@@ -137,25 +138,25 @@ impl BlockManager {
             usize::MAX
         };
         let steps = [
-            Strictness {
+            Constraints {
                 healthy: true,
                 rack_max,
             },
-            Strictness {
+            Constraints {
                 healthy: false,
                 rack_max,
             },
-            Strictness {
+            Constraints {
                 healthy: false,
                 rack_max: usize::MAX,
             },
         ];
         for _ in 0..count.min(self.nodes.alive.len()) {
-            let rack = |at: usize| self.nodes.node(choice.nodes[at]).rack;
-            let scopes = match choice.nodes.len() {
+            let rack = |at: usize| self.nodes.node(selection.nodes[at]).rack;
+            let scopes = match selection.nodes.len() {
                 0 => match writers.first() {
                     Some(writer) => [
-                        Scope::These(writers),
+                        Scope::Nodes(writers),
                         Scope::Rack(self.nodes.node(*writer).rack),
                     ],
                     None => [Scope::Any, Scope::Any],
@@ -168,29 +169,29 @@ impl BlockManager {
                 2 => [Scope::Rack(rack(0)), Scope::Any],
                 _ => [Scope::Any, Scope::Any],
             };
-            let found = steps.iter().find_map(|strictness| {
+            let found = steps.iter().find_map(|constraints| {
                 [scopes[0], scopes[1], Scope::Any]
                     .into_iter()
-                    .find_map(|scope| self.pick(scope, *strictness, &choice))
+                    .find_map(|scope| self.pick(scope, *constraints, &selection))
             });
             let Some((node, storage)) = found else {
                 break;
             };
-            choice.nodes.push(node);
-            choice.storages.push(storage);
+            selection.nodes.push(node);
+            selection.storages.push(storage);
         }
-        self.in_pipeline_order(writers, choice.storages)
+        self.in_pipeline_order(writers, selection.storages)
     }
 
     /// Picks a random acceptable node in `scope`, and the storage to use on it.
     fn pick(
         &self,
         scope: Scope<'_>,
-        strictness: Strictness,
-        choice: &Choice<'_>,
+        constraints: Constraints,
+        selection: &Selection<'_>,
     ) -> Option<(u32, u32)> {
         let (nodes, avoid): (&[u32], Option<u32>) = match scope {
-            Scope::These(nodes) => (nodes, None),
+            Scope::Nodes(nodes) => (nodes, None),
             Scope::Rack(rack) => (&self.nodes.rack_nodes[rack as usize], None),
             Scope::NotRack(rack) => (&self.nodes.alive, Some(rack)),
             Scope::Any => (&self.nodes.alive, None),
@@ -200,57 +201,58 @@ impl BlockManager {
         }
         let mut random = self.random.borrow_mut();
         let start = random.below(nodes.len());
-        let tries: [usize; TRIES] = core::array::from_fn(|_| random.below(nodes.len()));
-        let turn = (0..nodes.len()).map(|at| (start + at) % nodes.len());
-        tries.into_iter().chain(turn).find_map(|at| {
+        let random_picks: [usize; RANDOM_PICKS] =
+            core::array::from_fn(|_| random.below(nodes.len()));
+        let rotation = (0..nodes.len()).map(|at| (start + at) % nodes.len());
+        random_picks.into_iter().chain(rotation).find_map(|at| {
             let node = nodes[at];
             if Some(self.nodes.node(node).rack) == avoid {
                 return None;
             }
-            let storage = self.acceptable(node, strictness, choice, start)?;
+            let storage = self.acceptable_storage(node, constraints, selection, start)?;
             Some((node, storage))
         })
     }
 
     /// If the node is acceptable, returns one of its storages that has room for the block.
-    fn acceptable(
+    fn acceptable_storage(
         &self,
         node: u32,
-        strictness: Strictness,
-        choice: &Choice<'_>,
-        turn: usize,
+        constraints: Constraints,
+        selection: &Selection<'_>,
+        rotation: usize,
     ) -> Option<u32> {
         let entry = self.nodes.node(node);
         if !entry.alive
             || entry.is_leaving()
-            || choice.nodes.contains(&node)
-            || choice.excluded.contains(&node)
+            || selection.nodes.contains(&node)
+            || selection.excluded.contains(&node)
         {
             return None;
         }
-        if strictness.healthy
+        if constraints.healthy
             && (entry.stale
                 || f64::from(entry.streams) + 1.0
                     > self.config.load_factor * (self.average_streams + 1.0))
         {
             return None;
         }
-        let on_rack = choice
+        let on_rack = selection
             .nodes
             .iter()
             .filter(|other| self.nodes.node(**other).rack == entry.rack)
             .count();
-        if on_rack >= strictness.rack_max {
+        if on_rack >= constraints.rack_max {
             return None;
         }
-        let needed = choice
+        let needed = selection
             .bytes
             .saturating_mul(self.config.min_free_blocks.max(1));
         (0..entry.storages.len())
-            .map(|at| entry.storages[(turn + at) % entry.storages.len()])
+            .map(|at| entry.storages[(rotation + at) % entry.storages.len()])
             .find(|storage| {
                 let storage = self.nodes.storage(*storage);
-                !storage.gone && storage.free() >= needed
+                !storage.lost && storage.free() >= needed
             })
     }
 
@@ -358,16 +360,16 @@ impl BlockManager {
     /// deletion in no particular order, or `None` if there are none left.
     #[must_use]
     pub fn locate_removed(&self, block: BlockId) -> Option<LocatedBlock> {
-        let doomed: Vec<_> = self
+        let pending: Vec<_> = self
             .nodes
             .nodes
             .iter()
             .filter_map(|node| node.deletions.get(mix(block)))
             .filter(|deletion| self.nodes.is_usable(deletion.storage))
             .collect();
-        let storages: Vec<u32> = doomed.iter().map(|deletion| deletion.storage).collect();
+        let storages: Vec<u32> = pending.iter().map(|deletion| deletion.storage).collect();
         Some(LocatedBlock {
-            block: doomed.first()?.block,
+            block: pending.first()?.block,
             offset: 0,
             locations: self.nodes.targets(&storages),
             corrupt: false,

@@ -42,7 +42,7 @@ impl Reason {
 
 /// A group of DataNodes that were not chosen for the same reason.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LeftOut {
+pub struct SkippedNodes {
     /// The reason that applies to all nodes in this group.
     pub reason: Reason,
     /// The names of the first few nodes, along with their free space if lack of space is the
@@ -52,7 +52,7 @@ pub struct LeftOut {
     pub more: usize,
 }
 
-impl Display for LeftOut {
+impl Display for SkippedNodes {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         write!(
             f,
@@ -81,7 +81,7 @@ pub struct NotEnoughTargets {
     /// The block's size in bytes.
     pub block_size: u64,
     /// The DataNodes that were not chosen, grouped by reason.
-    pub left_out: Vec<LeftOut>,
+    pub skipped: Vec<SkippedNodes>,
 }
 
 impl Display for NotEnoughTargets {
@@ -104,10 +104,10 @@ impl Display for NotEnoughTargets {
             self.live, self.excluded
         )?;
         let size = Size(self.block_size);
-        for (at, left_out) in self.left_out.iter().enumerate() {
+        for (at, skipped) in self.skipped.iter().enumerate() {
             match at {
-                0 => write!(f, " Left out for a block of {size}: {left_out}")?,
-                _ => write!(f, "; {left_out}")?,
+                0 => write!(f, " Left out for a block of {size}: {skipped}")?,
+                _ => write!(f, "; {skipped}")?,
             }
         }
         Ok(())
@@ -135,7 +135,7 @@ impl BlockManager {
         request: &PlacementRequest<'_>,
         chosen: &[u32],
     ) -> NotEnoughTargets {
-        let mut left_out: Vec<LeftOut> = Vec::new();
+        let mut skipped: Vec<SkippedNodes> = Vec::new();
         let mut excluded = 0;
         let existing = request.existing.iter();
         let existing = existing.filter(|uuid| self.nodes.find(**uuid).is_some());
@@ -146,8 +146,8 @@ impl BlockManager {
                 continue;
             }
             let volumes = node.storages.iter().map(|it| self.nodes.storage(*it));
-            let roomiest = volumes.filter(|it| !it.gone).max_by_key(|it| it.free());
-            let reason = match (node.admin_state, roomiest) {
+            let emptiest = volumes.filter(|it| !it.lost).max_by_key(|it| it.free());
+            let reason = match (node.admin_state, emptiest) {
                 _ if !node.alive => Reason::Dead,
                 _ if request.exclude.contains(&node.uuid) => Reason::Excluded,
                 (AdminState::Decommissioning { .. } | AdminState::Decommissioned, _) => {
@@ -160,21 +160,21 @@ impl BlockManager {
                 (AdminState::Normal, Some(_)) => Reason::NoRoom,
             };
             excluded += usize::from(reason == Reason::Excluded);
-            let at = left_out.iter().position(|it| it.reason == reason);
+            let at = skipped.iter().position(|it| it.reason == reason);
             let at = at.unwrap_or_else(|| {
-                left_out.push(LeftOut {
+                skipped.push(SkippedNodes {
                     reason,
                     named: Vec::new(),
                     more: 0,
                 });
-                left_out.len() - 1
+                skipped.len() - 1
             });
-            let group = &mut left_out[at];
+            let group = &mut skipped[at];
             if group.named.len() == NAMED_MAX {
                 group.more += 1;
                 continue;
             }
-            group.named.push(match roomiest {
+            group.named.push(match emptiest {
                 Some(volume) if reason == Reason::NoRoom => alloc::format!(
                     "{} ({} free on its emptiest volume, of which {} is reserved for other writes)",
                     node.name,
@@ -184,14 +184,14 @@ impl BlockManager {
                 _ => node.name.clone(),
             });
         }
-        left_out.sort_by_key(|it| it.reason);
+        skipped.sort_by_key(|it| it.reason);
         NotEnoughTargets {
             found: existing.count() + chosen.len(),
             needed: usize::from(self.config.min_replication),
             live: self.nodes.alive.len(),
             excluded,
             block_size: request.block_size,
-            left_out,
+            skipped,
         }
     }
 }

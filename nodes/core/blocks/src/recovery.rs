@@ -83,7 +83,7 @@ impl BlockManager {
             .into_iter()
             .partition(|storage| self.nodes.is_usable(*storage));
         if candidates.is_empty() {
-            return Err(self.why_no_candidate(block, pipeline, &unavailable));
+            return Err(self.no_candidate_error(block, pipeline, &unavailable));
         }
         let lacks_member = if pipeline.is_empty() {
             candidates.len() < usize::from(entry.replication)
@@ -95,9 +95,9 @@ impl BlockManager {
         // the committed length. If no available replica meets either condition, wait for the
         // missing pipeline members. They may hold acknowledged data that recovery would otherwise
         // lose. HDFS does not wait.
-        let has_all = |replica: &OpenReported| entry.is_final() && replica.block == known;
+        let has_all_data = |replica: &OpenReported| entry.is_final() && replica.block == known;
         let usable = || reported().filter(|replica| self.nodes.is_usable(replica.storage));
-        let awaits_others = lacks_member && self.expects_datanodes() && !usable().any(has_all);
+        let awaits_others = lacks_member && self.expects_datanodes() && !usable().any(has_all_data);
         if awaits_others
             && usable().all(|replica| replica.state == ReplicaState::Rwr)
             && !finalized.iter().any(|it| self.nodes.is_usable(*it))
@@ -117,13 +117,13 @@ impl BlockManager {
     /// returns, because whatever delayed that node, such as a network partition, may be delaying
     /// others too.
     fn expects_datanodes(&self) -> bool {
-        let since = self.active_since.max(self.nodes.entered_at);
+        let since = self.active_since.max(self.nodes.last_joined_at);
         self.now.ms_since(since) < self.config.dead_interval_ms
     }
 
     /// Returns the error that explains why no DataNode can recover a block. `unavailable` lists the
     /// unavailable storages that may hold a replica.
-    fn why_no_candidate(
+    fn no_candidate_error(
         &self,
         block: BlockId,
         pipeline: &[PipelineMember],
@@ -152,7 +152,7 @@ impl BlockManager {
         }
         let names: Vec<String> = awaited.into_iter().take(NAMED_MAX).collect();
         let names = names.join(", ");
-        RecoveryError::Away { block, names }
+        RecoveryError::HoldersUnavailable { block, names }
     }
 
     /// Starts block recovery. `recovery_id` is the generation stamp that edit `txid` allocated for

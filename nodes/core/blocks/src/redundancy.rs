@@ -68,8 +68,8 @@ impl Partition {
         // Replicas on DataNodes that are leaving service can still be sources, but they do not
         // count toward replication.
         let available = self.live(entry);
-        let (live, wanted) = (self.staying(entry, view), self.wanted(entry, view));
-        let full = usize::from(entry.replication);
+        let (live, wanted) = (self.in_service(entry, view), self.wanted(entry, view));
+        let replication_factor = usize::from(entry.replication);
         let pending = if entry.has_pending() {
             self.pending
                 .get(&key)
@@ -119,8 +119,8 @@ impl Partition {
                 block,
             }));
         }
-        if live > full {
-            self.choose_excess(key, live - full, view, out);
+        if live > replication_factor {
+            self.choose_excess(key, live - replication_factor, view, out);
         }
         if has_corrupt {
             self.delete_corrupt(key, view, out);
@@ -128,7 +128,7 @@ impl Partition {
     }
 
     fn is_on_one_rack(&self, key: u64, view: &View<'_>) -> bool {
-        if !view.nodes.many_racks {
+        if !view.nodes.has_multiple_racks {
             return false;
         }
         let replicas = self.spread(key, view);
@@ -156,7 +156,7 @@ impl Partition {
     /// *other* replicas for deletion, and the two sets of deletions together could remove every
     /// replica.
     fn choose_excess(&mut self, key: u64, surplus: usize, view: &View<'_>, out: &mut Vec<Effect>) {
-        let mut candidates = self.staying_replicas(key, view);
+        let mut candidates = self.in_service_replicas(key, view);
         candidates.retain(|storage| view.nodes.is_usable(*storage));
         if candidates
             .iter()
@@ -169,7 +169,7 @@ impl Partition {
             return;
         };
         for _ in 0..surplus {
-            let Some(storage) = choose_one(&candidates, self.hint, view) else {
+            let Some(storage) = choose_replica_to_delete(&candidates, self.hint, view) else {
                 return;
             };
             candidates.retain(|other| *other != storage);
@@ -279,7 +279,7 @@ impl Partition {
     pub(crate) fn needs_scan(&self, view: &View<'_>) -> bool {
         self.counters.under + self.counters.over > 0
             || !self.corrupt.is_empty()
-            || view.nodes.many_racks
+            || view.nodes.has_multiple_racks
     }
 }
 
@@ -287,7 +287,7 @@ impl Partition {
 /// remaining replicas concentrated on one rack. The fallback is a replica that shares its rack with
 /// another. Among those replicas, one on a stale DataNode is preferred, followed by the one whose
 /// storage has the least free space.
-fn choose_one(candidates: &[u32], hint: Option<u32>, view: &View<'_>) -> Option<u32> {
+fn choose_replica_to_delete(candidates: &[u32], hint: Option<u32>, view: &View<'_>) -> Option<u32> {
     let mut racks: BTreeMap<u32, usize> = BTreeMap::new();
     for storage in candidates {
         *racks.entry(view.nodes.rack_of(*storage)).or_default() += 1;
@@ -302,15 +302,15 @@ fn choose_one(candidates: &[u32], hint: Option<u32>, view: &View<'_>) -> Option<
     {
         return Some(*storage);
     }
-    let crowded: Vec<u32> = candidates
+    let on_shared_rack: Vec<u32> = candidates
         .iter()
         .copied()
         .filter(|storage| racks[&view.nodes.rack_of(*storage)] > 1)
         .collect();
-    let pool = if crowded.is_empty() {
+    let pool = if on_shared_rack.is_empty() {
         candidates
     } else {
-        &crowded
+        &on_shared_rack
     };
     pool.iter().copied().min_by_key(|storage| {
         let node = view.nodes.owner(*storage);

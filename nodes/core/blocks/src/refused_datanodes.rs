@@ -14,7 +14,7 @@ use hadal_types::Tick;
 const REFUSALS_MAX: usize = 4_096;
 /// How long a rejection stays visible to operators. A rejected DataNode retries about once a
 /// minute, so if it has not retried for this long, it has presumably been shut down.
-const SHOWN_MS: u64 = 300_000;
+const RETENTION_MS: u64 = 300_000;
 
 #[derive(Debug)]
 struct Refusal {
@@ -27,9 +27,9 @@ struct Refusal {
 pub(crate) struct Refusals(BTreeMap<String, Refusal>);
 
 impl Refusals {
-    fn shown(&self, now: Tick) -> impl Iterator<Item = &Refusal> {
-        let is_shown = move |refusal: &&Refusal| now.ms_since(refusal.at) < SHOWN_MS;
-        self.0.values().filter(is_shown)
+    fn recent(&self, now: Tick) -> impl Iterator<Item = &Refusal> {
+        let is_recent = move |refusal: &&Refusal| now.ms_since(refusal.at) < RETENTION_MS;
+        self.0.values().filter(is_recent)
     }
 
     /// Records the outcome of a registration. Returns an event to log if the DataNode was rejected
@@ -46,7 +46,7 @@ impl Refusals {
             refusals.remove(from);
             return None;
         };
-        refusals.retain(|_, refusal| now.ms_since(refusal.at) < SHOWN_MS);
+        refusals.retain(|_, refusal| now.ms_since(refusal.at) < RETENTION_MS);
         if refusals.len() >= REFUSALS_MAX && !refusals.contains_key(from) {
             return None;
         }
@@ -67,8 +67,8 @@ impl Refusals {
             slow: Vec::new(),
             replicas: 0,
         };
-        let before = refusals.insert(from.to_string(), Refusal { status, at: now });
-        let is_new = before.is_none_or(|before| before.status.held_up[0] != fault.message);
+        let previous = refusals.insert(from.to_string(), Refusal { status, at: now });
+        let is_new = previous.is_none_or(|previous| previous.status.held_up[0] != fault.message);
         is_new.then(|| BlockEvent::Refused {
             name: from.to_string(),
             reason: fault.message.clone(),
@@ -77,16 +77,16 @@ impl Refusals {
 
     /// Returns the DataNodes that were rejected recently.
     pub(crate) fn statuses(&self, now: Tick) -> Vec<DatanodeStatus> {
-        let shown = self.shown(now);
+        let recent = self.recent(now);
         let status = |refusal: &Refusal| DatanodeStatus {
             last_contact_ms: now.ms_since(refusal.at),
             ..refusal.status.clone()
         };
-        shown.map(status).collect()
+        recent.map(status).collect()
     }
 
     /// Returns the number of DataNodes that were rejected recently.
     pub(crate) fn count(&self, now: Tick) -> u64 {
-        self.shown(now).count() as u64
+        self.recent(now).count() as u64
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::datanodes::{NODE_STORAGES_MAX, too_many_storages};
 use crate::decommission::AdminState;
-use crate::departures::Gone;
+use crate::departures::DepartureKind;
 use crate::registry::Challenge;
 use crate::{BlockEvent, BlockManager};
 use alloc::format;
@@ -34,9 +34,9 @@ impl BlockManager {
             known.is_none()
         };
         if registration.storages.iter().any(is_new) {
-            self.newer.note_brought(&registration.newest);
+            self.newer.note_at_registration(&registration.newest);
         }
-        self.replace_former(registration);
+        self.replace_previous(registration);
         let known = self.nodes.find(registration.uuid);
         if let Some(node) = known {
             self.check_departed(node, registration)?;
@@ -51,7 +51,7 @@ impl BlockManager {
         entry.incremental = 0;
         entry.recent_changes.stop();
         entry.recent_changes.start(0);
-        entry.register_again = false;
+        entry.must_reregister = false;
         entry.report_requested = false;
         entry.deletions.resend_all();
         if !was_alive && entry.admin_state == AdminState::Decommissioned {
@@ -78,7 +78,7 @@ impl BlockManager {
                     .storages
                     .iter()
                     .any(|report| report.storage == entry.uuid);
-                if !listed && !entry.gone {
+                if !listed && !entry.lost {
                     this.remove_storage(storage);
                 }
             }
@@ -104,12 +104,12 @@ impl BlockManager {
     }
 
     /// Removes the replicas of any previous DataNode that had the same name or storage as this one.
-    fn replace_former(&mut self, registration: &Registration) {
+    fn replace_previous(&mut self, registration: &Registration) {
         if let Some(other) = self.nodes.find_name(&registration.name)
             && self.nodes.node(other).uuid != registration.uuid
         {
             // This is the same machine with wiped storage, so the old identity's replicas are gone.
-            self.with_first_step(|this| this.begin_departure(other, Gone::Replaced));
+            self.with_first_step(|this| this.begin_departure(other, DepartureKind::Replaced));
             self.nodes.forget(other);
         }
         if let Some(copy) = self.nodes.find(registration.uuid)
@@ -118,7 +118,7 @@ impl BlockManager {
         {
             // A different machine is registering with a copy of this storage. The replicas reported
             // so far are on the old machine.
-            self.with_first_step(|this| this.begin_departure(copy, Gone::Replaced));
+            self.with_first_step(|this| this.begin_departure(copy, DepartureKind::Replaced));
         }
     }
 
@@ -181,11 +181,11 @@ impl BlockManager {
         ];
         match ids.into_iter().find(|(_, ours, theirs)| ours != theirs) {
             None => Ok(()),
-            Some((what, ours, theirs)) => Err(Fault::new(
+            Some((field, ours, theirs)) => Err(Fault::new(
                 FaultClass::IdentityMismatch,
                 format!(
-                    "{what} mismatch: this NameNode serves {what} {ours} but datanode {name} was \
-                     connected to {what} {theirs}; give the datanode separate storage, or point \
+                    "{field} mismatch: this NameNode serves {field} {ours} but datanode {name} was \
+                     connected to {field} {theirs}; give the datanode separate storage, or point \
                      it at its original NameNodes"
                 ),
             )),

@@ -50,7 +50,7 @@ pub(crate) struct Datanode {
     pub(crate) recount: Option<Recount>,
     /// A sample of the blocks that prevent the node from leaving service. Each entry holds the
     /// block ID, the number of replicas on in-service DataNodes, and the number required.
-    pub(crate) held: Vec<(BlockId, usize, usize)>,
+    pub(crate) blockers: Vec<(BlockId, usize, usize)>,
     pub(crate) last_heartbeat: Tick,
     pub(crate) streams: u32,
     pub(crate) failed_volumes: u32,
@@ -70,7 +70,7 @@ pub(crate) struct Datanode {
     /// Whether ReportNow has been sent since the last registration or role change.
     pub(crate) report_requested: bool,
     /// Whether the node must re-register because its reports were dropped from a full queue.
-    pub(crate) register_again: bool,
+    pub(crate) must_reregister: bool,
     pub(crate) outbox: Outbox,
     pub(crate) deletions: Deletions,
     /// Replicas that clients have reported as corrupt, by key. The next heartbeat response tells
@@ -94,7 +94,7 @@ impl Datanode {
     }
 
     /// Returns whether any of this node's replicas may have the given standing.
-    fn may_stand(&self, standing: Standing) -> bool {
+    fn may_have_standing(&self, standing: Standing) -> bool {
         let before = self.recount.map(|recount| recount.before);
         self.has_replicas && (self.admin_state.standing() == standing || before == Some(standing))
     }
@@ -128,7 +128,7 @@ pub(crate) struct Storage {
     pub(crate) scheduled_blocks: u64,
     /// Whether the storage was removed or has failed. No replicas are placed or tracked on a lost
     /// storage.
-    pub(crate) gone: bool,
+    pub(crate) lost: bool,
     /// The storage's index in the loaded image's storage list. This is set only while the locations
     /// loaded from that image are unconfirmed.
     pub(crate) remembered: Option<u32>,
@@ -152,7 +152,7 @@ pub(crate) struct Registry {
     pub(crate) rack_nodes: Vec<Vec<u32>>,
     pub(crate) racks: Vec<String>,
     /// Whether more than one rack has live DataNodes.
-    pub(crate) many_racks: bool,
+    pub(crate) has_multiple_racks: bool,
     /// The number of DataNodes, live or dead, that are leaving service and still hold replicas.
     pub(crate) leaving: usize,
     /// The number of nodes in `leaving` that are in or entering maintenance.
@@ -161,7 +161,7 @@ pub(crate) struct Registry {
     /// the registry.
     pub(crate) max_forgotten_sequence: u64,
     /// The last time that a previously unknown or dead DataNode registered.
-    pub(crate) entered_at: Tick,
+    pub(crate) last_joined_at: Tick,
     /// Storages from the loaded image that have not registered yet, each with its index in the
     /// image.
     remembered: BTreeMap<(DatanodeUuid, StorageUuid), u32>,
@@ -210,7 +210,7 @@ impl Registry {
 
     /// Returns whether the storage has not failed and its DataNode is alive.
     pub(crate) fn is_usable(&self, storage: u32) -> bool {
-        self.owner(storage).alive && !self.storage(storage).gone
+        self.owner(storage).alive && !self.storage(storage).lost
     }
 
     pub(crate) fn find_storage(&self, node: u32, uuid: StorageUuid) -> Option<u32> {
@@ -291,7 +291,7 @@ impl Registry {
                     stale: false,
                     admin_state: AdminState::Normal,
                     recount: None,
-                    held: Vec::new(),
+                    blockers: Vec::new(),
                     last_heartbeat: now,
                     streams: 0,
                     failed_volumes: 0,
@@ -302,7 +302,7 @@ impl Registry {
                     acknowledged: Epoch(0),
                     served_in: Epoch(0),
                     report_requested: false,
-                    register_again: false,
+                    must_reregister: false,
                     outbox: Outbox::default(),
                     deletions: Deletions::default(),
                     suspects: BTreeMap::new(),
@@ -312,7 +312,7 @@ impl Registry {
             }
         };
         if !self.node(node).alive {
-            self.entered_at = now;
+            self.last_joined_at = now;
         }
         let entry = self.node_mut(node);
         entry.name.clone_from(&registration.name);
@@ -363,12 +363,14 @@ impl Registry {
             }
         }
         let racks = self.rack_nodes.iter().filter(|nodes| !nodes.is_empty());
-        self.many_racks = racks.count() > 1;
+        self.has_multiple_racks = racks.count() > 1;
         let standing = |standing| {
             let nodes = self.nodes.iter();
-            nodes.filter(|node| node.may_stand(standing)).count()
+            nodes
+                .filter(|node| node.may_have_standing(standing))
+                .count()
         };
-        self.maintained = standing(Standing::Maintained);
+        self.maintained = standing(Standing::Maintenance);
         self.leaving = self.maintained + standing(Standing::Leaving);
     }
 
@@ -384,7 +386,7 @@ impl Registry {
     /// # Panics
     ///
     /// Panics if the storage is new and there is no room for it (see [`Self::has_room`]).
-    pub(crate) fn enter_storage(&mut self, node: u32, report: &StorageReport) -> u32 {
+    pub(crate) fn find_or_add_storage(&mut self, node: u32, report: &StorageReport) -> u32 {
         if let Some(storage) = self.find_storage(node, report.storage) {
             return storage;
         }
@@ -408,7 +410,7 @@ impl Registry {
             last_report: None,
             scheduled: 0,
             scheduled_blocks: 0,
-            gone: false,
+            lost: false,
             remembered,
         });
         self.node_mut(node).storages.push(storage);

@@ -43,7 +43,7 @@ pub(crate) struct Remembered {
     /// For each image index, the sorted keys of the blocks remembered on that storage.
     lists: Vec<Vec<u64>>,
     /// The total number of keys in all lists.
-    left: usize,
+    key_count: usize,
     /// For each image index, the combined digests of the closed blocks that were in its list at
     /// load time. An entry becomes `None` once any block is removed from the list.
     sums: Vec<Option<Box<Leaves>>>,
@@ -57,7 +57,7 @@ pub(crate) struct Remembered {
 impl Remembered {
     /// Returns whether no remembered locations remain.
     pub(crate) fn is_empty(&self) -> bool {
-        self.left == 0
+        self.key_count == 0
     }
 
     /// Returns the allocated size in bytes.
@@ -99,7 +99,7 @@ impl Remembered {
 
     /// Reserves capacity in the key lists. Each item in `image_indices` reserves one slot in that
     /// index's list.
-    pub(crate) fn make_room(&mut self, image_indices: impl Iterator<Item = u32>) {
+    pub(crate) fn reserve_lists(&mut self, image_indices: impl Iterator<Item = u32>) {
         let mut counts: Vec<usize> = Vec::new();
         for image_index in image_indices {
             let image_index = image_index as usize;
@@ -118,7 +118,7 @@ impl Remembered {
     }
 
     /// Remembers a block at the given image indices. Keys must be added in ascending order, after
-    /// calling [`Self::make_room`]. `digest` is `None` for an open block.
+    /// calling [`Self::reserve_lists`]. `digest` is `None` for an open block.
     pub(crate) fn fill(&mut self, key: u64, image_indices: &[u32], digest: Option<Digest>) {
         let leaf = digest_leaf(key) % PARTITION_LEAVES;
         for image_index in image_indices {
@@ -126,7 +126,7 @@ impl Remembered {
             let list = &mut self.lists[image_index];
             if list.last() != Some(&key) {
                 list.push(key);
-                self.left += 1;
+                self.key_count += 1;
                 let sums = self.sums[image_index].get_or_insert_default();
                 if let Some(digest) = digest {
                     sums[leaf].add(digest);
@@ -143,7 +143,7 @@ impl Remembered {
         self.changed
             .iter()
             .filter(|(key, _)| list.binary_search(key).is_ok())
-            .map(|(key, was)| (*key, *was))
+            .map(|(key, original)| (*key, *original))
     }
 
     fn list(&self, image_index: u32) -> &[u64] {
@@ -169,8 +169,8 @@ impl Remembered {
         {
             *sums = None;
         }
-        self.left -= taken.len();
-        if self.left == 0 {
+        self.key_count -= taken.len();
+        if self.key_count == 0 {
             self.lists = Vec::new();
             self.sums = Vec::new();
             self.changed = BTreeMap::new();
@@ -182,29 +182,29 @@ impl Remembered {
 impl Partition {
     /// Returns the replicas that a storage would have if its remembered locations were correct.
     /// Skips open blocks, and skips blocks that are already known to have a replica on the storage.
-    fn recalled<'a>(
+    fn remembered_replicas<'a>(
         &'a self,
         keys: &'a [u64],
         storage: u32,
     ) -> impl Iterator<Item = (u64, Block)> + 'a {
         let entries = self.table.walk(keys);
-        entries.filter_map(move |entry| Some((entry.key, self.recall(entry, storage)?)))
+        entries.filter_map(move |entry| Some((entry.key, self.remembered_replica(entry, storage)?)))
     }
 
-    fn recall(&self, entry: &Entry, storage: u32) -> Option<Block> {
-        let nothing_known = if entry.is_plain() && self.queued.is_empty() {
+    fn remembered_replica(&self, entry: &Entry, storage: u32) -> Option<Block> {
+        let is_unreported = if entry.is_plain() && self.queued.is_empty() {
             !self.table.contains(entry, storage)
         } else {
-            self.believes(entry.key, storage).is_none()
+            self.believed_replica(entry.key, storage).is_none()
         };
-        (entry.is_complete() && nothing_known).then(|| entry.block())
+        (entry.is_complete() && is_unreported).then(|| entry.block())
     }
 
     /// Adds the digests of a storage's remembered replicas to `leaves`.
-    fn add_recalled(&self, image_index: u32, storage: u32, leaves: &mut Leaves) {
+    fn add_remembered_digests(&self, image_index: u32, storage: u32, leaves: &mut Leaves) {
         let list = self.remembered.list(image_index);
         let Some(sums) = self.remembered.sums_of(image_index) else {
-            for (key, block) in self.recalled(list, storage) {
+            for (key, block) in self.remembered_replicas(list, storage) {
                 leaves[digest_leaf(key) % PARTITION_LEAVES].add(self.digests.hash(&block));
             }
             return;
@@ -212,13 +212,13 @@ impl Partition {
         for (leaf, sum) in leaves.iter_mut().zip(sums) {
             leaf.add(*sum);
         }
-        for (key, was) in self.remembered.changed_in(list) {
+        for (key, original) in self.remembered.changed_in(list) {
             let leaf = &mut leaves[digest_leaf(key) % PARTITION_LEAVES];
-            if let Some(was) = was {
-                leaf.subtract(self.digests.hash(&was));
+            if let Some(original) = original {
+                leaf.subtract(self.digests.hash(&original));
             }
             let entry = self.table.get(key);
-            if let Some(block) = entry.and_then(|entry| self.recall(entry, storage)) {
+            if let Some(block) = entry.and_then(|entry| self.remembered_replica(entry, storage)) {
                 leaf.add(self.digests.hash(&block));
             }
         }
@@ -246,12 +246,13 @@ impl Partition {
     ) -> u64 {
         let sums = self.sums_unchanged(image_index);
         let confirmed = self.remembered.take(image_index, keys);
-        let whole = keys == partition_keys(self.index);
-        let sums = sums.as_ref().filter(|_| whole);
-        let (mut replicas, slow_path) = self.pass_keys(storage, &confirmed, sums, view);
+        let whole_partition = keys == partition_keys(self.index);
+        let sums = sums.as_ref().filter(|_| whole_partition);
+        let (mut replicas, slow_path) = self.merge_keys(storage, &confirmed, sums, view);
         for key in slow_path {
             let entry = self.table.get(key);
-            let Some(block) = entry.and_then(|entry| self.recall(entry, storage)) else {
+            let Some(block) = entry.and_then(|entry| self.remembered_replica(entry, storage))
+            else {
                 continue;
             };
             replicas += 1;
@@ -264,10 +265,10 @@ impl Partition {
 
     /// Returns whether the cached digest sums match the key lists as of load time. This does a full
     /// scan and is intended for tests.
-    pub(crate) fn sums_hold(&self) -> bool {
+    pub(crate) fn sums_are_consistent(&self) -> bool {
         let remembered = &self.remembered;
         let closed = |key: &u64| match remembered.changed.get(key) {
-            Some(was) => *was,
+            Some(original) => *original,
             None => {
                 let entry = self.table.get(*key).filter(|entry| entry.is_complete());
                 entry.map(Entry::block)
@@ -299,7 +300,7 @@ impl Partition {
     }
 
     /// Drops a remembered location because the DataNode has reported the block itself.
-    pub(crate) fn unremember(&mut self, key: u64, storage: u32, view: &View<'_>) {
+    pub(crate) fn drop_remembered_location(&mut self, key: u64, storage: u32, view: &View<'_>) {
         if !self.remembered.is_empty()
             && let Some(image_index) = view.nodes.storage(storage).remembered
         {
@@ -334,7 +335,7 @@ impl BlockManager {
             .storages
             .iter()
             .map(|storage| {
-                let known = !storage.gone && self.nodes.is_known(storage.node);
+                let known = !storage.lost && self.nodes.is_known(storage.node);
                 known.then(|| (self.nodes.node(storage.node).uuid, storage.uuid))
             })
             .collect()
@@ -357,7 +358,7 @@ impl BlockManager {
         if let Some(image_index) = self.nodes.storage(storage).remembered {
             let (chunks, _) = leaves.as_chunks_mut::<PARTITION_LEAVES>();
             for (partition, leaves) in self.partitions.iter().zip(chunks) {
-                partition.add_recalled(image_index, storage, leaves);
+                partition.add_remembered_digests(image_index, storage, leaves);
             }
         }
         leaves
@@ -372,8 +373,8 @@ impl BlockManager {
         let keys = (digest_leaf_keys(first).0, digest_leaf_keys(last).1);
         let mut replicas = 0;
         for at in (keys.0 >> 56) as usize..=(keys.1 >> 56) as usize {
-            let whole = partition_keys(at);
-            let keys = (keys.0.max(whole.0), keys.1.min(whole.1));
+            let whole_partition = partition_keys(at);
+            let keys = (keys.0.max(whole_partition.0), keys.1.min(whole_partition.1));
             if !self.partitions[at].remembered.is_empty() {
                 replicas += self.with_partition(at, |partition, view, out| {
                     partition.confirm((image_index, storage), keys, view, out)
@@ -385,7 +386,7 @@ impl BlockManager {
 
     /// Drops all of a storage's remembered locations, because its digest comparison has finished or
     /// the storage was lost.
-    pub(crate) fn end_remembering(&mut self, storage: u32) {
+    pub(crate) fn drop_remembered_storage(&mut self, storage: u32) {
         if let Some(image_index) = self.nodes.forget_remembered(storage) {
             for partition in &mut self.partitions {
                 partition.forget_image_index(image_index);
@@ -395,7 +396,7 @@ impl BlockManager {
 
     /// Drops the remembered locations of storages that still have not registered. Some never will,
     /// such as those on decommissioned nodes.
-    pub(crate) fn end_remembering_absent(&mut self) {
+    pub(crate) fn drop_unregistered_storages(&mut self) {
         for image_index in self.nodes.forget_absent() {
             for partition in &mut self.partitions {
                 partition.forget_image_index(image_index);
@@ -415,7 +416,7 @@ impl BlockManager {
 
 impl Partition {
     fn unconfirmed(&self) -> usize {
-        self.remembered.left + self.table.staged_locations()
+        self.remembered.key_count + self.table.staged_locations()
     }
 }
 
@@ -431,12 +432,12 @@ mod tests {
         keys.sort_unstable();
         let mut remembered = Remembered::default();
         remembered.note_loaded(BlockId(1_999));
-        remembered.make_room(keys.iter().flat_map(|_| [0, 2, 2]));
+        remembered.reserve_lists(keys.iter().flat_map(|_| [0, 2, 2]));
         for key in &keys {
             // A duplicate image index counts only once.
             remembered.fill(*key, &[0, 2, 2], Some(Digest(u128::from(*key))));
         }
-        assert_eq!(remembered.left, 2 * keys.len());
+        assert_eq!(remembered.key_count, 2 * keys.len());
         let sum = |remembered: &Remembered, image_index: u32| -> Option<Digest> {
             Some(remembered.sums_of(image_index)?.iter().copied().sum())
         };

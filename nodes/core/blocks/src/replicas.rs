@@ -16,7 +16,7 @@ impl Partition {
         out: &mut Vec<Effect>,
     ) {
         let key = mix(block.id);
-        self.unremember(key, storage, view);
+        self.drop_remembered_location(key, storage, view);
         let report = QueuedReport {
             storage,
             block,
@@ -24,7 +24,7 @@ impl Partition {
         };
         let future = view.is_future(&block);
         if !view.active && (future || self.is_queued(key, storage)) {
-            if self.is_queued(key, storage) || !self.is_noted(key, &report) {
+            if self.is_queued(key, storage) || !self.is_already_recorded(key, &report) {
                 self.queue(report, view, out);
             }
             return;
@@ -78,7 +78,7 @@ impl Partition {
         out: &mut Vec<Effect>,
     ) {
         let key = mix(block.id);
-        self.unremember(key, storage, view);
+        self.drop_remembered_location(key, storage, view);
         let future = view.is_future(&block);
         if !view.active && (future || self.is_queued(key, storage)) {
             let report = QueuedReport {
@@ -128,7 +128,7 @@ impl Partition {
                 deleting: false,
             };
             self.mark_corrupt(key, new, view, out);
-        } else if !self.is_noted(key, &report) {
+        } else if !self.is_already_recorded(key, &report) {
             self.queue(report, view, out);
         }
     }
@@ -136,7 +136,7 @@ impl Partition {
     /// Returns whether this NameNode already recorded the replica while it was active, either as a
     /// corrupt replica or as a replica of an open block. If so, the report does not need to be
     /// queued, because [`Partition::commit`] rechecks the replica when the edit arrives.
-    pub(crate) fn is_noted(&self, key: u64, report: &QueuedReport) -> bool {
+    pub(crate) fn is_already_recorded(&self, key: u64, report: &QueuedReport) -> bool {
         let finalized = report.state == Some(ReplicaState::Finalized);
         let mut corrupt = self.corrupt.get(&key).into_iter().flatten();
         let open = self.open.get(&key);
@@ -184,12 +184,16 @@ impl Partition {
 
     /// Drops a storage's non-FINALIZED corrupt replicas in the ranges whose digests matched. Any
     /// that still exist are listed in the report and will be recorded again.
-    pub(crate) fn drop_open_corrupt(&mut self, storage: u32, agreed: impl Fn(u64) -> bool) {
+    pub(crate) fn drop_open_corrupt(
+        &mut self,
+        storage: u32,
+        is_in_matching_leaf: impl Fn(u64) -> bool,
+    ) {
         let mut keys = Vec::new();
         for (key, replicas) in &self.corrupt {
             if replicas.iter().any(|it| it.storage == storage)
-                && self.believes(*key, storage).is_none()
-                && agreed(*key)
+                && self.believed_replica(*key, storage).is_none()
+                && is_in_matching_leaf(*key)
             {
                 keys.push(*key);
             }
@@ -248,11 +252,11 @@ impl Partition {
         if !entry.is_complete() {
             return;
         }
-        let live = self.staying(entry, view);
+        let live = self.in_service(entry, view);
         let wanted = usize::from(entry.replication).max(usize::from(view.config.min_replication));
         let stamp = entry.stamp();
-        let enough_for_stale = live >= usize::from(view.config.min_replication);
-        if live == 0 || (live < wanted && !enough_for_stale) {
+        let has_min_replication = live >= usize::from(view.config.min_replication);
+        if live == 0 || (live < wanted && !has_min_replication) {
             return;
         }
         if self
@@ -266,18 +270,19 @@ impl Partition {
         let Some(corrupt) = self.corrupt.get_mut(&key) else {
             return;
         };
-        let older = |replica: &CorruptReplica| replica.block.generation_stamp.0 < stamp;
+        let is_older = |replica: &CorruptReplica| replica.block.generation_stamp.0 < stamp;
         let nodes = view.nodes.alive.len();
         let mut kept = corrupt
             .iter()
-            .filter(|replica| !replica.deleting && !older(replica))
+            .filter(|replica| !replica.deleting && !is_older(replica))
             .count();
         let is_deletable =
             |replica: &&mut CorruptReplica| !replica.deleting && !view.is_kept(&replica.block);
         for replica in corrupt.iter_mut().filter(is_deletable) {
-            let in_the_way = enough_for_stale && (live + kept > wanted || live + kept >= nodes);
-            if live >= wanted || older(replica) || in_the_way {
-                kept -= usize::from(!older(replica));
+            let prevents_replication =
+                has_min_replication && (live + kept > wanted || live + kept >= nodes);
+            if live >= wanted || is_older(replica) || prevents_replication {
+                kept -= usize::from(!is_older(replica));
                 replica.deleting = true;
                 out.push(Effect::Delete {
                     storage: replica.storage,

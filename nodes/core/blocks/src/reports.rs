@@ -25,7 +25,7 @@ impl BlockManager {
         let node = self.caller(from, report.uuid)?;
         let claim = self.claim(committed);
         let applied = self.nodes.node(node).incremental;
-        if self.nodes.node(node).register_again || report.sequence > applied + 1 {
+        if self.nodes.node(node).must_reregister || report.sequence > applied + 1 {
             return Ok(Response::Reported {
                 sequence: applied,
                 claim,
@@ -35,7 +35,7 @@ impl BlockManager {
         if report.sequence == applied + 1 {
             for change in &report.changes {
                 let storage = self.storage_for(node, change.storage)?;
-                if self.nodes.storage(storage).gone {
+                if self.nodes.storage(storage).lost {
                     // This change was in flight when the volume failed.
                     continue;
                 }
@@ -100,7 +100,7 @@ impl BlockManager {
             claim: self.claim(committed),
             commands: Vec::new(),
         };
-        if self.nodes.node(node).register_again {
+        if self.nodes.node(node).must_reregister {
             return Ok(Response::Reported {
                 sequence: self.nodes.node(node).incremental,
                 claim: self.claim(committed),
@@ -137,7 +137,7 @@ impl BlockManager {
             ));
         }
         if last {
-            self.take_open(storage, &report.open, &newer);
+            self.apply_open_replicas(storage, &report.open, &newer);
             let ReportSession {
                 report_id,
                 acknowledged,
@@ -188,7 +188,12 @@ impl BlockManager {
 
     /// Applies the report's non-FINALIZED replicas, except those that changed after the report was
     /// generated.
-    pub(crate) fn take_open(&mut self, storage: u32, open: &[OpenReplica], newer: &[u64]) {
+    pub(crate) fn apply_open_replicas(
+        &mut self,
+        storage: u32,
+        open: &[OpenReplica],
+        newer: &[u64],
+    ) {
         for open in open {
             if newer.binary_search(&mix(open.block.id)).is_err() {
                 self.with(open.block.id, |partition, view, out| {
@@ -242,10 +247,10 @@ impl BlockManager {
     /// Returns the fault that tells a DataNode to regenerate its report, because changes were lost
     /// or arrived while the report was in flight.
     pub(crate) fn sequence_fault(&self, storage: u32, includes: u64, applied: u64) -> Fault {
-        let what = format!(
+        let description = format!(
             "it includes incremental report {includes}, but the last one applied is {applied}"
         );
-        self.retry_fault(storage, what)
+        self.retry_fault(storage, description)
     }
 
     /// Acquires a report slot for this storage and starts recording incremental changes.
@@ -353,13 +358,13 @@ impl BlockManager {
     ) {
         self.admission.release(storage);
         let node = self.nodes.node_of(storage);
-        let fresh = self.is_active() && acknowledged == self.epoch;
-        self.end_remembering(storage);
+        let is_current_epoch = self.is_active() && acknowledged == self.epoch;
+        self.drop_remembered_storage(storage);
         let entry = self.nodes.storage_mut(storage);
         entry.reported = true;
         entry.last_report = Some(report_id);
         entry.digest = None;
-        if fresh && entry.content_stale {
+        if is_current_epoch && entry.content_stale {
             // The entire report was generated after the DataNode acknowledged this epoch. The node
             // has ignored deletions from previous actives since then, so the reported replicas can
             // be relied on.
@@ -372,7 +377,7 @@ impl BlockManager {
             entry.session.is_some()
                 || entry.digest.is_some()
                 || self.admission.has(*storage)
-                || (!entry.reported && !entry.gone)
+                || (!entry.reported && !entry.lost)
         });
         if !busy {
             self.nodes.node_mut(node).recent_changes.stop();

@@ -11,14 +11,14 @@ use hadal_types::{PARTITION_COUNT, Planted, Tick};
 
 /// Maximum number of blocks examined per transfer in a round's budget. Blocks that cannot be
 /// replicated right now are skipped, so that they do not hold up the others.
-const LOOKS_PER_BLOCK: usize = 8;
+const CANDIDATES_PER_TRANSFER: usize = 8;
 /// Transfer capacity is measured in parts, and a full-size transfer uses this many. Transfers of
 /// small blocks use fewer.
 pub(crate) const COPY_PARTS: u32 = 16;
 /// Maximum number of transfers scheduled per round.
-const COPIES_PER_ROUND_MAX: usize = 4_096;
+const TRANSFERS_PER_ROUND_MAX: usize = 4_096;
 /// The cost of finding a source and targets, expressed as an equivalent number of block updates.
-const LOOK_COST: usize = 10;
+const CANDIDATE_COST: usize = 10;
 
 /// The state of a replication round. A round can take many milliseconds, so it runs in steps.
 #[derive(Debug)]
@@ -26,9 +26,9 @@ pub(crate) struct CopyRound {
     /// The remaining transfer budget, in parts.
     parts: usize,
     /// The number of blocks that can still be examined.
-    looks: usize,
+    candidates: usize,
     /// The number of transfers that can still be scheduled.
-    copies: usize,
+    transfers: usize,
     /// The priority level currently being examined.
     level: usize,
     /// The position at which the round started in this level. After the last block, the round wraps
@@ -44,7 +44,7 @@ pub(crate) struct ReplicationCursor {
     pub(crate) round: Option<CopyRound>,
     /// For each priority level, the position (partition and key) of the last block examined. The
     /// next round resumes after it.
-    bookmarks: [(usize, u64); LEVELS],
+    positions: [(usize, u64); LEVELS],
 }
 
 impl ReplicationCursor {
@@ -52,10 +52,10 @@ impl ReplicationCursor {
     fn begin(&mut self, parts: usize) {
         self.round = Some(CopyRound {
             parts,
-            looks: parts.min(COPIES_PER_ROUND_MAX) * LOOKS_PER_BLOCK,
-            copies: COPIES_PER_ROUND_MAX,
+            candidates: parts.min(TRANSFERS_PER_ROUND_MAX) * CANDIDATES_PER_TRANSFER,
+            transfers: TRANSFERS_PER_ROUND_MAX,
             level: 0,
-            first: self.bookmarks[0],
+            first: self.positions[0],
             wrapped: false,
         });
     }
@@ -64,22 +64,22 @@ impl ReplicationCursor {
     fn next(&mut self, partitions: &[Partition], round: &mut CopyRound) -> Option<(usize, u64)> {
         // Blocks in the last level have no replica to copy from.
         while round.level < LEVELS - 1 {
-            let next = Self::next_at(partitions, round.level, self.bookmarks[round.level]);
+            let next = Self::next_at(partitions, round.level, self.positions[round.level]);
             match next {
                 Some(next) if !round.wrapped || next <= round.first => {
-                    self.bookmarks[round.level] = next;
+                    self.positions[round.level] = next;
                     return Some(next);
                 }
                 None if !round.wrapped && round.first != (0, 0) => {
                     round.wrapped = true;
-                    self.bookmarks[round.level] = (0, 0);
+                    self.positions[round.level] = (0, 0);
                 }
                 _ => {
                     if next.is_none() {
-                        self.bookmarks[round.level] = (0, 0);
+                        self.positions[round.level] = (0, 0);
                     }
                     round.level += 1;
-                    round.first = self.bookmarks[round.level];
+                    round.first = self.positions[round.level];
                     round.wrapped = false;
                 }
             }
@@ -135,12 +135,12 @@ impl BlockManager {
                     }
                 }
                 if !Planted::SkipReplication.is_on() {
-                    self.begin_copies();
+                    self.begin_replication();
                 }
             }
-            if now >= self.absent_at {
-                self.absent_at = Tick::NEVER;
-                self.end_remembering_absent();
+            if now >= self.registration_deadline {
+                self.registration_deadline = Tick::NEVER;
+                self.drop_unregistered_storages();
             }
             self.end_maintenance();
             self.begin_checks();
@@ -196,8 +196,8 @@ impl BlockManager {
                 keys.last().map(|last| (keys.len(), *last))
             });
             match next {
-                Some((looked, last)) => {
-                    budget -= looked;
+                Some((scanned, last)) => {
+                    budget -= scanned;
                     self.scan = Some((at, last));
                 }
                 None => {
@@ -223,7 +223,7 @@ impl BlockManager {
                 self.recheck = true;
                 return;
             }
-            let decided = self.with_partition(at, |partition, view, out| {
+            let evaluated = self.with_partition(at, |partition, view, out| {
                 // Skip blocks that would only be postponed again.
                 let keys: Vec<u64> = partition
                     .postponed
@@ -242,19 +242,19 @@ impl BlockManager {
                 }
                 keys.len()
             });
-            budget -= decided.min(budget);
+            budget -= evaluated.min(budget);
         }
     }
 
     /// Starts a round of replication for under-replicated blocks, highest priority first.
-    fn begin_copies(&mut self) {
+    fn begin_replication(&mut self) {
         let multiplier = self.config.replication_work_multiplier as usize;
         let parts = self.nodes.alive.len() * multiplier * COPY_PARTS as usize;
         self.replication.begin(parts);
     }
 
     /// Continues the current replication round.
-    pub(crate) fn continue_copies(&mut self, budget: &mut Budget) {
+    pub(crate) fn continue_replication(&mut self, budget: &mut Budget) {
         let Some(mut round) = self
             .replication
             .round
@@ -263,7 +263,7 @@ impl BlockManager {
         else {
             return;
         };
-        while round.parts > 0 && round.looks > 0 && round.copies > 0 {
+        while round.parts > 0 && round.candidates > 0 && round.transfers > 0 {
             if budget.is_spent() {
                 self.replication.round = Some(round);
                 return;
@@ -271,11 +271,11 @@ impl BlockManager {
             let Some((partition, key)) = self.replication.next(&self.partitions, &mut round) else {
                 return;
             };
-            budget.spend(LOOK_COST);
-            round.looks -= 1;
-            let parts = self.copy(round.level, partition, key) as usize;
+            budget.spend(CANDIDATE_COST);
+            round.candidates -= 1;
+            let parts = self.schedule_transfer(round.level, partition, key) as usize;
             round.parts -= parts.min(round.parts);
-            round.copies -= usize::from(parts > 0);
+            round.transfers -= usize::from(parts > 0);
         }
     }
 
@@ -288,7 +288,7 @@ impl BlockManager {
 
     /// Schedules replication for one block. Returns the number of transfer parts used, or 0 if
     /// replication is unnecessary or not currently possible.
-    fn copy(&mut self, level: usize, at: usize, key: u64) -> u32 {
+    fn schedule_transfer(&mut self, level: usize, at: usize, key: u64) -> u32 {
         let partition = &self.partitions[at];
         let Some(entry) = partition.table.get(key) else {
             return 0;
@@ -300,9 +300,9 @@ impl BlockManager {
         let live = partition.live_replicas(key);
         let view = self.view();
         let (wanted, spread) = (partition.wanted(entry, &view), partition.spread(key, &view));
-        let staying = partition.staying_replicas(key, &view);
-        let badly_distributed = staying.len() >= wanted;
-        let missing = wanted.saturating_sub(staying.len()).max(1);
+        let in_service = partition.in_service_replicas(key, &view);
+        let badly_distributed = in_service.len() >= wanted;
+        let missing = wanted.saturating_sub(in_service.len()).max(1);
         let limit = if level == 0 {
             self.config.max_transfers_hard
         } else {
@@ -326,7 +326,7 @@ impl BlockManager {
         let source = sources[self.random.borrow_mut().below(sources.len())];
         let existing: Vec<u32> = self.nodes_of(&spread);
         let has_corrupt = partition.corrupt.contains_key(&key);
-        let targets = self.copy_targets(at, key, missing, block.length, &existing);
+        let targets = self.choose_transfer_targets(at, key, missing, block.length, &existing);
         if targets.is_empty() && has_corrupt {
             // Every DataNode has a replica, but some are corrupt. One of those may have to be
             // deleted to make room.
@@ -380,7 +380,7 @@ impl BlockManager {
     /// it. DataNodes with any replica of the block are excluded, even if the replica is corrupt or
     /// about to be deleted. Targets of previously failed transfers are chosen only as a last
     /// resort.
-    fn copy_targets(
+    fn choose_transfer_targets(
         &mut self,
         at: usize,
         key: u64,
@@ -398,10 +398,10 @@ impl BlockManager {
         });
         excluded.extend(deleting);
         let failed = partition.failed.get(&key);
-        let unwanted = failed.map_or_else(Vec::new, |failed| failed.targets().to_vec());
-        let avoiding = [&excluded[..], &unwanted].concat();
-        let targets = self.place(count, length, &[], existing, &avoiding);
-        if targets.is_empty() && !unwanted.is_empty() {
+        let failed_targets = failed.map_or_else(Vec::new, |failed| failed.targets().to_vec());
+        let excluded_or_failed = [&excluded[..], &failed_targets].concat();
+        let targets = self.place(count, length, &[], existing, &excluded_or_failed);
+        if targets.is_empty() && !failed_targets.is_empty() {
             return self.place(count, length, &[], existing, &excluded);
         }
         targets

@@ -63,7 +63,7 @@ impl MergeTally {
 /// flight. The full report is out of date for these replicas and must not undo the changes.
 #[derive(Debug, Default)]
 pub(crate) struct RecentChanges {
-    on: bool,
+    recording: bool,
     /// The log contains all changes from this sequence number onward.
     from: u64,
     /// Each entry holds an incremental report's sequence number, the storage and the block key.
@@ -73,8 +73,8 @@ pub(crate) struct RecentChanges {
 impl RecentChanges {
     /// Starts recording changes. `applied` is the last sequence number applied.
     pub(crate) fn start(&mut self, applied: u64) {
-        if !self.on {
-            self.on = true;
+        if !self.recording {
+            self.recording = true;
             self.from = applied + 1;
         }
     }
@@ -84,7 +84,7 @@ impl RecentChanges {
     }
 
     pub(crate) fn record(&mut self, sequence: u64, storage: u32, key: u64) {
-        if !self.on {
+        if !self.recording {
             return;
         }
         if self.log.len() >= RECENT_CHANGES_MAX
@@ -98,7 +98,7 @@ impl RecentChanges {
     /// Returns whether the log has every change after sequence number `includes`. `applied` is the
     /// last sequence number applied.
     pub(crate) fn covers(&self, includes: u64, applied: u64) -> bool {
-        includes == applied || (self.on && includes < applied && includes + 1 >= self.from)
+        includes == applied || (self.recording && includes < applied && includes + 1 >= self.from)
     }
 
     /// Returns the sorted keys that changed on a storage after sequence number `includes`.
@@ -124,10 +124,10 @@ pub(crate) struct Admission {
 
 impl Admission {
     /// Grants or renews a storage's slot. Returns `false` if all `slots` are taken. An unused slot
-    /// expires after `length_ms`.
-    pub(crate) fn grant(&mut self, now: Tick, storage: u32, slots: usize, length_ms: u64) -> bool {
+    /// expires after `expiry_ms`.
+    pub(crate) fn grant(&mut self, now: Tick, storage: u32, slots: usize, expiry_ms: u64) -> bool {
         self.granted
-            .retain(|(_, since)| now.ms_since(*since) < length_ms);
+            .retain(|(_, since)| now.ms_since(*since) < expiry_ms);
         if let Some(slot) = self.granted.iter_mut().find(|(owner, _)| *owner == storage) {
             slot.1 = now;
             return true;

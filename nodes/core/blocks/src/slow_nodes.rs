@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use hadal_proto::datanode::{ROUND_TRIPS_MAX, RoundTrip};
 
 /// The minimum number of samples needed to identify an outlier.
-const COMPARED_MIN: usize = 3;
+const SAMPLES_MIN: usize = 3;
 /// Round trips below this many microseconds are never considered slow
 /// (`dfs.datanode.slowpeer.low.threshold.ms`).
 const NETWORK_FLOOR_US: u32 = 5_000;
@@ -23,8 +23,8 @@ const DISK_FLOOR_US: u32 = 20_000;
 /// As in HDFS, a value is an outlier if it is more than three times the median and also more than
 /// three deviations above the median. The deviation used is the median absolute deviation. Unlike
 /// the standard deviation, it is not inflated by the outliers themselves.
-fn median_and_threshold(mut values: Vec<u32>, least: u32) -> Option<(u32, u32)> {
-    if values.len() < COMPARED_MIN {
+fn median_and_threshold(mut values: Vec<u32>, floor: u32) -> Option<(u32, u32)> {
+    if values.len() < SAMPLES_MIN {
         return None;
     }
     let middle = median(&mut values);
@@ -34,10 +34,10 @@ fn median_and_threshold(mut values: Vec<u32>, least: u32) -> Option<(u32, u32)> 
     // For normally distributed values, scaling by 1.4826 gives the standard deviation.
     let deviation = u64::from(median(&mut values)) * 14_826 / 10_000;
     let middle_wide = u64::from(middle);
-    let highest = (3 * middle_wide)
+    let threshold = (3 * middle_wide)
         .max(middle_wide + 3 * deviation)
-        .max(u64::from(least));
-    Some((middle, u32::try_from(highest).unwrap_or(u32::MAX)))
+        .max(u64::from(floor));
+    Some((middle, u32::try_from(threshold).unwrap_or(u32::MAX)))
 }
 
 /// Returns the median. For an even number of values, this is the lower of the two middle values.
@@ -58,7 +58,7 @@ struct Links {
     /// The first peer seen.
     to: u32,
     /// Whether more than one peer has been seen.
-    several: bool,
+    has_multiple_peers: bool,
 }
 
 impl BlockManager {
@@ -73,16 +73,16 @@ impl BlockManager {
     /// Returns each live DataNode's fastest round trip to any peer, in microseconds. DataNodes with
     /// only one peer are omitted, because a single slow connection does not show which end is at
     /// fault.
-    fn quickest_round_trips(&self) -> BTreeMap<u32, u32> {
+    fn fastest_round_trips(&self) -> BTreeMap<u32, u32> {
         let mut all: BTreeMap<u32, Links> = BTreeMap::new();
-        let mut note = |of: u32, to: u32, us: u32| {
-            let links = all.entry(of).or_insert(Links {
+        let mut note = |source: u32, to: u32, us: u32| {
+            let links = all.entry(source).or_insert(Links {
                 best_us: us,
                 to,
-                several: false,
+                has_multiple_peers: false,
             });
             links.best_us = links.best_us.min(us);
-            links.several |= links.to != to;
+            links.has_multiple_peers |= links.to != to;
         };
         for node in &self.nodes.alive {
             for (peer, us) in &self.nodes.node(*node).round_trips {
@@ -92,7 +92,9 @@ impl BlockManager {
                 }
             }
         }
-        let comparable = all.into_iter().filter(|(_, links)| links.several);
+        let comparable = all
+            .into_iter()
+            .filter(|(_, links)| links.has_multiple_peers);
         comparable
             .map(|(node, links)| (node, links.best_us))
             .collect()
@@ -102,11 +104,11 @@ impl BlockManager {
     /// the reasons.
     pub(crate) fn slow_nodes(&self) -> BTreeMap<u32, Vec<String>> {
         let mut slow: BTreeMap<u32, Vec<String>> = BTreeMap::new();
-        let round_trips = self.quickest_round_trips();
-        if let Some((median, highest)) =
+        let round_trips = self.fastest_round_trips();
+        if let Some((median, threshold)) =
             median_and_threshold(round_trips.values().copied().collect(), NETWORK_FLOOR_US)
         {
-            for (node, us) in round_trips.into_iter().filter(|(_, us)| *us > highest) {
+            for (node, us) in round_trips.into_iter().filter(|(_, us)| *us > threshold) {
                 let (us, median) = (ms(us), ms(median));
                 let reason = format!(
                     "network: the fastest round trip to another datanode is {us} ms, compared with a median of {median} ms"
@@ -123,13 +125,13 @@ impl BlockManager {
                     .iter()
                     .map(move |at| (*node, *at))
             })
-            .filter(|(_, at)| !self.nodes.storage(*at).gone)
+            .filter(|(_, at)| !self.nodes.storage(*at).lost)
             .filter(|(_, at)| self.nodes.storage(*at).report.sync_us > 0)
             .collect();
         let sync_us = |storage: u32| self.nodes.storage(storage).report.sync_us;
         let all = disks.iter().map(|(_, at)| sync_us(*at)).collect();
-        if let Some((median, highest)) = median_and_threshold(all, DISK_FLOOR_US) {
-            for (node, at) in disks.into_iter().filter(|(_, at)| sync_us(*at) > highest) {
+        if let Some((median, threshold)) = median_and_threshold(all, DISK_FLOOR_US) {
+            for (node, at) in disks.into_iter().filter(|(_, at)| sync_us(*at) > threshold) {
                 let (us, median) = (ms(sync_us(at)), ms(median));
                 let uuid = self.nodes.storage(at).uuid;
                 let reason = format!(
@@ -166,7 +168,7 @@ mod tests {
         // 200, 0, 1100 and 1600.
         let spread = alloc::vec![100, 200, 400, 1_500, 2_000];
         assert_eq!(median_and_threshold(spread, 10), Some((400, 400 + 3 * 444)));
-        let highest = median_and_threshold(alloc::vec![u32::MAX; 4], 10);
-        assert_eq!(highest, Some((u32::MAX, u32::MAX)));
+        let threshold = median_and_threshold(alloc::vec![u32::MAX; 4], 10);
+        assert_eq!(threshold, Some((u32::MAX, u32::MAX)));
     }
 }

@@ -66,7 +66,7 @@ pub(crate) struct Newer {
     newest: Newest,
     /// The highest block ID and generation stamp reported in any registration that included a
     /// storage unknown to this NameNode.
-    brought: Newest,
+    at_registration: Newest,
     /// The key and storage of each replica that is newer than the namespace.
     replicas: BTreeSet<(u64, u32)>,
     /// Whether the namespace is known to be stale and is waiting for an operator's decision.
@@ -105,8 +105,8 @@ impl Newer {
 
     /// Records the newest IDs from a DataNode that is registering a storage unknown to this
     /// NameNode.
-    pub(crate) fn note_brought(&mut self, newest: &Newest) {
-        raise_ids(&mut self.brought, newest);
+    pub(crate) fn note_at_registration(&mut self, newest: &Newest) {
+        raise_ids(&mut self.at_registration, newest);
     }
 
     /// Records a reported replica that is newer than the namespace.
@@ -200,7 +200,7 @@ impl BlockManager {
     /// first time.
     #[must_use]
     pub fn datanodes_brought_newer(&self) -> bool {
-        self.has_newer_ids(&self.newer.brought)
+        self.has_newer_ids(&self.newer.at_registration)
     }
 
     fn has_newer_ids(&self, newest: &Newest) -> bool {
@@ -210,10 +210,11 @@ impl BlockManager {
     /// Stops protecting the replicas of discarded metadata once their retention period has expired.
     /// They then become orphans and are deleted.
     pub fn forget_given_up(&mut self, wall_ms: u64) {
-        let kept_ms = self.config.discarded_retention_ms;
+        let retention_ms = self.config.discarded_retention_ms;
         let before = self.newer.kept.len();
-        let is_kept =
-            |discarded: &DiscardedMetadata| wall_ms < discarded.since_ms.saturating_add(kept_ms);
+        let is_kept = |discarded: &DiscardedMetadata| {
+            wall_ms < discarded.since_ms.saturating_add(retention_ms)
+        };
         self.newer.kept.retain(is_kept);
         if self.newer.kept.len() < before {
             // The next block reports will find the orphans.
@@ -227,13 +228,13 @@ impl BlockManager {
     /// Returns a message that explains the problem and the possible remedies to the operator.
     pub(crate) fn stale_metadata_message(&self) -> String {
         let newest = &self.newer.newest;
-        let more = match self.newer.replicas.len() {
+        let prefix = match self.newer.replicas.len() {
             COUNTED_MAX => "More than ",
             _ => "",
         };
         format!(
             "{STALE_METADATA}: DataNodes have seen newer metadata. This can happen after restoring \
-             from a backup. {more}{} replicas are newer than this namespace. The newest epoch is \
+             from a backup. {prefix}{} replicas are newer than this namespace. The newest epoch is \
              {}, and this NameNode has {}. The newest committed txid is {}, and this NameNode \
              has {}. No changes will be made and no replicas will be deleted. Restore the newer \
              metadata, or discard it permanently with \"hadal dfsadmin -safemode forceExit\".",

@@ -77,8 +77,9 @@ impl BlockManager {
         }
         let mut missing: Vec<(BlockId, InodeId)> = Vec::new();
         for partition in &self.partitions {
-            let room = EXAMPLES - missing.len();
-            missing.extend(partition.unsafe_blocks(room, self.config.min_replication));
+            let remaining_examples = EXAMPLES - missing.len();
+            missing
+                .extend(partition.unsafe_blocks(remaining_examples, self.config.min_replication));
             if missing.len() >= EXAMPLES {
                 break;
             }
@@ -141,8 +142,12 @@ impl BlockManager {
     /// Returns counters summed over all partitions and DataNodes.
     #[must_use]
     pub fn stats(&self) -> BlockStats {
-        let sum =
-            |of: fn(&Partition) -> usize| self.partitions.iter().map(|p| of(p) as u64).sum::<u64>();
+        let sum = |count_in: fn(&Partition) -> usize| {
+            self.partitions
+                .iter()
+                .map(|p| count_in(p) as u64)
+                .sum::<u64>()
+        };
         let if_known = |count: u64| if self.redundancy_is_known() { count } else { 0 };
         let live = self.nodes.alive.iter().map(|node| self.nodes.node(*node));
         BlockStats {
@@ -172,7 +177,7 @@ impl BlockManager {
         let storages = live.flat_map(|node| &node.storages);
         storages
             .map(|storage| self.nodes.storage(*storage))
-            .filter(|storage| storage.content_stale && !storage.gone)
+            .filter(|storage| storage.content_stale && !storage.lost)
             .count() as u64
     }
 
@@ -216,7 +221,7 @@ impl BlockManager {
             ..FsStats::default()
         };
         for storage in &self.nodes.storages {
-            if self.nodes.node(storage.node).alive && !storage.gone {
+            if self.nodes.node(storage.node).alive && !storage.lost {
                 stats.capacity = stats.capacity.saturating_add(storage.report.capacity);
                 stats.used = stats.used.saturating_add(storage.report.pool_used);
                 stats.remaining = stats.remaining.saturating_add(storage.report.remaining);
@@ -287,7 +292,7 @@ impl BlockManager {
                     storages: storages
                         .filter(|storage| {
                             let storage = self.nodes.storage(**storage);
-                            !node.alive || !storage.gone || storage.report.failed
+                            !node.alive || !storage.lost || storage.report.failed
                         })
                         .map(|storage| self.nodes.storage(*storage).report.clone())
                         .collect(),
@@ -329,16 +334,16 @@ impl BlockManager {
 
     /// Returns a page of up to `limit` COMPLETE blocks that have no good replica. Also returns the
     /// cursor for the next page, which is `None` after the last page. Pass that cursor as `after`,
-    /// or `None` for the first page. At most `looks` blocks are examined, so a page can be short or
+    /// or `None` for the first page. At most `scan_limit` blocks are examined, so a page can be short or
     /// empty even though more follow.
     #[must_use]
     pub fn missing(
         &self,
         after: Option<BlockId>,
         limit: usize,
-        looks: usize,
+        scan_limit: usize,
     ) -> (Vec<StoredBlock>, Option<BlockId>) {
-        let (mut found, mut looks) = (Vec::new(), looks);
+        let (mut found, mut scan_limit) = (Vec::new(), scan_limit);
         let first = after.map_or(0, partition_of);
         if !self.redundancy_is_known() {
             return (found, None);
@@ -356,8 +361,8 @@ impl BlockManager {
                 if entry.is_complete() && partition.live(entry) == 0 {
                     found.extend(stored(partition, entry.key));
                 }
-                looks = looks.saturating_sub(1);
-                if looks == 0 || found.len() >= limit {
+                scan_limit = scan_limit.saturating_sub(1);
+                if scan_limit == 0 || found.len() >= limit {
                     return (found, Some(unmix(entry.key)));
                 }
             }
@@ -371,11 +376,14 @@ impl BlockManager {
     /// is extrapolated from a sample of the partitions, which are all similar in size.
     #[must_use]
     pub fn map_bytes(&self) -> u64 {
-        const MEASURED: usize = 16;
-        let measured = self.partitions.iter().step_by(PARTITION_COUNT / MEASURED);
-        let bytes: usize = measured
+        const SAMPLE_SIZE: usize = 16;
+        let sample = self
+            .partitions
+            .iter()
+            .step_by(PARTITION_COUNT / SAMPLE_SIZE);
+        let bytes: usize = sample
             .map(|p| p.table.allocated() + p.digests.allocated() + p.remembered.allocated())
             .sum();
-        (bytes * PARTITION_COUNT / MEASURED) as u64
+        (bytes * PARTITION_COUNT / SAMPLE_SIZE) as u64
     }
 }

@@ -13,22 +13,22 @@ use hadal_types::PARTITION_COUNT;
 /// Maximum number of map entries that one step examines. This takes about a millisecond.
 const ENTRIES_MAX: usize = 50_000;
 /// Maximum number of blocks that one step updates or checks. This also takes about a millisecond.
-const BLOCKS: usize = 1_000;
+const BLOCKS_MAX: usize = 1_000;
 
 /// The work that a step is still allowed to do.
 #[derive(Debug)]
 pub(crate) struct Budget {
-    looks: usize,
+    visits: usize,
     blocks: usize,
 }
 
 impl Budget {
-    pub(crate) fn new(looks: usize, blocks: usize) -> Self {
-        Self { looks, blocks }
+    pub(crate) fn new(visits: usize, blocks: usize) -> Self {
+        Self { visits, blocks }
     }
 
     pub(crate) fn is_spent(&self) -> bool {
-        self.looks == 0 || self.blocks == 0
+        self.visits == 0 || self.blocks == 0
     }
 
     /// Deducts the cost of updating `blocks` blocks from the budget.
@@ -44,13 +44,13 @@ pub(crate) fn partition_at(key: u64) -> usize {
 
 impl BlockTable {
     fn is_on(&self, entry: &Entry, storages: &[u32]) -> bool {
-        let is_one = |storage: &u32| storages.contains(storage);
-        entry.inline().iter().any(is_one)
+        let is_listed = |storage: &u32| storages.contains(storage);
+        entry.inline().iter().any(is_listed)
             || (usize::from(entry.count) > INLINE
                 && self
                     .spill
                     .get(&entry.key)
-                    .is_some_and(|more| more.iter().any(is_one)))
+                    .is_some_and(|more| more.iter().any(is_listed)))
     }
 }
 
@@ -58,7 +58,7 @@ impl Partition {
     /// Scans from key `from` and returns the keys of blocks that have a good replica on any of
     /// `storages`. Also returns the key at which to resume, or `None` if the scan is finished. The
     /// resume key may be in the next partition.
-    pub(crate) fn next_on(
+    pub(crate) fn scan_storages(
         &self,
         storages: &[u32],
         from: u64,
@@ -71,35 +71,36 @@ impl Partition {
                 if budget.is_spent() {
                     return (keys, Some(entry.key));
                 }
-                budget.looks -= 1;
+                budget.visits -= 1;
                 if table.is_on(entry, storages) {
                     budget.blocks -= 1;
                     keys.push(entry.key);
                 }
             }
         }
-        budget.looks = budget.looks.saturating_sub(1);
-        let later = self.index + 1;
-        let next = (later < PARTITION_COUNT).then_some((later as u64) << 56);
+        budget.visits = budget.visits.saturating_sub(1);
+        let next_partition = self.index + 1;
+        let next = (next_partition < PARTITION_COUNT).then_some((next_partition as u64) << 56);
         (keys, next)
     }
 
-    /// Like [`Self::next_on`], but also includes open blocks that these storages have or are
+    /// Like [`Self::scan_storages`], but also includes open blocks that these storages have or are
     /// expected to have.
-    pub(crate) fn next_or_open_on(
+    pub(crate) fn scan_storages_with_open(
         &self,
         nodes: &Registry,
         storages: &[u32],
         from: u64,
         budget: &mut Budget,
     ) -> (Vec<u64>, Option<u64>) {
-        let (mut keys, next) = self.next_on(storages, from, budget);
+        let (mut keys, next) = self.scan_storages(storages, from, budget);
         let to = next.map_or(Bound::Unbounded, Bound::Excluded);
         let open = self.open.range((Bound::Included(from), to));
         keys.extend(open.filter_map(|(key, open)| {
             let reported = open.reported.iter().map(|replica| replica.storage);
-            let mut on = open.expected(nodes).chain(reported);
-            on.any(|storage| storages.contains(&storage))
+            let mut holders = open.expected(nodes).chain(reported);
+            holders
+                .any(|storage| storages.contains(&storage))
                 .then_some(*key)
         }));
         keys.sort_unstable();
@@ -135,10 +136,10 @@ impl BlockManager {
 
     /// Runs one step of the work in progress.
     pub(crate) fn step(&mut self) {
-        let mut budget = Budget::new(ENTRIES_MAX, BLOCKS);
+        let mut budget = Budget::new(ENTRIES_MAX, BLOCKS_MAX);
         // Replication goes first because data may be at risk. A round is small enough that the
         // other work still gets a turn.
-        self.continue_copies(&mut budget);
+        self.continue_replication(&mut budget);
         self.continue_backlog(&mut budget);
         self.continue_departures(&mut budget);
         self.continue_recounts(&mut budget);

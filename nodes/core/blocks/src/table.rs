@@ -111,14 +111,14 @@ impl BlockTable {
             .into_iter()
             .map(|count| Vec::with_capacity(count + BUCKET_STEP / 2))
             .collect();
-        let mut more = Vec::new();
+        let mut overflow = Vec::new();
         for piece in staged {
-            more.extend(piece.more);
+            overflow.extend(piece.overflow);
             for entry in piece.entries {
                 buckets[self.bucket_of(entry.key)].push(entry);
             }
         }
-        let mut image_indices = !more.is_empty();
+        let mut image_indices = !overflow.is_empty();
         for bucket in &mut buckets {
             bucket.sort_unstable_by_key(|entry| entry.key);
             bucket.dedup_by(|second, first| {
@@ -134,13 +134,14 @@ impl BlockTable {
                 .any(|entry| entry.image_indices().next().is_some());
         }
         if image_indices {
-            more.sort_unstable();
+            overflow.sort_unstable();
             let inline = buckets.iter().flatten().flat_map(Entry::image_indices);
-            remembered.make_room(inline.chain(more.iter().map(|(_, image_index)| *image_index)));
-            let mut more = more.into_iter().peekable();
+            remembered
+                .reserve_lists(inline.chain(overflow.iter().map(|(_, image_index)| *image_index)));
+            let mut overflow = overflow.into_iter().peekable();
             for entry in buckets.iter().flatten() {
                 let mut entry_indices: SmallVec<[u32; 8]> = entry.image_indices().collect();
-                while let Some((_, image_index)) = more.next_if(|(key, _)| *key == entry.key) {
+                while let Some((_, image_index)) = overflow.next_if(|(key, _)| *key == entry.key) {
                     entry_indices.push(image_index);
                 }
                 if !entry_indices.is_empty() {
@@ -189,11 +190,11 @@ impl BlockTable {
     pub(crate) fn walk<'a>(&'a self, keys: &'a [u64]) -> impl Iterator<Item = &'a Entry> {
         let (mut bucket, mut at) = (usize::MAX, 0);
         keys.iter().filter_map(move |key| {
-            let home = self.bucket_of(*key);
-            if home != bucket {
-                (bucket, at) = (home, 0);
+            let key_bucket = self.bucket_of(*key);
+            if key_bucket != bucket {
+                (bucket, at) = (key_bucket, 0);
             }
-            let entries = &self.buckets[home];
+            let entries = &self.buckets[key_bucket];
             while at < entries.len() && entries[at].key < *key {
                 at += 1;
             }
@@ -238,8 +239,8 @@ impl BlockTable {
             let at = bucket.partition_point(|entry| entry.key & bit == 0);
             // Copy both halves, because many allocators do not release memory when a vector shrinks
             // in place.
-            buckets.push(with_room(&bucket[..at]));
-            buckets.push(with_room(&bucket[at..]));
+            buckets.push(bucket_with_spare_capacity(&bucket[..at]));
+            buckets.push(bucket_with_spare_capacity(&bucket[at..]));
         }
         self.buckets = buckets;
         self.bits += 1;
@@ -287,9 +288,9 @@ impl BlockTable {
         };
         let mut all = entry.inline().to_vec();
         if usize::from(entry.count) > INLINE
-            && let Some(more) = self.spill.get(&key)
+            && let Some(overflow) = self.spill.get(&key)
         {
-            all.extend_from_slice(more);
+            all.extend_from_slice(overflow);
         }
         all
     }
@@ -371,7 +372,7 @@ impl BlockTable {
 }
 
 /// Creates a bucket with the given entries and capacity for a few more.
-fn with_room(entries: &[Entry]) -> Vec<Entry> {
+fn bucket_with_spare_capacity(entries: &[Entry]) -> Vec<Entry> {
     let mut bucket = Vec::with_capacity(entries.len() + BUCKET_STEP);
     bucket.extend_from_slice(entries);
     bucket
@@ -392,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn stays_sorted_and_complete_while_it_grows_and_shrinks() {
+    fn entries_stay_sorted_across_inserts_and_removals() {
         // All keys are in one partition, so only the bits after the partition bits spread them
         // across buckets.
         let ids: Vec<u64> = (0..40_000u64)
@@ -417,8 +418,8 @@ mod tests {
         for id in &ids {
             assert_eq!(table.get(mix(BlockId(*id))).unwrap().block().id.0, *id);
         }
-        let waste = table.allocated() as f64 / (ids.len() * size_of::<Entry>()) as f64;
-        assert!(waste < 1.25, "{waste}");
+        let overhead = table.allocated() as f64 / (ids.len() * size_of::<Entry>()) as f64;
+        assert!(overhead < 1.25, "{overhead}");
         for id in ids.iter().step_by(2) {
             assert!(table.remove(mix(BlockId(*id))).is_some());
         }

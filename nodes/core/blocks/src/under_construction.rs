@@ -61,9 +61,9 @@ impl Open {
 
     /// Drops a storage's replica if `predicate` returns true for it.
     pub(crate) fn forget(&mut self, storage: u32, predicate: impl Fn(&Block) -> bool) {
-        let stays = |it: &mut OpenReported| it.storage != storage || !predicate(&it.block);
-        self.reported.retain(stays);
-        self.outdated.retain(stays);
+        let should_keep = |it: &mut OpenReported| it.storage != storage || !predicate(&it.block);
+        self.reported.retain(should_keep);
+        self.outdated.retain(should_keep);
     }
 
     /// Marks replicas with a generation stamp below `stamp` as outdated.
@@ -133,17 +133,17 @@ impl Partition {
         if entry.is_complete() || (entry.is_final() && entry.matches(&block)) {
             return;
         }
-        let was = entry.is_final().then(|| entry.block());
+        let previous = entry.is_final().then(|| entry.block());
         entry.set_block(&block);
         entry.set_state(BlockState::Committed);
-        if let Some(was) = was {
+        if let Some(previous) = previous {
             // Block recovery changed a COMMITTED block, so the existing replicas have the old
             // generation stamp or length.
             for storage in self.table.replicas(key) {
                 self.table.remove_replica(key, storage);
                 self.drop_excess(key, storage);
                 let open = self.open.entry(key).or_default();
-                open.note(storage, was, ReplicaState::Finalized);
+                open.note(storage, previous, ReplicaState::Finalized);
             }
         }
         let reported = self
@@ -187,12 +187,12 @@ impl Partition {
         // Reconsider replicas that were marked stale but match the final generation stamp and
         // length exactly.
         let corrupt = self.corrupt.get(&key).into_iter().flatten();
-        let right: SmallVec<[u32; 1]> = corrupt
+        let matching: SmallVec<[u32; 1]> = corrupt
             .filter(|it| it.reason == CorruptReason::Stale && it.finalized && !it.deleting)
             .filter(|it| it.block == block)
             .map(|it| it.storage)
             .collect();
-        for storage in right {
+        for storage in matching {
             self.reported(storage, block, ReplicaState::Finalized, view, out);
         }
     }
@@ -214,7 +214,7 @@ impl Partition {
             let before = self.counters_of(key, view);
             let obsolete = self.make_complete(key, view);
             self.block_changed(key, before, view, out);
-            self.report_again(obsolete, view, out);
+            self.reevaluate_reports(obsolete, view, out);
         }
     }
 
@@ -223,7 +223,7 @@ impl Partition {
     /// replication.
     ///
     /// Returns the replicas that are now obsolete. The caller must pass them to
-    /// [`Self::report_again`], because their DataNodes will not report them again soon and cannot
+    /// [`Self::reevaluate_reports`], because their DataNodes will not report them again soon and cannot
     /// receive a good replica until the obsolete one is deleted.
     pub(crate) fn make_complete(&mut self, key: u64, view: &View<'_>) -> ObsoleteReplicas {
         let open = self.open.remove(&key).unwrap_or_default();
@@ -290,7 +290,7 @@ impl Partition {
 
     /// Replays reports that were received while the block was open, so that they are evaluated
     /// against the completed block.
-    pub(crate) fn report_again(
+    pub(crate) fn reevaluate_reports(
         &mut self,
         replicas: ObsoleteReplicas,
         view: &View<'_>,
@@ -369,12 +369,12 @@ impl Partition {
         let Some(entry) = self.table.get(key) else {
             return;
         };
-        let (got, has) = (report.block.generation_stamp.0, entry.stamp());
-        if !view.active && got > has {
-            if !self.is_noted(key, &report) {
+        let (reported_stamp, current_stamp) = (report.block.generation_stamp.0, entry.stamp());
+        if !view.active && reported_stamp > current_stamp {
+            if !self.is_already_recorded(key, &report) {
                 self.queue(report, view, out);
             }
-        } else if got < has && state == ReplicaState::Finalized {
+        } else if reported_stamp < current_stamp && state == ReplicaState::Finalized {
             self.mark_stale(key, report, view, out);
         } else {
             self.open

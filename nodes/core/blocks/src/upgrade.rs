@@ -99,15 +99,15 @@ impl Upgrades {
     /// back. The DataNode restores them when it re-registers.
     pub(crate) fn must_restore_replicas(&self, heartbeat: &Heartbeat) -> bool {
         let mut rolled_back = self.rolled_back.iter();
-        rolled_back.any(|back| heartbeat.set_aside.contains(&back.upgrade))
+        rolled_back.any(|rollback| heartbeat.set_aside.contains(&rollback.upgrade))
     }
 
     /// Returns a finalized upgrade whose replicas are still in a DataNode's trash. Upgrades that
     /// are not yet known to this namespace are ignored, because they may belong to newer metadata.
     pub(crate) fn finalized_upgrade(&self, heartbeat: &Heartbeat, committed: TxId) -> Option<TxId> {
         let open = self.upgrade_at(committed).map(|upgrade| upgrade.txid);
-        let mut kept = heartbeat.set_aside.iter().copied();
-        kept.find(|upgrade| Some(*upgrade) != open && *upgrade <= committed)
+        let mut in_trash = heartbeat.set_aside.iter().copied();
+        in_trash.find(|upgrade| Some(*upgrade) != open && *upgrade <= committed)
     }
 }
 

@@ -32,7 +32,7 @@ impl View<'_> {
 
     /// Returns whether the block belongs to discarded metadata whose replicas are still being kept.
     pub(crate) fn is_kept(&self, block: &Block) -> bool {
-        self.kept.iter().any(|given_up| given_up.has(block))
+        self.kept.iter().any(|discarded| discarded.has(block))
     }
 }
 

@@ -158,7 +158,7 @@ impl Failover {
     /// Starts a failover. If the plan is invalid, the first step is [`Step::Done`] with the error.
     #[must_use]
     pub fn new(plan: FailoverPlan) -> Self {
-        let refused = if plan.from == plan.to {
+        let plan_error = if plan.from == plan.to {
             let (from, to) = (plan.from.clone(), plan.to.clone());
             Some(FailoverError::Same { from, to })
         } else if (plan.fence_required || plan.force_fence) && !plan.fence_configured {
@@ -166,7 +166,7 @@ impl Failover {
         } else {
             None
         };
-        let step = match refused {
+        let step = match plan_error {
             Some(error) => Step::Done(Err(error)),
             None if plan.force_active => Step::Demote,
             None => Step::CheckTarget,

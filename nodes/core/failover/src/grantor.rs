@@ -9,7 +9,7 @@ use hadal_types::{Epoch, Planted, Principal, Role, Tick};
 
 /// Maximum number of NameNodes whose message order is tracked. Entries are keyed by certificate
 /// name, so clients cannot fill the table.
-const HOLDERS_CAP: usize = 16;
+const NAMENODES_MAX: usize = 16;
 
 /// Settings for a [`Grantor`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,10 +56,10 @@ struct Reservation {
 pub struct Grantor {
     config: GrantorConfig,
     /// No lease is granted before this time.
-    silent_until: Tick,
-    /// Between `silent_until` and this time, only the NameNode that claimed the last epoch can get
+    quiet_until: Tick,
+    /// Between `quiet_until` and this time, only the NameNode that claimed the last epoch can get
     /// the lease. This keeps a JournalNode outage from changing which NameNode is active.
-    owner_until: Tick,
+    owner_priority_until: Tick,
     lease: Option<Lease>,
     reservation: Option<Reservation>,
     /// The highest (term, seq) pair seen from each NameNode.
@@ -71,15 +71,15 @@ impl Grantor {
     #[must_use]
     pub fn new(config: GrantorConfig, now: Tick) -> Self {
         let ttl = u64::from(config.ttl_ms);
-        let (silent_until, owner_until) = if Planted::NoSilence.is_on() {
+        let (quiet_until, owner_priority_until) = if Planted::NoSilence.is_on() {
             (now, now)
         } else {
             (now.after_ms(ttl), now.after_ms(2 * ttl))
         };
         Self {
             config,
-            silent_until,
-            owner_until,
+            quiet_until,
+            owner_priority_until,
             lease: None,
             reservation: None,
             newest: BTreeMap::new(),
@@ -107,7 +107,7 @@ impl Grantor {
         match &request.call {
             Call::Lease { lease } => {
                 if lease.ttl_ms > self.config.ttl_ms {
-                    return Err(self.longer_lease(lease.ttl_ms));
+                    return Err(self.lease_too_long(lease.ttl_ms));
                 }
                 let refusal = self.lease(now, &from.name, lease, voter.promised);
                 let view = self.view(now, from, voter.promised);
@@ -138,7 +138,7 @@ impl Grantor {
         let lease = self.lease.as_ref().filter(|lease| lease.expires > now);
         let reservation = self.reservation.as_ref().filter(|it| it.expires > now);
         let candidate = (caller.role == Role::Namenode).then_some(caller.name.as_str());
-        let mut free = self.silent_until.max(now);
+        let mut free = self.quiet_until.max(now);
         if let Some(lease) = lease.filter(|lease| Some(lease.holder.as_str()) != candidate) {
             free = free.max(lease.expires);
         }
@@ -152,7 +152,7 @@ impl Grantor {
             left_ms: lease.map_or(0, |lease| ms_until(now, lease.expires)),
             reserved_for: reservation.map(|it| it.to.clone()).unwrap_or_default(),
             free_in_ms: ms_until(now, free),
-            owner_first_ms: ms_until(now, self.owner_until),
+            owner_first_ms: ms_until(now, self.owner_priority_until),
             promised,
         }
     }
@@ -189,9 +189,9 @@ impl Grantor {
             );
             return Err(Fault::new(FaultClass::Learner, message));
         }
-        if !self.newest.contains_key(&from.name) && self.newest.len() >= HOLDERS_CAP {
+        if !self.newest.contains_key(&from.name) && self.newest.len() >= NAMENODES_MAX {
             let message = format!(
-                "JournalNode {name} already knows {HOLDERS_CAP} NameNodes and cannot accept {}; restart it if the NameNodes were renamed",
+                "JournalNode {name} already knows {NAMENODES_MAX} NameNodes and cannot accept {}; restart it if the NameNodes were renamed",
                 from.name
             );
             return Err(Fault::new(FaultClass::Busy, message));
@@ -201,7 +201,7 @@ impl Grantor {
 
     /// Returns the fault for a request whose lease duration is longer than this node grants. A
     /// NameNode that overestimated its lease would keep serving after the lease expired.
-    fn longer_lease(&self, requested: u32) -> Fault {
+    fn lease_too_long(&self, requested: u32) -> Fault {
         let (name, ttl) = (&self.config.name, self.config.ttl_ms);
         Fault::new(
             FaultClass::InvalidArgument,
@@ -215,7 +215,7 @@ impl Grantor {
     /// Accepts a message only if it is newer than every other message from the same sender. Without
     /// this check, a late renewal could revive a released lease, and a late release could end a new
     /// one.
-    fn in_order(&mut self, from: &str, number: (u64, u64)) -> Result<(), Refusal> {
+    fn check_order(&mut self, from: &str, number: (u64, u64)) -> Result<(), Refusal> {
         if Planted::IgnoreOrder.is_on() {
             return Ok(());
         }
@@ -242,10 +242,10 @@ impl Grantor {
         requested: &LeaseRequest,
         promised: Epoch,
     ) -> Option<Refusal> {
-        if let Err(stale) = self.in_order(from, (requested.term, requested.seq)) {
+        if let Err(stale) = self.check_order(from, (requested.term, requested.seq)) {
             return Some(stale);
         }
-        if now < self.silent_until {
+        if now < self.quiet_until {
             return Some(Refusal::Silence);
         }
         // A renewal with an epoch below the promised one comes from a deposed NameNode. Candidates
@@ -269,7 +269,7 @@ impl Grantor {
         // epoch's owner.
         let owner = requested.last_epoch.max(requested.epoch) >= promised;
         let reserved = self.reservation.is_some();
-        if now < self.owner_until && !owner && !reserved {
+        if now < self.owner_priority_until && !owner && !reserved {
             return Some(Refusal::OwnerFirst);
         }
         self.reservation = None;
@@ -285,11 +285,11 @@ impl Grantor {
 
     /// Ends the lease held by `from`, and reserves the next lease for `to` if it is set.
     fn release(&mut self, now: Tick, from: &str, number: (u64, u64), to: Option<&String>) {
-        if self.in_order(from, number).is_err() {
+        if self.check_order(from, number).is_err() {
             return;
         }
-        let any = Planted::IgnoreOrder.is_on();
-        let held = |lease: &Lease| lease.holder == from && (any || lease.term <= number.0);
+        let ignore_term = Planted::IgnoreOrder.is_on();
+        let held = |lease: &Lease| lease.holder == from && (ignore_term || lease.term <= number.0);
         if self.lease.as_ref().is_some_and(held) {
             self.lease = None;
             if let Some(to) = to {

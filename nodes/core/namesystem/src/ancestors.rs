@@ -17,7 +17,7 @@ const STEPS_PER_VISIT: usize = 16;
 
 /// An inode's position relative to a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Whereabouts {
+pub(crate) enum Ancestry {
     /// The inode is the directory itself or one of its descendants.
     Within,
     Outside,
@@ -29,7 +29,7 @@ pub(crate) enum Whereabouts {
 impl Tree {
     /// Iterates over `id` and its ancestors. The last item is either the root or an ID that does
     /// not exist.
-    pub(crate) fn upwards(&self, id: InodeId) -> impl Iterator<Item = InodeId> + '_ {
+    pub(crate) fn self_and_ancestors(&self, id: InodeId) -> impl Iterator<Item = InodeId> + '_ {
         core::iter::successors(Some(id), |at| {
             let inode = self.inode(at.0).filter(|_| *at != InodeId::ROOT)?;
             Some(InodeId(inode.parent()))
@@ -40,27 +40,27 @@ impl Tree {
     /// number of ancestors visited, so use this only in tools or for inodes that were resolved from
     /// a path.
     pub(crate) fn is_within(&self, id: InodeId, ancestor: InodeId) -> bool {
-        self.upwards(id).any(|at| at == ancestor)
+        self.self_and_ancestors(id).any(|at| at == ancestor)
     }
 
     /// Like [`Self::is_within`], but limits the number of ancestors visited, so it is safe for any
     /// inode.
-    pub(crate) fn whereabouts(&self, id: InodeId, ancestor: InodeId) -> Whereabouts {
-        for (steps, at) in self.upwards(id).enumerate() {
+    pub(crate) fn ancestry(&self, id: InodeId, ancestor: InodeId) -> Ancestry {
+        for (steps, at) in self.self_and_ancestors(id).enumerate() {
             if at == ancestor {
-                return Whereabouts::Within;
+                return Ancestry::Within;
             }
             if steps > PATH_DEPTH_MAX {
-                return Whereabouts::TooDeep;
+                return Ancestry::TooDeep;
             }
         }
-        Whereabouts::Outside
+        Ancestry::Outside
     }
 
     /// Returns the cost of visiting an inode and its ancestors, for budgets that are measured in
     /// inodes.
     pub(crate) fn cost_with_ancestors(&self, id: InodeId) -> u64 {
-        let steps = self.upwards(id).take(PATH_DEPTH_MAX).count();
+        let steps = self.self_and_ancestors(id).take(PATH_DEPTH_MAX).count();
         1 + (steps / STEPS_PER_VISIT) as u64
     }
 
@@ -69,7 +69,7 @@ impl Tree {
     /// path leads to an inode that deep, so only a client that is still writing to it could notice
     /// the difference.
     pub(crate) fn is_detached(&self, id: InodeId) -> bool {
-        !self.detached().is_empty() && self.whereabouts(id, InodeId::ROOT) == Whereabouts::Outside
+        !self.detached().is_empty() && self.ancestry(id, InodeId::ROOT) == Ancestry::Outside
     }
 
     /// Returns an inode's absolute path, or `None` if it exceeds the path length or depth limit.
@@ -84,14 +84,17 @@ impl Tree {
     }
 
     /// Returns an inode's absolute path regardless of its length. Intended for tools.
-    pub(crate) fn whole_path_of(&self, id: InodeId) -> String {
+    pub(crate) fn full_path_of(&self, id: InodeId) -> String {
         let path = self.path_up_to(id, usize::MAX, usize::MAX);
         path.expect("the limits are usize::MAX")
     }
 
     fn path_up_to(&self, id: InodeId, depth_max: usize, len_max: usize) -> Option<String> {
         let (mut names, mut len) = (Vec::new(), 0);
-        for at in self.upwards(id).take_while(|at| *at != InodeId::ROOT) {
+        for at in self
+            .self_and_ancestors(id)
+            .take_while(|at| *at != InodeId::ROOT)
+        {
             let name = self.get(at).map_or("(deleted)", |entry| entry.name());
             len += 1 + name.len();
             if names.len() == depth_max || len > len_max {

@@ -95,7 +95,7 @@ impl State {
                     block: *block,
                     generation_stamp: *generation_stamp,
                 };
-                self.history.learn_of_newer(newest, &self.counters);
+                self.history.record_newer_state(newest, &self.counters);
             }
             EditOp::KeepOlder {
                 epoch,
@@ -135,7 +135,7 @@ impl State {
                 owner,
                 group,
             } => {
-                self.take_inode(*inode);
+                self.claim_inode_id(*inode);
                 let owner = self.tree.intern(owner, group);
                 let directory = Inode::new(*permission, owner, time_ms, Body::Directory);
                 self.tree.insert(*parent, *inode, name, directory);
@@ -156,7 +156,7 @@ impl State {
                 if let Some(replaced) = replaced {
                     self.remove(*replaced, effects);
                 }
-                self.take_inode(*inode);
+                self.claim_inode_id(*inode);
                 let owner = self.tree.intern(owner, group);
                 let file = FileBody {
                     block_size: *block_size,
@@ -190,10 +190,10 @@ impl State {
                 let parent = self.tree.detach(*inode);
                 self.touch(parent, time_ms);
             }
-            EditOp::Reclaim { most } => {
+            EditOp::Reclaim { limit } => {
                 let leases = &mut self.leases;
                 self.tree
-                    .reclaim(*most, |id, inode| release(id, inode, leases, effects));
+                    .reclaim(*limit, |id, inode| release(id, inode, leases, effects));
             }
             _ => unreachable!("`apply` does not route this edit here: {op:?}"),
         }
@@ -276,7 +276,7 @@ impl State {
                 self.set_pipeline(*inode, block.id, pipeline, effects);
             }
             EditOp::AllocateStamp { generation_stamp } => {
-                self.take_stamp(*generation_stamp);
+                self.claim_generation_stamp(*generation_stamp);
             }
             EditOp::ReassignLease { inode, holder } => self.leases.reassign(*inode, *holder),
             EditOp::Append {
@@ -294,7 +294,7 @@ impl State {
                 inode,
                 generation_stamp,
             } => {
-                self.take_stamp(*generation_stamp);
+                self.claim_generation_stamp(*generation_stamp);
                 let last = self.open_file(*inode).read().blocks.last();
                 let last = last.expect("an append requires a last block");
                 self.leases.keep_stamp(*inode, last.generation_stamp);
@@ -328,7 +328,7 @@ impl State {
             "block IDs must be sequential"
         );
         self.counters.block = block;
-        self.take_stamp(generation_stamp);
+        self.claim_generation_stamp(generation_stamp);
         let mut file = self.open_file(inode);
         if let Some(previous) = previous {
             replace_last(&mut file, previous);
@@ -403,14 +403,14 @@ impl State {
                 .expect("a non-empty file has a last block");
             start -= last.length;
             if start < length {
-                let cut = recovering.expect("a truncation inside a block requires recovery");
+                let truncated = recovering.expect("a truncation inside a block requires recovery");
                 assert!(
-                    cut.id == last.id && start + cut.length == length,
-                    "{cut} does not match the truncation of inode {inode} to {length} bytes"
+                    truncated.id == last.id && start + truncated.length == length,
+                    "{truncated} does not match the truncation of inode {inode} to {length} bytes"
                 );
                 // The replicas keep the old generation stamp until recovery finishes.
                 let block = Block {
-                    length: cut.length,
+                    length: truncated.length,
                     ..last
                 };
                 file.set_last_block(block);
@@ -433,8 +433,8 @@ impl State {
             "truncating inode {inode} to {length} bytes must start recovery if and only if it ends inside a block"
         );
         self.tree.counts.blocks -= dropped;
-        if let Some(cut) = recovering {
-            self.take_stamp(cut.generation_stamp);
+        if let Some(truncated) = recovering {
+            self.claim_generation_stamp(truncated.generation_stamp);
             self.leases.add(inode, TRUNCATE_HOLDER);
         }
     }
@@ -456,21 +456,21 @@ impl State {
                 !is_open,
                 "inode {source} is open and cannot be concatenated"
             );
-            let changes = file.read().replication != replication;
+            let replication_differs = file.read().replication != replication;
             let blocks = file.take_blocks();
             // The source's blocks were detached above, so removing the inode does not count them as
             // deleted.
             parent = Some(self.tree.remove(*source, |_, _| {}));
-            let mut joined = self.file(target);
+            let mut target_file = self.file(target);
             let blocks = blocks.as_slice();
             for block in blocks {
-                joined.push_block(*block);
+                target_file.push_block(*block);
             }
             effects.push(Effect::Moved {
                 blocks: blocks.iter().map(|block| block.id).collect(),
                 inode: target,
             });
-            if changes {
+            if replication_differs {
                 effects.extend(blocks.iter().map(|block| Effect::Replication {
                     block: block.id,
                     replication,
@@ -493,7 +493,7 @@ impl State {
         self.tree.get_mut(id).set_modified_ms(time_ms);
     }
 
-    fn take_inode(&mut self, id: InodeId) {
+    fn claim_inode_id(&mut self, id: InodeId) {
         assert_eq!(
             id.0,
             self.counters.inode.0 + 1,
@@ -502,7 +502,7 @@ impl State {
         self.counters.inode = id;
     }
 
-    fn take_stamp(&mut self, generation_stamp: GenerationStamp) {
+    fn claim_generation_stamp(&mut self, generation_stamp: GenerationStamp) {
         assert_eq!(
             generation_stamp,
             self.counters.generation_stamp.next(),

@@ -51,7 +51,7 @@ impl Barrier {
     }
 
     /// Returns whether any responses are waiting here.
-    pub(crate) fn holds_answers(&self) -> bool {
+    pub(crate) fn has_waiting_responses(&self) -> bool {
         !self.awaiting_commit.is_empty()
     }
 
@@ -96,29 +96,34 @@ impl Barrier {
         self.journal.push_back(Output::RollSegment { next });
     }
 
-    /// Sends a response once all edits up to `seen` are committed. `seen` is the last txid that the
+    /// Sends a response once all edits up to `observed_txid` are committed. `observed_txid` is the last txid that the
     /// call could have observed.
-    pub(crate) fn answer(&mut self, seen: TxId, ticket: u64, answer: Answer) {
-        if seen <= self.committed {
+    pub(crate) fn answer(&mut self, observed_txid: TxId, ticket: u64, answer: Answer) {
+        if observed_txid <= self.committed {
             self.send(ticket, answer);
         } else if self.driver_holds && matches!(answer, Answer::Client(_)) {
             self.held_count += 1;
-            match self.held.back_mut().filter(|(last, _)| *last == seen) {
+            match self
+                .held
+                .back_mut()
+                .filter(|(last, _)| *last == observed_txid)
+            {
                 Some((_, count)) => *count += 1,
-                None => self.held.push_back((seen, 1)),
+                None => self.held.push_back((observed_txid, 1)),
             }
             self.ready.push_back(Output::Reply {
                 ticket,
                 answer,
-                after: seen,
+                after: observed_txid,
             });
         } else {
             debug_assert!(
                 self.awaiting_commit
                     .back()
-                    .is_none_or(|(last, ..)| *last <= seen)
+                    .is_none_or(|(last, ..)| *last <= observed_txid)
             );
-            self.awaiting_commit.push_back((seen, ticket, answer));
+            self.awaiting_commit
+                .push_back((observed_txid, ticket, answer));
         }
     }
 
@@ -140,14 +145,14 @@ impl Barrier {
     /// waiting for them.
     pub(crate) fn commit(&mut self, txid: TxId) {
         self.committed = self.committed.max(txid);
-        while let Some((seen, ..)) = self.awaiting_commit.front()
-            && *seen <= self.committed
+        while let Some((observed_txid, ..)) = self.awaiting_commit.front()
+            && *observed_txid <= self.committed
         {
             let (_, ticket, answer) = self.awaiting_commit.pop_front().expect("checked above");
             self.send(ticket, answer);
         }
-        while let Some((seen, count)) = self.held.front()
-            && *seen <= self.committed
+        while let Some((observed_txid, count)) = self.held.front()
+            && *observed_txid <= self.committed
         {
             self.held_count -= count;
             self.held.pop_front();

@@ -15,7 +15,7 @@ pub(crate) struct CallIndex {
     /// search.
     ascending: VecDeque<(CallId, u64)>,
     /// All other calls. If a call is in both collections, the entry here is newer.
-    others: BTreeMap<CallId, u64>,
+    out_of_order: BTreeMap<CallId, u64>,
 }
 
 impl CallIndex {
@@ -24,22 +24,22 @@ impl CallIndex {
     }
 
     pub(crate) fn get(&self, call: CallId) -> Option<u64> {
-        let other = self.others.get(&call).copied();
+        let other = self.out_of_order.get(&call).copied();
         if other.is_some() || self.is_beyond_ascending(call) {
             return other;
         }
-        let at = self
+        let position = self
             .ascending
             .binary_search_by_key(&call, |(call, _)| *call);
-        Some(self.ascending[at.ok()?].1)
+        Some(self.ascending[position.ok()?].1)
     }
 
     pub(crate) fn insert(&mut self, call: CallId, number: u64) {
         if self.is_beyond_ascending(call) && self.ascending.len() < ASCENDING_MAX {
-            self.others.remove(&call);
+            self.out_of_order.remove(&call);
             self.ascending.push_back((call, number));
         } else {
-            self.others.insert(call, number);
+            self.out_of_order.insert(call, number);
         }
     }
 
@@ -50,13 +50,13 @@ impl CallIndex {
             if self.ascending.len() * 4 < self.ascending.capacity() {
                 self.ascending.shrink_to(self.ascending.len() * 2);
             }
-        } else if self.others.get(&call) == Some(&number) {
-            self.others.remove(&call);
+        } else if self.out_of_order.get(&call) == Some(&number) {
+            self.out_of_order.remove(&call);
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.ascending.is_empty() && self.others.is_empty()
+        self.ascending.is_empty() && self.out_of_order.is_empty()
     }
 }
 

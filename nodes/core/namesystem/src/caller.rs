@@ -55,14 +55,14 @@ impl Caller {
             .chain_update(client.0.to_le_bytes())
             .chain_update(&self.user)
             .finalize();
-        let mut half = [0; 16];
-        half.copy_from_slice(&digest[..16]);
-        ClientId(u128::from_le_bytes(half))
+        let mut id_bytes = [0; 16];
+        id_bytes.copy_from_slice(&digest[..16]);
+        ClientId(u128::from_le_bytes(id_bytes))
     }
 
     /// Returns whether the user is a member of `group`.
     #[must_use]
     pub fn is_in(&self, group: &str) -> bool {
-        self.groups.iter().any(|own| own == group)
+        self.groups.iter().any(|name| name == group)
     }
 }

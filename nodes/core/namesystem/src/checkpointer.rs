@@ -98,7 +98,7 @@ pub enum Unwanted {
 #[derive(Clone, Debug)]
 struct Target {
     /// The newest image the peer is known to have.
-    has: TxId,
+    known_image: TxId,
     not_before: Tick,
     failures: u32,
 }
@@ -137,7 +137,7 @@ impl Checkpointer {
     #[must_use]
     pub fn new(config: CheckpointConfig, targets: usize) -> Self {
         let target = Target {
-            has: TxId(0),
+            known_image: TxId(0),
             not_before: Tick::default(),
             failures: 0,
         };
@@ -167,7 +167,7 @@ impl Checkpointer {
         self.work = None;
         self.save_failures = 0;
         for target in &mut self.targets {
-            target.has = target.has.max(self.image);
+            target.known_image = target.known_image.max(self.image);
             target.not_before = now;
             target.failures = 0;
         }
@@ -253,9 +253,9 @@ impl Checkpointer {
             return None;
         }
         let due: Vec<usize> = (0..self.targets.len())
-            .filter(|at| {
-                let target = &self.targets[*at];
-                target.has < self.image && target.not_before <= now
+            .filter(|index| {
+                let target = &self.targets[*index];
+                target.known_image < self.image && target.not_before <= now
             })
             .collect();
         (!due.is_empty()).then_some(due)
@@ -292,13 +292,13 @@ impl Checkpointer {
     pub fn handle_uploaded(
         &mut self,
         now: Tick,
-        number: usize,
+        target_index: usize,
         txid: TxId,
         outcome: UploadOutcome,
     ) {
-        if let Some(Work::Uploading(left)) = &mut self.work {
-            left.retain(|other| *other != number);
-            if left.is_empty() {
+        if let Some(Work::Uploading(pending)) = &mut self.work {
+            pending.retain(|other| *other != target_index);
+            if pending.is_empty() {
                 self.work = None;
                 // If a checkpoint became necessary during the upload, do not wait a full check
                 // period. Skip this if the NameNode has left standby. Otherwise, the driver would
@@ -308,18 +308,18 @@ impl Checkpointer {
                 }
             }
         }
-        let backoff = self.backoff_ms(self.targets[number].failures);
+        let backoff = self.backoff_ms(self.targets[target_index].failures);
         let check = self.check_ms();
-        let target = &mut self.targets[number];
+        let target = &mut self.targets[target_index];
         match outcome {
             UploadOutcome::Published => {
-                target.has = target.has.max(txid);
+                target.known_image = target.known_image.max(txid);
                 target.failures = 0;
                 self.primary = true;
                 self.upload_at = now;
             }
-            UploadOutcome::HasOne(has) => {
-                target.has = target.has.max(has).max(txid);
+            UploadOutcome::HasOne(known_image) => {
+                target.known_image = target.known_image.max(known_image).max(txid);
                 target.failures = 0;
                 self.primary = false;
             }
@@ -347,12 +347,12 @@ impl Checkpointer {
         }
         // As in HDFS, reject images until three quarters of the period has passed since the last
         // one, unless this image has many new edits.
-        let fresh_ms = self.config.period_ms / 4 * 3;
+        let min_interval_ms = self.config.period_ms / 4 * 3;
         if let Some(received) = self.received_at
-            && now.ms_since(received) < fresh_ms
+            && now.ms_since(received) < min_interval_ms
             && txid.0 - self.image.0 < self.config.txns
         {
-            return Err(Unwanted::TooFresh(fresh_ms - now.ms_since(received)));
+            return Err(Unwanted::TooFresh(min_interval_ms - now.ms_since(received)));
         }
         Ok(())
     }
@@ -366,7 +366,7 @@ impl Checkpointer {
         self.upload_at = now;
         self.primary = false;
         for target in &mut self.targets {
-            target.has = target.has.max(txid);
+            target.known_image = target.known_image.max(txid);
         }
     }
 

@@ -71,9 +71,9 @@ pub(crate) fn hash_of(name: &[u8]) -> u64 {
 #[derive(Clone)]
 pub(crate) enum Children {
     /// At most [`CHUNK_MAX`] entries.
-    Few(Vec<u64>),
+    Flat(Vec<u64>),
     /// A larger directory, split into non-empty chunks.
-    Many {
+    Chunked {
         /// Total number of entries across all chunks.
         count: usize,
         /// The chunks, in name order.
@@ -85,7 +85,7 @@ pub(crate) enum Children {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Position {
     chunk: usize,
-    at: usize,
+    index: usize,
 }
 
 impl Children {
@@ -93,16 +93,16 @@ impl Children {
     pub(crate) fn one(id: u64, name: &[u8]) -> Self {
         let mut ids = Vec::with_capacity(2);
         ids.push(entry(id, name));
-        Self::Few(ids)
+        Self::Flat(ids)
     }
 
     /// Builds a directory from [`entry`] values that are already sorted by name. Used when loading
     /// an image.
     pub(crate) fn from_sorted(ids: Vec<u64>) -> Self {
         if ids.len() <= CHUNK_MAX {
-            return Self::Few(ids);
+            return Self::Flat(ids);
         }
-        Self::Many {
+        Self::Chunked {
             count: ids.len(),
             chunks: ids
                 .chunks(CHUNK_MAX * 3 / 4)
@@ -113,22 +113,22 @@ impl Children {
 
     pub(crate) fn len(&self) -> usize {
         match self {
-            Self::Few(ids) => ids.len(),
-            Self::Many { count, .. } => *count,
+            Self::Flat(ids) => ids.len(),
+            Self::Chunked { count, .. } => *count,
         }
     }
 
     fn chunk(&self, chunk: usize) -> &[u64] {
         match self {
-            Self::Few(ids) if chunk == 0 => ids,
-            Self::Few(_) => &[],
-            Self::Many { chunks, .. } => chunks.get(chunk).map_or(&[], |chunk| chunk),
+            Self::Flat(ids) if chunk == 0 => ids,
+            Self::Flat(_) => &[],
+            Self::Chunked { chunks, .. } => chunks.get(chunk).map_or(&[], |chunk| chunk),
         }
     }
 
     /// Returns the chunk that contains `name`, or the chunk where it would be inserted.
     fn chunk_of<'a>(&self, name: &[u8], name_of: &impl Fn(u64) -> &'a [u8]) -> usize {
-        let Self::Many { chunks, .. } = self else {
+        let Self::Chunked { chunks, .. } = self else {
             return 0;
         };
         let first = |chunk: &Arc<Vec<u64>>| name_of(chunk[0] & ID_MASK);
@@ -149,10 +149,10 @@ impl Children {
         let mut compared = 0;
         for entries in self.chunk(self.chunk_of(name, &name_of)).chunks(SCAN_BATCH) {
             // Avoid an early exit so that the compiler can vectorize the scan.
-            let alike = entries
+            let hits = entries
                 .iter()
                 .map(|entry| u32::from(upper(*entry) == wanted));
-            if alike.fold(0, |any, is_alike| any | is_alike) == 0 {
+            if hits.fold(0, |any, hit| any | hit) == 0 {
                 continue;
             }
             for entry in entries.iter().filter(|entry| upper(**entry) == wanted) {
@@ -184,86 +184,90 @@ impl Children {
         {
             return Err(Position {
                 chunk,
-                at: ids.len(),
+                index: ids.len(),
             });
         }
         match ids.binary_search_by(|id| name_order(name_of(id & ID_MASK), name)) {
-            Ok(at) => Ok((Position { chunk, at }, ids[at] & ID_MASK)),
-            Err(at) => Err(Position { chunk, at }),
+            Ok(index) => Ok((Position { chunk, index }, ids[index] & ID_MASK)),
+            Err(index) => Err(Position { chunk, index }),
         }
     }
 
     /// Inserts an entry at a vacant position returned by [`Self::find`].
-    pub(crate) fn insert(&mut self, place: Position, id: u64, name: &[u8]) {
+    pub(crate) fn insert(&mut self, position: Position, id: u64, name: &[u8]) {
         let id = entry(id, name);
         match self {
-            Self::Few(ids) => {
-                make_room(ids);
-                ids.insert(place.at, id);
+            Self::Flat(ids) => {
+                reserve_one(ids);
+                ids.insert(position.index, id);
                 if ids.len() > CHUNK_MAX {
                     let back = ids.split_off(CHUNK_MAX / 2);
                     let front = core::mem::take(ids);
-                    *self = Self::Many {
+                    *self = Self::Chunked {
                         count: front.len() + back.len(),
                         chunks: alloc::vec![Arc::new(front), Arc::new(back)],
                     };
                 }
             }
-            Self::Many { count, chunks } => {
+            Self::Chunked { count, chunks } => {
                 *count += 1;
                 let last = chunks.len() - 1;
-                let full = chunks[place.chunk].len() >= CHUNK_MAX;
-                if full && place.chunk == last && place.at == CHUNK_MAX {
+                let full = chunks[position.chunk].len() >= CHUNK_MAX;
+                if full && position.chunk == last && position.index == CHUNK_MAX {
                     // Start a new chunk instead of splitting, so that names added in order do not
                     // leave every chunk half empty.
                     chunks.push(Arc::new(alloc::vec![id]));
                     return;
                 }
-                let ids = Arc::make_mut(&mut chunks[place.chunk]);
-                make_room(ids);
-                ids.insert(place.at, id);
+                let ids = Arc::make_mut(&mut chunks[position.chunk]);
+                reserve_one(ids);
+                ids.insert(position.index, id);
                 if full {
                     let back = ids.split_off(ids.len() / 2);
-                    chunks.insert(place.chunk + 1, Arc::new(back));
+                    chunks.insert(position.chunk + 1, Arc::new(back));
                 }
             }
         }
     }
 
     /// Removes the entry at a position returned by [`Self::find`].
-    pub(crate) fn remove(&mut self, place: Position) -> u64 {
+    pub(crate) fn remove(&mut self, position: Position) -> u64 {
         match self {
-            Self::Few(ids) => {
-                let id = ids.remove(place.at);
+            Self::Flat(ids) => {
+                let id = ids.remove(position.index);
                 if ids.len() * 4 < ids.capacity() {
                     ids.shrink_to(ids.len() * 2);
                 }
                 id & ID_MASK
             }
-            Self::Many { count, chunks } => {
+            Self::Chunked { count, chunks } => {
                 *count -= 1;
-                let ids = Arc::make_mut(&mut chunks[place.chunk]);
-                let id = ids.remove(place.at);
+                let ids = Arc::make_mut(&mut chunks[position.chunk]);
+                let id = ids.remove(position.index);
                 if ids.is_empty() {
-                    chunks.remove(place.chunk);
+                    chunks.remove(position.chunk);
                 }
                 if *count <= CHUNK_MAX / 2 {
                     let ids = chunks.iter().flat_map(|chunk| chunk.iter().copied());
-                    *self = Self::Few(ids.collect());
+                    *self = Self::Flat(ids.collect());
                 }
                 id & ID_MASK
             }
         }
     }
 
-    /// Iterates over the IDs in name order, starting at `place`.
-    pub(crate) fn from(&self, place: Position) -> impl Iterator<Item = u64> + '_ {
+    /// Iterates over the IDs in name order, starting at `position`.
+    pub(crate) fn from(&self, position: Position) -> impl Iterator<Item = u64> + '_ {
         let chunks = match self {
-            Self::Few(_) => 1,
-            Self::Many { chunks, .. } => chunks.len(),
+            Self::Flat(_) => 1,
+            Self::Chunked { chunks, .. } => chunks.len(),
         };
-        (place.chunk..chunks).flat_map(move |chunk| {
-            let from = if chunk == place.chunk { place.at } else { 0 };
+        (position.chunk..chunks).flat_map(move |chunk| {
+            let from = if chunk == position.chunk {
+                position.index
+            } else {
+                0
+            };
             self.chunk(chunk)[from.min(self.chunk(chunk).len())..]
                 .iter()
                 .map(|entry| entry & ID_MASK)
@@ -275,20 +279,20 @@ impl Children {
         self.from(Position::default())
     }
 
-    /// Returns the ID at `place` and the next position, so that the caller can resume later.
-    pub(crate) fn step(&self, mut place: Position) -> Option<(u64, Position)> {
+    /// Returns the ID at `position` and the next position, so that the caller can resume later.
+    pub(crate) fn step(&self, mut position: Position) -> Option<(u64, Position)> {
         loop {
-            let chunk = self.chunk(place.chunk);
-            if let Some(entry) = chunk.get(place.at) {
-                place.at += 1;
-                return Some((id_of(*entry), place));
+            let chunk = self.chunk(position.chunk);
+            if let Some(entry) = chunk.get(position.index) {
+                position.index += 1;
+                return Some((id_of(*entry), position));
             }
             if chunk.is_empty() {
                 return None;
             }
-            place = Position {
-                chunk: place.chunk + 1,
-                at: 0,
+            position = Position {
+                chunk: position.chunk + 1,
+                index: 0,
             };
         }
     }
@@ -296,26 +300,26 @@ impl Children {
     /// Returns a bounded, non-empty batch of IDs from the end of the directory, in name order.
     pub(crate) fn last_ids(&self) -> impl DoubleEndedIterator<Item = u64> + '_ {
         let last = match self {
-            Self::Few(_) => 0,
-            Self::Many { chunks, .. } => chunks.len() - 1,
+            Self::Flat(_) => 0,
+            Self::Chunked { chunks, .. } => chunks.len() - 1,
         };
         self.chunk(last).iter().map(|entry| id_of(*entry))
     }
 
     /// Removes the last `count` entries. `count` must not exceed the length of [`Self::last_ids`].
     pub(crate) fn drop_last(&mut self, count: usize) {
-        let cut = |ids: &mut Vec<u64>| {
-            let left = ids.len().checked_sub(count);
-            ids.truncate(left.expect("count fits in the last chunk"));
+        let drop_tail = |ids: &mut Vec<u64>| {
+            let remaining = ids.len().checked_sub(count);
+            ids.truncate(remaining.expect("count fits in the last chunk"));
         };
         match self {
-            Self::Few(ids) => cut(ids),
-            Self::Many { count: all, chunks } => {
+            Self::Flat(ids) => drop_tail(ids),
+            Self::Chunked { count: all, chunks } => {
                 *all -= count;
                 let last = chunks
                     .last_mut()
                     .expect("a large directory has at least one chunk");
-                cut(Arc::make_mut(last));
+                drop_tail(Arc::make_mut(last));
                 if last.is_empty() && chunks.len() > 1 {
                     chunks.pop();
                 }
@@ -323,19 +327,19 @@ impl Children {
         }
     }
 
-    /// Returns the number of entries before `place`.
-    pub(crate) fn before(&self, place: Position) -> usize {
-        (0..place.chunk)
+    /// Returns the number of entries before `position`.
+    pub(crate) fn before(&self, position: Position) -> usize {
+        (0..position.chunk)
             .map(|chunk| self.chunk(chunk).len())
             .sum::<usize>()
-            + place.at
+            + position.index
     }
 
     /// Returns the heap usage in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         match self {
-            Self::Few(ids) => ids.capacity() * 8,
-            Self::Many { chunks, .. } => {
+            Self::Flat(ids) => ids.capacity() * 8,
+            Self::Chunked { chunks, .. } => {
                 chunks.capacity() * 8
                     + chunks
                         .iter()
@@ -348,7 +352,7 @@ impl Children {
 
 /// Reserves space for one more entry. Grows by a quarter instead of doubling, because entries
 /// account for a seventh of the tree's memory.
-fn make_room(ids: &mut Vec<u64>) {
+fn reserve_one(ids: &mut Vec<u64>) {
     if ids.len() == ids.capacity() {
         ids.reserve_exact((ids.len() / 4).clamp(2, 32));
     }
@@ -364,18 +368,18 @@ mod tests {
             let names = (0..4_096u64)
                 .map(|n| alloc::format!("{:0width$}", n % 10u64.pow(width.min(9) as u32)));
             let names: alloc::collections::BTreeSet<String> = names.collect();
-            let prints: alloc::collections::BTreeSet<u64> = names
+            let fingerprints: alloc::collections::BTreeSet<u64> = names
                 .iter()
                 .map(|name| fingerprint(name.as_bytes()))
                 .collect();
             // Drawing 4,096 random values from 65,536 yields about 4,000 distinct ones.
             assert!(
-                prints.len() * 100 >= names.len() * 95,
+                fingerprints.len() * 100 >= names.len() * 95,
                 "{} of {}",
-                prints.len(),
+                fingerprints.len(),
                 names.len()
             );
-            assert!(prints.iter().all(|print| print & ID_MASK == 0));
+            assert!(fingerprints.iter().all(|bits| bits & ID_MASK == 0));
         }
     }
     use alloc::collections::BTreeMap;
@@ -418,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn stays_sorted_and_complete_through_growth_and_shrinking() {
+    fn entries_stay_sorted_across_inserts_and_removals() {
         let names: Vec<String> = (0..6_000u64)
             .map(|id| alloc::format!("{:05}", id.wrapping_mul(2_654_435_761) % 99_991))
             .collect();
@@ -434,12 +438,12 @@ mod tests {
             match &mut children {
                 None => children = Some(Children::one(id, name.as_bytes())),
                 Some(children) => {
-                    let place = children.find(name.as_bytes(), name_of).unwrap_err();
+                    let position = children.find(name.as_bytes(), name_of).unwrap_err();
                     assert_eq!(
-                        children.before(place),
+                        children.before(position),
                         model.range(..name.as_bytes()).count()
                     );
-                    children.insert(place, id, name.as_bytes());
+                    children.insert(position, id, name.as_bytes());
                 }
             }
             model.insert(name.as_bytes(), id);
@@ -449,15 +453,15 @@ mod tests {
         }
         for (id, name) in (0u64..).zip(&names).take(5_900) {
             let children = children.as_mut().unwrap();
-            let (place, found) = children.find(name.as_bytes(), name_of).unwrap();
+            let (position, found) = children.find(name.as_bytes(), name_of).unwrap();
             assert_eq!(found, id);
             assert_eq!(children.get(name.as_bytes(), name_of), Some(id));
-            assert_eq!(children.remove(place), id);
+            assert_eq!(children.remove(position), id);
             model.remove(name.as_bytes());
             assert_eq!(children.get(name.as_bytes(), name_of), None);
         }
         check(&children, &model);
-        assert!(matches!(children, Some(Children::Few(_))));
+        assert!(matches!(children, Some(Children::Flat(_))));
     }
 
     #[test]
@@ -466,10 +470,10 @@ mod tests {
         let name_of = |id: u64| names[id as usize].as_bytes();
         let mut children = Children::one(0, names[0].as_bytes());
         for (id, name) in (0u64..).zip(&names).skip(1) {
-            let place = children.find(name.as_bytes(), name_of).unwrap_err();
-            children.insert(place, id, name.as_bytes());
+            let position = children.find(name.as_bytes(), name_of).unwrap_err();
+            children.insert(position, id, name.as_bytes());
         }
-        let Children::Many { chunks, .. } = &children else {
+        let Children::Chunked { chunks, .. } = &children else {
             panic!("large directories are chunked");
         };
         assert!(

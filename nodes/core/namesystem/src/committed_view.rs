@@ -82,7 +82,7 @@ pub(crate) struct CommittedView {
     batches: VecDeque<Records>,
     /// The state that was rebuilt for the most recent read. `counters.txid` is the txid it
     /// corresponds to.
-    built: Option<State>,
+    cached: Option<State>,
     /// Number of edits since the last snapshot. Large edits are weighted more heavily.
     edits: u64,
 }
@@ -94,7 +94,7 @@ impl CommittedView {
             base: Snapshot::of(committed),
             next: None,
             batches: VecDeque::new(),
-            built: None,
+            cached: None,
             edits: 0,
         }
     }
@@ -113,7 +113,7 @@ impl CommittedView {
     }
 
     /// Retains edits that were sent to the journal.
-    pub(crate) fn handed_out(&mut self, first: TxId, records: &[Bytes]) {
+    pub(crate) fn retain_batch(&mut self, first: TxId, records: &[Bytes]) {
         self.batches.push_back(Records {
             first,
             records: records.to_vec(),
@@ -122,7 +122,7 @@ impl CommittedView {
 
     /// Records that all edits up to `txid` are committed, and advances the base if possible.
     pub(crate) fn committed(&mut self, txid: TxId) {
-        self.built = None;
+        self.cached = None;
         if let Some(next) = self.next.take_if(|next| next.counters.txid <= txid) {
             self.base = next;
             let base = self.base.counters.txid;
@@ -139,20 +139,23 @@ impl CommittedView {
     /// Returns the namespace at `txid`, which must be the last committed txid. Pass the result back
     /// to [`Self::keep`] so that the next read does not have to rebuild it.
     pub(crate) fn state_at(&mut self, txid: TxId) -> State {
-        if let Some(state) = self.built.take_if(|state| state.counters.txid == txid) {
+        if let Some(state) = self.cached.take_if(|state| state.counters.txid == txid) {
             return state;
         }
         let mut state = self.base.state();
         let mut effects = Vec::new();
         for batch in &self.batches {
-            for (at, record) in (batch.first.0..).zip(&batch.records) {
-                if at <= state.counters.txid.0 || at > txid.0 {
+            for (record_txid, record) in (batch.first.0..).zip(&batch.records) {
+                if record_txid <= state.counters.txid.0 || record_txid > txid.0 {
                     continue;
                 }
                 let edit: Edit = decode_versioned(record.clone(), FormatRange::KNOWN)
                     .expect("the edit was encoded by this process");
                 let applied = state.apply(&edit, &mut effects);
-                assert_eq!(applied.0, at, "there are no gaps between the batches");
+                assert_eq!(
+                    applied.0, record_txid,
+                    "there are no gaps between the batches"
+                );
                 effects.clear();
             }
         }
@@ -165,6 +168,6 @@ impl CommittedView {
 
     /// Caches a state returned by [`Self::state_at`] for the next read.
     pub(crate) fn keep(&mut self, state: State) {
-        self.built = Some(state);
+        self.cached = Some(state);
     }
 }

@@ -13,7 +13,7 @@ pub(crate) struct Context<'a> {
     /// Caches the result of [`Self::client`]. `None` if there is no client.
     holder: Option<&'a OnceCell<ClientId>>,
     /// The ID the client chose for itself.
-    pub(crate) own_id: ClientId,
+    pub(crate) raw_client_id: ClientId,
     pub(crate) call: CallId,
 }
 
@@ -32,7 +32,7 @@ impl<'a> Context<'a> {
             wall_ms,
             caller,
             holder: Some(holder),
-            own_id: client,
+            raw_client_id: client,
             call,
         }
     }
@@ -41,7 +41,7 @@ impl<'a> Context<'a> {
     /// computed lazily because it requires a digest and most reads do not need it.
     pub(crate) fn client(&self) -> ClientId {
         self.holder.map_or_else(ClientId::default, |holder| {
-            *holder.get_or_init(|| self.caller.holder(self.own_id))
+            *holder.get_or_init(|| self.caller.holder(self.raw_client_id))
         })
     }
 

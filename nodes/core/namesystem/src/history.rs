@@ -33,7 +33,7 @@ pub(crate) struct History {
     /// until an operator intervenes.
     pub(crate) stale_metadata: Option<Newest>,
     /// A record of each time newer metadata was discarded, oldest first.
-    pub(crate) given_up: Vec<DiscardedMetadata>,
+    pub(crate) discarded: Vec<DiscardedMetadata>,
 }
 
 impl History {
@@ -44,7 +44,7 @@ impl History {
     /// Comparing txids distinguishes the two cases. Metadata that really is newer has a higher
     /// txid, because it gained at least one edit per epoch after the backup was taken. A restored
     /// NameNode, in contrast, writes hardly any edits before DataNodes contact it.
-    pub(crate) fn learn_of_newer(&mut self, newest: Newest, counters: &Counters) {
+    pub(crate) fn record_newer_state(&mut self, newest: Newest, counters: &Counters) {
         let is_nothing_lost = newest.txid <= counters.txid
             && newest.block <= counters.block
             && newest.generation_stamp <= counters.generation_stamp;
@@ -68,10 +68,10 @@ impl History {
             block >= counters.block && generation_stamp >= counters.generation_stamp,
             "block IDs and generation stamps must not decrease"
         );
-        if self.given_up.len() >= DISCARDED_MAX {
-            self.given_up.remove(0);
+        if self.discarded.len() >= DISCARDED_MAX {
+            self.discarded.remove(0);
         }
-        self.given_up.push(DiscardedMetadata {
+        self.discarded.push(DiscardedMetadata {
             epoch,
             after_block: counters.block,
             last_block: block,
@@ -88,7 +88,7 @@ impl History {
 
     /// Returns the most recently discarded epoch.
     fn discarded_epoch(&self) -> Epoch {
-        self.given_up
+        self.discarded
             .last()
             .map(|last| last.epoch)
             .unwrap_or_default()
@@ -125,7 +125,7 @@ impl Namesystem {
         self.blocks.set_history(
             history.epoch,
             history.stale_metadata.as_ref(),
-            &history.given_up,
+            &history.discarded,
         );
     }
 
@@ -161,7 +161,7 @@ impl Namesystem {
             block: newest.block,
             generation_stamp: newest.generation_stamp,
         };
-        self.own_edit(wall_ms, op);
+        self.internal_edit(wall_ms, op);
     }
 
     /// Implements `dfsadmin -safemode forceExit`, which leaves safe mode regardless of what is
@@ -187,7 +187,7 @@ impl Namesystem {
                 newest.generation_stamp.max(counters.generation_stamp).0 + MARGIN,
             ),
         };
-        self.own_edit(wall_ms, op);
+        self.internal_edit(wall_ms, op);
     }
 
     /// Writes the first edit of a new journal that an operator starts from an image
@@ -200,7 +200,7 @@ impl Namesystem {
             block: BlockId(counters.block.0 + MARGIN),
             generation_stamp: GenerationStamp(counters.generation_stamp.0 + MARGIN),
         };
-        self.own_edit(wall_ms, op)
+        self.internal_edit(wall_ms, op)
     }
 
     /// Writes the first edit of the new journal when an operator rolls back the open upgrade
@@ -212,6 +212,6 @@ impl Namesystem {
             block: BlockId(counters.block.0 + UPGRADE_MARGIN),
             generation_stamp: GenerationStamp(counters.generation_stamp.0 + UPGRADE_MARGIN),
         };
-        self.own_edit(wall_ms, op)
+        self.internal_edit(wall_ms, op)
     }
 }

@@ -14,30 +14,30 @@ pub(crate) struct Holders(Vec<Option<CachedHolder>>);
 
 struct CachedHolder {
     user: String,
-    own_id: ClientId,
+    raw_client_id: ClientId,
     holder: ClientId,
 }
 
-fn slot(own_id: ClientId) -> usize {
+fn slot(raw_client_id: ClientId) -> usize {
     // Clients normally choose their IDs at random. Non-random IDs only cause more cache misses.
-    own_id.0 as usize % SLOTS
+    raw_client_id.0 as usize % SLOTS
 }
 
 impl Holders {
     /// Returns the cached holder ID, if any.
-    pub(crate) fn get(&self, user: &str, own_id: ClientId) -> Option<ClientId> {
-        let known = self.0.get(slot(own_id))?.as_ref()?;
-        (known.own_id == own_id && known.user == user).then_some(known.holder)
+    pub(crate) fn get(&self, user: &str, raw_client_id: ClientId) -> Option<ClientId> {
+        let cached = self.0.get(slot(raw_client_id))?.as_ref()?;
+        (cached.raw_client_id == raw_client_id && cached.user == user).then_some(cached.holder)
     }
 
     /// Caches a holder ID, evicting the previous entry in its slot.
-    pub(crate) fn keep(&mut self, user: &str, own_id: ClientId, holder: ClientId) {
+    pub(crate) fn keep(&mut self, user: &str, raw_client_id: ClientId, holder: ClientId) {
         if self.0.is_empty() {
             self.0.resize_with(SLOTS, || None);
         }
-        self.0[slot(own_id)] = Some(CachedHolder {
+        self.0[slot(raw_client_id)] = Some(CachedHolder {
             user: user.into(),
-            own_id,
+            raw_client_id,
             holder,
         });
     }

@@ -219,15 +219,15 @@ impl ImageSource {
     pub fn next_piece(&mut self) -> Option<ImagePiece> {
         loop {
             let section = self.section?;
-            if let Some(used) = self.used(section) {
-                let next = (used / PIECE * PIECE).max(self.from);
+            if let Some(first_in_use) = self.first_in_use(section) {
+                let next = (first_in_use / PIECE * PIECE).max(self.from);
                 self.from = (next / PIECE + 1) * PIECE;
                 return Some(ImagePiece {
                     view: self.view.clone(),
                     section,
                     next,
                     end: self.from,
-                    within: 0,
+                    entries_written: 0,
                 });
             }
             self.section = Section::ALL
@@ -239,7 +239,7 @@ impl ImageSource {
 
     /// Returns the first inode ID or entry index in use at or after `from`. May return an earlier
     /// ID from the same page.
-    fn used(&self, section: Section) -> Option<u64> {
+    fn first_in_use(&self, section: Section) -> Option<u64> {
         let (view, from) = (&self.view, self.from);
         let number = usize::try_from(from).expect("an entry index fits in usize");
         let is_used = match section {
@@ -279,12 +279,12 @@ pub struct ImagePiece {
     /// The first inode ID or entry index of the next piece.
     end: u64,
     /// Number of entries already written for directory `next`.
-    within: usize,
+    entries_written: usize,
 }
 
 impl ImagePiece {
     /// Returns the number of entries left to write.
-    fn left(&self) -> usize {
+    fn remaining(&self) -> usize {
         usize::try_from(self.end.saturating_sub(self.next)).unwrap_or(usize::MAX)
     }
 
@@ -300,7 +300,7 @@ impl ImagePiece {
             Section::Owners => {
                 let pairs = self.view.tree.owners().pairs().iter();
                 let from = usize::try_from(self.next).expect("an owner index fits in usize");
-                for (owner, group) in pairs.skip(from).take(self.left()) {
+                for (owner, group) in pairs.skip(from).take(self.remaining()) {
                     records::put_text(out, owner);
                     records::put_text(out, group);
                     self.next += 1;
@@ -310,12 +310,12 @@ impl ImagePiece {
                 }
             }
             Section::Inodes => {
-                let mut before = 0;
+                let mut previous_id = 0;
                 while let Some((base, page)) = page_before(&self.view, self.next, self.end) {
                     for (slot, inode, name) in page.iter() {
                         let id = base + u64::from(slot);
-                        records::put_inode(out, id - before, inode, name);
-                        before = id;
+                        records::put_inode(out, id - previous_id, inode, name);
+                        previous_id = id;
                     }
                     self.next = base + PAGE_IDS;
                     if out.len() >= CHUNK_BYTES {
@@ -339,7 +339,7 @@ impl ImagePiece {
             Section::Storages | Section::Locations => {}
             Section::RetryCache => {
                 let from = usize::try_from(self.next).expect("an entry index fits in usize");
-                for entry in self.view.retry.from(from).take(self.left()) {
+                for entry in self.view.retry.from(from).take(self.remaining()) {
                     records::put_retry(out, entry);
                     self.next += 1;
                     if out.len() >= CHUNK_BYTES {
@@ -410,24 +410,24 @@ impl ImagePiece {
                 }
                 budget -= 1;
                 let count = inode.child_count();
-                while self.within < count {
+                while self.entries_written < count {
                     let entries = inode.children().map(Children::iter).into_iter().flatten();
-                    let part = entries.skip(self.within).take(ENTRIES_PER_RECORD);
-                    let length = (count - self.within).min(ENTRIES_PER_RECORD);
+                    let part = entries.skip(self.entries_written).take(ENTRIES_PER_RECORD);
+                    let length = (count - self.entries_written).min(ENTRIES_PER_RECORD);
                     records::put(out, id);
                     records::put(out, length as u64);
-                    let mut before = id;
+                    let mut previous_id = id;
                     for child in part {
-                        records::put_difference(out, before, child);
-                        before = child;
+                        records::put_difference(out, previous_id, child);
+                        previous_id = child;
                     }
-                    self.within += length;
+                    self.entries_written += length;
                     budget = budget.saturating_sub(length);
                     if budget == 0 {
                         return true;
                     }
                 }
-                self.within = 0;
+                self.entries_written = 0;
                 self.next = id + 1;
             }
             self.next = base + PAGE_IDS;

@@ -22,7 +22,7 @@ pub enum Allowed<T> {
 }
 
 impl<T> Allowed<T> {
-    fn has(&self, matches: impl Fn(&T) -> bool) -> bool {
+    fn allows(&self, matches: impl Fn(&T) -> bool) -> bool {
         match self {
             Self::Any => true,
             Self::Only(items) => items.iter().any(matches),
@@ -91,12 +91,12 @@ impl NamesystemConfig {
     ) -> Result<(), Fault> {
         let rules = self.proxy_users.iter().filter(|rule| {
             rule.name == service
-                && (rule.users.has(|user| *user == caller.user)
-                    || rule.groups.has(|group| caller.is_in(group)))
+                && (rule.users.allows(|user| *user == caller.user)
+                    || rule.groups.allows(|group| caller.is_in(group)))
         });
         let mut message = None;
         for rule in rules {
-            if rule.hosts.has(|network| network.contains(&address)) {
+            if rule.hosts.allows(|network| network.contains(&address)) {
                 return Ok(());
             }
             message = Some(format!(

@@ -127,12 +127,12 @@ impl<'a> BlocksRef<'a> {
         }
     }
 
-    /// Returns the block at index `at`.
-    pub(crate) fn get(self, at: usize) -> Option<Block> {
+    /// Returns the block at index `index`.
+    pub(crate) fn get(self, index: usize) -> Option<Block> {
         match self {
             Self::Empty => None,
-            Self::One(block) => (at == 0).then(|| block.get()),
-            Self::Many(blocks) => blocks.get(at).copied(),
+            Self::One(block) => (index == 0).then(|| block.get()),
+            Self::Many(blocks) => blocks.get(index).copied(),
         }
     }
 
@@ -148,7 +148,7 @@ impl<'a> BlocksRef<'a> {
 
     /// Iterates over the blocks in file order.
     pub(crate) fn iter(self) -> impl Iterator<Item = Block> + 'a {
-        (0..self.len()).filter_map(move |at| self.get(at))
+        (0..self.len()).filter_map(move |index| self.get(index))
     }
 
     /// Returns the total length of the blocks in bytes.

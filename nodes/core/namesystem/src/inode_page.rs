@@ -46,7 +46,7 @@ enum Kind {
     /// A file with one block.
     File,
     /// A file with several blocks, which are in [`InodePage::overflow`].
-    LongFile,
+    MultiBlockFile,
 }
 
 /// Attributes shared by many inodes in a page.
@@ -107,7 +107,7 @@ impl Page for InodePage {
 }
 
 /// Narrows an index within a page to a `u8`. A page holds at most 64 inodes.
-fn place(at: usize) -> u8 {
+fn narrow_index(at: usize) -> u8 {
     u8::try_from(at).expect("a page holds at most 64 inodes")
 }
 
@@ -121,12 +121,12 @@ const fn overflow_at(at: usize) -> PackedBlock {
 }
 
 /// The content field of an empty file or directory.
-const NOTHING: PackedBlock = overflow_at(0);
+const NO_CONTENT: PackedBlock = overflow_at(0);
 
 impl Record {
     /// Returns the record's index into [`InodePage::overflow`], if it has content there.
     fn overflow(&self) -> Option<usize> {
-        matches!(self.kind, Kind::Directory | Kind::LongFile)
+        matches!(self.kind, Kind::Directory | Kind::MultiBlockFile)
             .then(|| self.content.get().id.0 as usize)
     }
 }
@@ -293,22 +293,22 @@ impl InodePage {
 
     /// Returns the offset of a slot's name, which is the total length of the names in earlier
     /// slots.
-    fn name_at(&self, slot: u32) -> usize {
+    fn name_offset(&self, slot: u32) -> usize {
         // Sum eight lengths at a time in 16-bit lanes. Even 64 names of 255 bytes cannot overflow a
         // lane.
         const LANES: u64 = 0x00ff_00ff_00ff_00ff;
         let lanes = |word: u64| (word & LANES) + (word >> 8 & LANES);
         let (words, _) = self.name_lens.as_chunks::<8>();
-        let (whole, rest) = (slot as usize / 8, slot % 8);
-        let mut sum = lanes(u64::from_le_bytes(words[whole]) & ((1 << (8 * rest)) - 1));
-        for word in &words[..whole] {
+        let (full_words, rest) = (slot as usize / 8, slot % 8);
+        let mut sum = lanes(u64::from_le_bytes(words[full_words]) & ((1 << (8 * rest)) - 1));
+        for word in &words[..full_words] {
             sum += lanes(u64::from_le_bytes(*word));
         }
         (sum.wrapping_mul(0x0001_0001_0001_0001) >> 48) as usize
     }
 
     fn name_of(&self, slot: u32) -> &[u8] {
-        let at = self.name_at(slot);
+        let at = self.name_offset(slot);
         &self.names[at..at + usize::from(self.name_lens[slot as usize])]
     }
 
@@ -384,13 +384,14 @@ impl InodePage {
     fn new_record(&mut self, inode: Inode) -> Record {
         let common = self.intern(Common::of(&inode));
         let (kind, content) = match inode.body {
-            Body::Directory => (Kind::EmptyDirectory, NOTHING),
+            Body::Directory => (Kind::EmptyDirectory, NO_CONTENT),
             Body::File(FileBody { blocks, .. }) => match blocks {
-                BlockList::Empty => (Kind::EmptyFile, NOTHING),
+                BlockList::Empty => (Kind::EmptyFile, NO_CONTENT),
                 BlockList::One(block) => (Kind::File, PackedBlock::new(block)),
-                BlockList::Many(blocks) => {
-                    (Kind::LongFile, self.add_overflow(Overflow::Blocks(blocks)))
-                }
+                BlockList::Many(blocks) => (
+                    Kind::MultiBlockFile,
+                    self.add_overflow(Overflow::Blocks(blocks)),
+                ),
             },
         };
         Record {
@@ -404,8 +405,8 @@ impl InodePage {
 
     /// Returns the index of these attributes, adding them if they are new.
     fn intern(&mut self, common: Common) -> u8 {
-        let known = self.common.iter().rposition(|other| *other == common);
-        place(known.unwrap_or_else(|| {
+        let existing = self.common.iter().rposition(|other| *other == common);
+        narrow_index(existing.unwrap_or_else(|| {
             if self.common.len() == self.common.capacity() {
                 self.common.reserve_exact(self.common.len().max(2));
             }
@@ -420,7 +421,7 @@ impl InodePage {
             return;
         }
         self.common.swap_remove(usize::from(common));
-        let moved = place(self.common.len());
+        let moved = narrow_index(self.common.len());
         for record in &mut self.records {
             if record.common == moved {
                 record.common = common;
@@ -458,14 +459,14 @@ impl InodePage {
             return false;
         };
         self.drop_name(slot);
-        self.take_overflow(at, Kind::EmptyFile, NOTHING);
+        self.take_overflow(at, Kind::EmptyFile, NO_CONTENT);
         self.present &= !(1 << slot);
         let record = self.records.remove(at);
         self.release(record.common);
         // IDs are never reused, so a mostly empty page will not fill up again. Release its spare
         // capacity.
-        let room = self.records.capacity();
-        if room > 8 && self.records.len() * 4 <= room {
+        let capacity = self.records.capacity();
+        if capacity > 8 && self.records.len() * 4 <= capacity {
             self.shrink();
         }
         true
@@ -482,7 +483,7 @@ impl InodePage {
     }
 
     fn write_name(&mut self, slot: u32, name: &[u8]) {
-        let at = self.name_at(slot);
+        let at = self.name_offset(slot);
         let len = self.names.len();
         if self.names.capacity() < len + name.len() {
             // Grow in small steps instead of doubling, because names account for a quarter of the
@@ -500,7 +501,7 @@ impl InodePage {
     }
 
     fn drop_name(&mut self, slot: u32) {
-        let at = self.name_at(slot);
+        let at = self.name_offset(slot);
         let len = core::mem::take(&mut self.name_lens[slot as usize]);
         self.names.drain(at..at + usize::from(len));
     }

@@ -114,7 +114,7 @@ impl View {
     /// Returns the absolute path of an inode.
     #[must_use]
     pub fn path_of(&self, inode: InodeId) -> String {
-        self.tree.whole_path_of(inode)
+        self.tree.full_path_of(inode)
     }
 
     fn inode_view<'a>(&'a self, entry: Entry<'a>) -> InodeView<'a> {

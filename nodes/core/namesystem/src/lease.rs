@@ -51,9 +51,9 @@ pub(crate) struct Leases {
     /// Files that the NameNode is recovering. Their leases do not expire.
     recovering: BTreeSet<InodeId>,
     /// The time of the last bulk renewal, for clients that renew all their leases in one call.
-    holders: BTreeMap<ClientId, Tick>,
+    bulk_renewals: BTreeMap<ClientId, Tick>,
     /// When this NameNode became active. Every lease is treated as renewed at this time or later.
-    promoted: Tick,
+    promoted_at: Tick,
     count: u64,
     now: Tick,
 }
@@ -156,31 +156,32 @@ impl Leases {
     }
 
     /// Renews all leases that belong to `holder`.
-    pub(crate) fn renew_all_of(&mut self, holder: ClientId, now: Tick) {
-        self.holders.insert(holder, now);
+    pub(crate) fn renew_for_holder(&mut self, holder: ClientId, now: Tick) {
+        self.bulk_renewals.insert(holder, now);
         let open = usize::try_from(self.count).unwrap_or(usize::MAX);
-        if self.holders.len() > open.saturating_mul(2).saturating_add(IDLE_HOLDERS_MAX) {
+        if self.bulk_renewals.len() > open.saturating_mul(2).saturating_add(IDLE_HOLDERS_MAX) {
             // Limit the size of the table, because clients can make up any number of IDs. It is
             // safe to forget clients without a lease, because a new lease counts as just renewed.
             let with_lease: BTreeSet<ClientId> = self.open.range(0).map(|it| it.1.holder).collect();
-            self.holders.retain(|holder, _| with_lease.contains(holder));
+            self.bulk_renewals
+                .retain(|holder, _| with_lease.contains(holder));
         }
     }
 
-    /// Checks up to `most` client leases, oldest first, and returns the files whose leases are
+    /// Checks up to `max_checks` client leases, oldest first, and returns the files whose leases are
     /// older than `limit_ms`. Also returns whether the caller should check again soon, which is
-    /// true if `most` leases were checked and some of them turned out to have been renewed in bulk.
+    /// true if `max_checks` leases were checked and some of them turned out to have been renewed in bulk.
     pub(crate) fn expired(
         &mut self,
         now: Tick,
         limit_ms: u64,
-        most: usize,
+        max_checks: usize,
     ) -> (Vec<InodeId>, bool) {
-        let oldest = self.by_age.iter().take(most);
-        let old = oldest.take_while(|(renewed, _)| self.is_old(*renewed, now, limit_ms));
-        let old: Vec<(Tick, InodeId)> = old.copied().collect();
-        let (count, mut expired) = (old.len(), Vec::new());
-        for (renewed, inode) in old {
+        let oldest = self.by_age.iter().take(max_checks);
+        let candidates = oldest.take_while(|(renewed, _)| self.is_old(*renewed, now, limit_ms));
+        let candidates: Vec<(Tick, InodeId)> = candidates.copied().collect();
+        let (count, mut expired) = (candidates.len(), Vec::new());
+        for (renewed, inode) in candidates {
             let later = self.last_renewal(renewed, inode);
             if self.is_old(later, now, limit_ms) {
                 expired.push(inode);
@@ -191,16 +192,16 @@ impl Leases {
                 self.renewed.insert(inode, later);
             }
         }
-        self.holders
+        self.bulk_renewals
             .retain(|_, renewed| now.ms_since(*renewed) <= limit_ms);
-        let more = count == most && expired.len() < count;
-        (expired, more)
+        let has_more = count == max_checks && expired.len() < count;
+        (expired, has_more)
     }
 
     /// Renews all leases when this NameNode becomes active. Clients could not renew them while no
     /// NameNode was active.
     pub(crate) fn renew_all(&mut self, now: Tick) {
-        self.promoted = now;
+        self.promoted_at = now;
     }
 
     /// Returns whether a file's lease is older than `limit_ms`, or `true` if the file has no lease.
@@ -212,12 +213,12 @@ impl Leases {
     /// Returns when a lease was last renewed, either individually or by its holder's bulk renewal.
     fn last_renewal(&self, renewed: Tick, inode: InodeId) -> Tick {
         let holder = self.holder(inode);
-        let with_others = holder.and_then(|holder| self.holders.get(&holder));
-        with_others.map_or(renewed, |others| renewed.max(*others))
+        let bulk_renewal = holder.and_then(|holder| self.bulk_renewals.get(&holder));
+        bulk_renewal.map_or(renewed, |bulk| renewed.max(*bulk))
     }
 
     fn is_old(&self, renewed: Tick, now: Tick, limit_ms: u64) -> bool {
-        now.ms_since(renewed.max(self.promoted)) > limit_ms
+        now.ms_since(renewed.max(self.promoted_at)) > limit_ms
     }
 
     /// Iterates over the files that the NameNode is recovering.
@@ -290,7 +291,7 @@ mod tests {
         let mut leases = Leases::default();
         leases.add(ONE, A);
         leases.add(TWO, B);
-        leases.renew_all_of(A, Tick::from_ms(500));
+        leases.renew_for_holder(A, Tick::from_ms(500));
         let now = Tick::from_ms(560);
         assert!(!leases.is_expired(ONE, now, 60));
         // Check one lease per call. The first lease was renewed in bulk, so the first call reports
@@ -299,18 +300,22 @@ mod tests {
         assert_eq!(leases.expired(now, 60, 1), (Vec::from([TWO]), false));
         let later = Tick::from_ms(600);
         assert_eq!(leases.expired(later, 60, 10).0, [TWO, ONE]);
-        assert_eq!(leases.holders.len(), 0, "A should have been forgotten");
+        assert_eq!(
+            leases.bulk_renewals.len(),
+            0,
+            "A should have been forgotten"
+        );
     }
 
     #[test]
     fn clients_without_leases_are_pruned() {
         let mut leases = Leases::default();
         leases.add(ONE, A);
-        leases.renew_all_of(A, Tick::from_ms(500));
+        leases.renew_for_holder(A, Tick::from_ms(500));
         for client in 10..10_000 {
-            leases.renew_all_of(ClientId(client), Tick::from_ms(500));
+            leases.renew_for_holder(ClientId(client), Tick::from_ms(500));
         }
-        assert!(leases.holders.len() <= IDLE_HOLDERS_MAX + 2);
+        assert!(leases.bulk_renewals.len() <= IDLE_HOLDERS_MAX + 2);
         assert!(!leases.is_expired(ONE, Tick::from_ms(560), 60));
     }
 

@@ -124,7 +124,7 @@ impl LeaseMonitor {
     }
 
     /// Whether an earlier attempt failed and its backoff has expired.
-    pub(crate) fn has_waited(&self, now: Tick, inode: InodeId) -> bool {
+    pub(crate) fn backoff_expired(&self, now: Tick, inode: InodeId) -> bool {
         let attempts = self.files.get(&inode);
         attempts.is_some_and(|attempts| attempts.failed > 0 && attempts.next <= now)
     }

@@ -209,7 +209,7 @@ impl Namesystem {
         self.update_block_history_after(&edit.op);
         self.note_upgrade_edit(&edit.op);
         self.barrier.commit(txid);
-        self.answer_standby_reads(now);
+        self.serve_ready_standby_reads(now);
     }
 
     /// Undoes parts of a replayed edit if the simulator planted the corresponding fault.
@@ -331,8 +331,10 @@ impl Namesystem {
     /// before its next call into the namespace.
     #[must_use]
     pub fn waits_for_commits(&self) -> bool {
-        let awaited = self.reclaimed.max(self.upgrade.last_edit);
-        self.barrier.holds_answers() || self.needs_higher_epoch() || self.committed() < awaited
+        let awaited_txid = self.reclaimed.max(self.upgrade.last_edit);
+        self.barrier.has_waiting_responses()
+            || self.needs_higher_epoch()
+            || self.committed() < awaited_txid
     }
 
     /// Returns whether startup or manual safe mode is on.
@@ -402,7 +404,11 @@ impl Namesystem {
     /// Runs expired timers. Call this at the time returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Tick, wall_ms: u64) {
         self.state.leases.set_now(now);
-        if self.blocks.poll_timeout().is_some_and(|at| at <= now) {
+        if self
+            .blocks
+            .poll_timeout()
+            .is_some_and(|deadline| deadline <= now)
+        {
             self.blocks.forget_given_up(wall_ms);
             self.blocks.handle_timeout(now);
         }
@@ -412,7 +418,7 @@ impl Namesystem {
             let pause_ms = self.check_leases(now, wall_ms);
             self.lease_monitor.next_check = now.after_ms(pause_ms);
         }
-        self.answer_standby_reads(now);
+        self.serve_ready_standby_reads(now);
         self.expire_standby_reads(now);
         self.drain_block_events();
     }
@@ -420,7 +426,7 @@ impl Namesystem {
     /// Returns the deadline for the next call to [`Self::handle_timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
-        let leases = Some(self.lease_monitor.next_check).filter(|at| *at < Tick::NEVER);
+        let leases = Some(self.lease_monitor.next_check).filter(|deadline| *deadline < Tick::NEVER);
         [
             leases,
             self.blocks.poll_timeout(),
@@ -440,7 +446,7 @@ impl Namesystem {
         if let Some(Output::Edits { first, records }) = &output
             && let Some(committed_view) = &mut self.committed_view
         {
-            committed_view.handed_out(*first, records);
+            committed_view.retain_batch(*first, records);
         }
         output
     }
@@ -460,7 +466,7 @@ impl Namesystem {
     }
 
     /// Applies an edit initiated by the NameNode and queues it for the journal.
-    pub(crate) fn own_edit(&mut self, wall_ms: u64, op: EditOp) -> TxId {
+    pub(crate) fn internal_edit(&mut self, wall_ms: u64, op: EditOp) -> TxId {
         self.apply_edit(Edit {
             time_ms: wall_ms,
             client: ClientId::default(),

@@ -28,7 +28,7 @@ use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::permission::Checker;
 use crate::retry::{CreatedFile, Outcome};
-use crate::walks::{CheckedSubtree, Progress, Unanswered, UnfinishedCall};
+use crate::walks::{CallError, CheckedSubtree, Progress, UnfinishedCall};
 use acl::AclChange;
 use alloc::boxed::Box;
 use alloc::format;
@@ -40,7 +40,7 @@ use read::OpenFiles;
 
 /// Maximum number of DataNodes a call may list. The list is bounded because placement compares each
 /// entry against every DataNode in the cluster.
-const NAMED_DATANODES_MAX: usize = 2_000;
+const DATANODE_LIST_MAX: usize = 2_000;
 
 impl Namesystem {
     /// Executes a call, or returns it unfinished if it has to walk a large subtree on another core
@@ -50,7 +50,7 @@ impl Namesystem {
         context: Context<'_>,
         request: Request,
         checked: Option<CheckedSubtree>,
-    ) -> Result<Response, Unanswered> {
+    ) -> Result<Response, CallError> {
         check_datanode_lists(&request)?;
         let caller = context.caller;
         let progress = match &request {
@@ -77,7 +77,7 @@ impl Namesystem {
         };
         match progress? {
             Progress::Done(response) => Ok(response),
-            Progress::Unfinished(walker) => Err(Unanswered::Unfinished(Box::new(UnfinishedCall {
+            Progress::Unfinished(walker) => Err(CallError::Unfinished(Box::new(UnfinishedCall {
                 request,
                 walker,
             }))),
@@ -297,7 +297,7 @@ impl Namesystem {
     /// If the response contains a block, it also gets a new block token, so the caller must still
     /// be the block's writer. This has to be checked because the file may have a different writer
     /// by now, and only the call ID identifies the request as a retry.
-    pub(crate) fn repeat(
+    pub(crate) fn respond_to_retry(
         &mut self,
         context: Context<'_>,
         time_ms: u64,
@@ -312,20 +312,20 @@ impl Namesystem {
             }
             (Retry::Truncated, Outcome::Recovering) => Ok(Response::Flag { value: false }),
             (Retry::Created, Outcome::Created(file)) => Ok(Response::Created {
-                block: self.repeat_first_block(context, file.inode, request),
+                block: self.first_block_for_retry(context, file.inode, request),
                 status: Box::new(created_status(time_ms, *file)),
             }),
             (Retry::Appended, Outcome::Block { inode, block, .. }) => {
                 let Request::Append { writer_host, .. } = request else {
                     return Err(reused_call_id(request));
                 };
-                self.repeat_append(context, inode, block, *writer_host)
+                self.respond_to_append_retry(context, inode, block, *writer_host)
             }
             (Retry::NewBlock, Outcome::Block { inode, block, .. }) => {
-                self.repeat_add_block(context, inode, block, request)
+                self.respond_to_add_block_retry(context, inode, block, request)
             }
             (Retry::NewStamp, Outcome::Stamp(stamp)) => {
-                self.repeat_new_stamp(context, stamp, request)
+                self.respond_to_new_stamp_retry(context, stamp, request)
             }
             _ => Err(reused_call_id(request)),
         }
@@ -351,7 +351,7 @@ impl Namesystem {
 }
 
 fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
-    let named = match request {
+    let datanode_count = match request {
         Request::AddBlock {
             exclude, favored, ..
         } => exclude.len() + favored.len(),
@@ -361,9 +361,9 @@ fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
         } => existing.len() + exclude.len(),
         _ => 0,
     };
-    if named > NAMED_DATANODES_MAX {
+    if datanode_count > DATANODE_LIST_MAX {
         return Err(invalid(format!(
-            "{} accepts at most {NAMED_DATANODES_MAX} DataNodes, but the request lists {named}",
+            "{} accepts at most {DATANODE_LIST_MAX} DataNodes, but the request lists {datanode_count}",
             request.name()
         )));
     }
@@ -390,10 +390,10 @@ pub(crate) fn created_status(time_ms: u64, file: CreatedFile) -> FileStatus {
     }
 }
 
-pub(crate) fn unsupported(what: &str) -> Fault {
+pub(crate) fn unsupported(feature: &str) -> Fault {
     Fault::new(
         FaultClass::Unsupported,
-        format!("{what} is not supported by this version"),
+        format!("{feature} is not supported by this version"),
     )
 }
 

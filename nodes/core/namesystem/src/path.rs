@@ -65,10 +65,10 @@ fn too_long(operation: &str) -> Fault {
 }
 
 /// Builds the fault for HDFS's `InvalidPathException`.
-pub(crate) fn invalid_path(what: impl fmt::Display) -> Fault {
+pub(crate) fn invalid_path(detail: impl fmt::Display) -> Fault {
     Fault::new(
         FaultClass::InvalidArgument,
-        format!("Invalid path name {what}"),
+        format!("Invalid path name {detail}"),
     )
     .thrown_as(JavaException::InvalidPath)
 }
@@ -118,9 +118,9 @@ impl<'a> Resolved<'a> {
             }
             // A hint only helps if there are at least two directories above the target.
             [_, _, .., name] => {
-                let above = &path[..path.trim_end_matches('/').len() - name.len()];
-                if !resolved.take_hint(above) {
-                    hint_key = Some(above);
+                let parent_part = &path[..path.trim_end_matches('/').len() - name.len()];
+                if !resolved.try_hint(parent_part) {
+                    hint_key = Some(parent_part);
                 }
             }
             _ => {}
@@ -157,7 +157,7 @@ impl<'a> Resolved<'a> {
                 id = InodeId(entry.inode.parent());
             }
         }
-        let ancestors = tree.upwards(id).take(PATH_DEPTH_MAX + 1);
+        let ancestors = tree.self_and_ancestors(id).take(PATH_DEPTH_MAX + 1);
         self.entries.extend(ancestors.map_while(|at| tree.get(at)));
         if self.last().id != InodeId::ROOT {
             return Err(too_long("lookup"));
@@ -170,11 +170,11 @@ impl<'a> Resolved<'a> {
 
     /// Tries to resolve the target's ancestors from the tree's path hints. Returns whether the hint
     /// was valid.
-    fn take_hint(&mut self, key: &str) -> bool {
+    fn try_hint(&mut self, key: &str) -> bool {
         let tree = self.tree;
         let mut id = tree.hints.get(key);
-        let above = &self.components[..self.components.len() - 1];
-        for name in above.iter().rev() {
+        let parent_part = &self.components[..self.components.len() - 1];
+        for name in parent_part.iter().rev() {
             let entry = tree.get(id).filter(|entry| entry.is_named(name));
             let Some(entry) = entry else {
                 self.entries.clear();
@@ -343,8 +343,8 @@ impl fmt::Display for Resolved<'_> {
     }
 }
 
-fn not_found(what: &str, path: &Resolved<'_>) -> Fault {
-    Fault::new(FaultClass::NotFound, format!("{what}: {path}"))
+fn not_found(detail: &str, path: &Resolved<'_>) -> Fault {
+    Fault::new(FaultClass::NotFound, format!("{detail}: {path}"))
 }
 
 #[cfg(test)]
@@ -363,23 +363,23 @@ mod tests {
             if at == paths.len() || paths[at].len() == 8 {
                 break;
             }
-            let below = names.map(|name| format!("{}/{name}", paths[at]));
-            paths.extend(below);
+            let children = names.map(|name| format!("{}/{name}", paths[at]));
+            paths.extend(children);
         }
         paths.remove(0);
         let (mut random, mut newest) = (1u64, InodeId::ROOT);
-        let mut found = 0;
+        let mut deep_paths = 0;
         for _ in 0..3_000 {
             random = random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
             let [from, to] = [33, 48].map(|bits| &paths[(random >> bits) as usize % paths.len()]);
-            let place = |path: &str| {
+            let target_and_parent = |path: &str| {
                 let resolved =
                     Resolved::unchecked(&tree, path).expect("the generated path is valid");
                 let parent = resolved.parent().map(|parent| parent.id);
                 (resolved.target().map(|target| target.id), parent)
             };
             let name = to.rsplit('/').next().expect("a path has a last component");
-            match (place(from), place(to)) {
+            match (target_and_parent(from), target_and_parent(to)) {
                 (_, (None, Some(parent))) if random >> 63 == 0 => {
                     newest = InodeId(newest.0 + 1);
                     let directory =
@@ -397,8 +397,8 @@ mod tests {
                 }
                 _ => {}
             }
-            let mut without = tree.clone();
-            without.hints = Default::default();
+            let mut unhinted_tree = tree.clone();
+            unhinted_tree.hints = Default::default();
             for path in [from, to, &paths[(random >> 20) as usize % paths.len()]] {
                 let ids = |tree| {
                     let resolved =
@@ -406,10 +406,10 @@ mod tests {
                     let ids = resolved.entries.iter().map(|entry| entry.id);
                     ids.collect::<alloc::vec::Vec<_>>()
                 };
-                assert_eq!(ids(&tree), ids(&without), "{path}");
-                found += usize::from(ids(&tree).len() > 3);
+                assert_eq!(ids(&tree), ids(&unhinted_tree), "{path}");
+                deep_paths += usize::from(ids(&tree).len() > 3);
             }
         }
-        assert!(found > 500, "only {found} deep paths were tested");
+        assert!(deep_paths > 500, "only {deep_paths} deep paths were tested");
     }
 }

@@ -1,7 +1,7 @@
 //! Permission checks that match `FSPermissionChecker` in HDFS: POSIX mode bits, the sticky bit and
 //! superuser privileges.
 
-use crate::ancestors::Whereabouts;
+use crate::ancestors::Ancestry;
 use crate::caller::Caller;
 use crate::inode::STICKY;
 use crate::inode_page::InodeRef;
@@ -88,7 +88,7 @@ pub(crate) struct Checker<'a> {
 
 impl<'a> Checker<'a> {
     /// Returns whether the caller is exempt from permission checks.
-    pub(crate) fn exempt(&self) -> bool {
+    pub(crate) fn is_exempt(&self) -> bool {
         !self.enabled || self.caller.superuser
     }
 
@@ -108,7 +108,7 @@ impl<'a> Checker<'a> {
         bits & access == access
     }
 
-    pub(crate) fn need(&self, entry: Entry<'_>, access: u16) -> Result<(), Fault> {
+    pub(crate) fn require_access(&self, entry: Entry<'_>, access: u16) -> Result<(), Fault> {
         if access == 0 || self.allows(entry.inode, access) {
             return Ok(());
         }
@@ -183,8 +183,8 @@ impl<'a> Checker<'a> {
                     Intent::Read | Intent::Write => fault.thrown_as(JavaException::AccessControl),
                 });
             }
-            if !self.exempt() {
-                self.need(*entry, EXECUTE)?;
+            if !self.is_exempt() {
+                self.require_access(*entry, EXECUTE)?;
             }
         }
         Ok(())
@@ -193,7 +193,7 @@ impl<'a> Checker<'a> {
     /// Checks the permissions that an operation requires beyond traversal, in the same order as
     /// HDFS.
     pub(crate) fn check(&self, resolved: &Resolved<'_>, access: Access) -> Result<(), Fault> {
-        if self.exempt() {
+        if self.is_exempt() {
             return Ok(());
         }
         let (target, parent) = (resolved.target(), resolved.parent());
@@ -203,13 +203,13 @@ impl<'a> Checker<'a> {
             self.sticky(parent, target)?;
         }
         if let Some(ancestor) = resolved.ancestors().last() {
-            self.need(*ancestor, access.ancestor)?;
+            self.require_access(*ancestor, access.ancestor)?;
         }
         if let Some(parent) = parent {
-            self.need(parent, access.parent)?;
+            self.require_access(parent, access.parent)?;
         }
         if let Some(target) = target {
-            self.need(target, access.target)?;
+            self.require_access(target, access.target)?;
             if access.owner && !self.owns(target.inode) {
                 return Err(denied(format!(
                     "Permission denied. user={} is not the owner of inode={resolved}",
@@ -223,13 +223,13 @@ impl<'a> Checker<'a> {
     /// Returns whether the caller may read an inode and traverse all its ancestors.
     pub(crate) fn may_read(&self, id: InodeId) -> bool {
         let tree = self.tree;
-        let allows = |at: InodeId| {
-            let access = if at == id { READ } else { EXECUTE };
-            let inode = tree.inode(at.0);
+        let allows = |current: InodeId| {
+            let access = if current == id { READ } else { EXECUTE };
+            let inode = tree.inode(current.0);
             inode.is_some_and(|inode| self.allows(inode, access))
         };
-        tree.whereabouts(id, InodeId::ROOT) == Whereabouts::Within
-            && (self.exempt() || tree.upwards(id).all(allows))
+        tree.ancestry(id, InodeId::ROOT) == Ancestry::Within
+            && (self.is_exempt() || tree.self_and_ancestors(id).all(allows))
     }
 
     /// Returns a checker that skips permission checks, for the validation that HDFS performs before
@@ -243,7 +243,7 @@ impl<'a> Checker<'a> {
 
     /// Checks that the caller is a superuser.
     pub(crate) fn superuser(&self) -> Result<(), Fault> {
-        if self.exempt() {
+        if self.is_exempt() {
             return Ok(());
         }
         Err(denied(format!(
@@ -255,7 +255,7 @@ impl<'a> Checker<'a> {
     /// Checks whether the caller, who owns the inode, may set this owner and group. Only the
     /// superuser may change the owner, and the caller must belong to the new group.
     pub(crate) fn chown(&self, owner: &str, group: &str) -> Result<(), Fault> {
-        if self.exempt() {
+        if self.is_exempt() {
             return Ok(());
         }
         if !owner.is_empty() && owner != self.caller.user {

@@ -81,17 +81,20 @@ impl<P: Page> Radix<P> {
 
     /// Returns the page that holds `id`, creating it if necessary.
     pub(crate) fn page_or_default(&mut self, id: u64) -> &mut P {
-        Arc::make_mut(self.place(id).get_or_insert_with(|| Arc::new(P::default())))
+        Arc::make_mut(
+            self.page_slot(id)
+                .get_or_insert_with(|| Arc::new(P::default())),
+        )
     }
 
     /// Inserts the page that covers `id`. The page must not exist yet.
     pub(crate) fn set_page(&mut self, id: u64, page: Arc<P>) {
-        *self.place(id) = Some(page);
+        *self.page_slot(id) = Some(page);
     }
 
     /// Returns the slot for the page that covers `id`. If the slot is empty, the caller must fill
     /// it.
-    fn place(&mut self, id: u64) -> &mut Option<Arc<P>> {
+    fn page_slot(&mut self, id: u64) -> &mut Option<Arc<P>> {
         let (top, mid, page) = split(id);
         let top = Arc::make_mut(self.tops.entry(top).or_insert_with(|| {
             Arc::new(Top {
@@ -120,23 +123,23 @@ impl<P: Page> Radix<P> {
         if !self.page(id).is_some_and(Page::is_empty) {
             return;
         }
-        let (top_at, mid_at, page_at) = split(id);
-        let Some(top) = self.tops.get_mut(&top_at) else {
+        let (top_index, mid_index, page_index) = split(id);
+        let Some(top) = self.tops.get_mut(&top_index) else {
             return;
         };
         let top = Arc::make_mut(top);
-        let Some(mid) = top.mids[mid_at].as_mut() else {
+        let Some(mid) = top.mids[mid_index].as_mut() else {
             return;
         };
         let mid = Arc::make_mut(mid);
-        mid.pages[page_at] = None;
+        mid.pages[page_index] = None;
         mid.used -= 1;
         if mid.used == 0 {
-            top.mids[mid_at] = None;
+            top.mids[mid_index] = None;
             top.used -= 1;
         }
         if top.used == 0 {
-            self.tops.remove(&top_at);
+            self.tops.remove(&top_index);
         }
     }
 
@@ -144,21 +147,21 @@ impl<P: Page> Radix<P> {
     /// first ID.
     pub(crate) fn next_page(&self, id: u64) -> Option<(u64, &P)> {
         let (first_top, first_mid, first_page) = split(id);
-        for (&top_at, top) in self.tops.range(first_top..) {
-            let mid_from = if top_at == first_top { first_mid } else { 0 };
-            for mid_at in mid_from..TOP_LEN {
-                let Some(mid) = &top.mids[mid_at] else {
+        for (&top_index, top) in self.tops.range(first_top..) {
+            let mid_from = if top_index == first_top { first_mid } else { 0 };
+            for mid_index in mid_from..TOP_LEN {
+                let Some(mid) = &top.mids[mid_index] else {
                     continue;
                 };
-                let page_from = if top_at == first_top && mid_at == first_mid {
+                let page_from = if top_index == first_top && mid_index == first_mid {
                     first_page
                 } else {
                     0
                 };
-                for page_at in page_from..MID_LEN {
-                    if let Some(page) = &mid.pages[page_at] {
-                        let number =
-                            (((top_at << TOP_BITS) | mid_at as u64) << MID_BITS) | page_at as u64;
+                for page_index in page_from..MID_LEN {
+                    if let Some(page) = &mid.pages[page_index] {
+                        let number = (((top_index << TOP_BITS) | mid_index as u64) << MID_BITS)
+                            | page_index as u64;
                         return Some((number << PAGE_BITS, page));
                     }
                 }
@@ -212,12 +215,12 @@ impl<T: Clone> Radix<Sparse<T>> {
     pub(crate) fn insert(&mut self, id: u64, value: T) -> Option<T> {
         let page = self.page_or_default(id);
         let slot = slot(id);
-        let at = rank(page.present, slot);
+        let index = rank(page.present, slot);
         if page.present >> slot & 1 == 1 {
-            return Some(core::mem::replace(&mut page.values[at], value));
+            return Some(core::mem::replace(&mut page.values[index], value));
         }
         page.present |= 1 << slot;
-        page.values.insert(at, value);
+        page.values.insert(index, value);
         None
     }
 
@@ -268,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn behaves_like_a_map_with_immutable_clones() {
+    fn matches_btree_map_and_clones_are_snapshots() {
         let mut model = BTreeMap::new();
         let mut radix: Radix<Sparse<u64>> = Radix::default();
         let mut seed = 7u64;

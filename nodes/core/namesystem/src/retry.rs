@@ -95,10 +95,10 @@ pub(crate) struct EditClock {
 
 impl EditClock {
     fn advance(&mut self, time_ms: u64, step_ms: u64) {
-        let passed = self
+        let elapsed = self
             .last_edit_ms
             .map_or(0, |last| time_ms.saturating_sub(last));
-        self.now_ms = self.now_ms.saturating_add(passed.min(step_ms));
+        self.now_ms = self.now_ms.saturating_add(elapsed.min(step_ms));
         self.last_edit_ms = Some(time_ms);
     }
 }
@@ -183,7 +183,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
 
 impl Outcome {
     /// Returns whether a retry of the given kind would reproduce `response` from this outcome.
-    pub(crate) fn repeats(&self, retry: Retry, response: &Response) -> bool {
+    pub(crate) fn can_reproduce(&self, retry: Retry, response: &Response) -> bool {
         matches!(
             (retry, self, response),
             (Retry::Done, Self::Applied, Response::Done)
@@ -215,7 +215,7 @@ impl Outcome {
 
 /// Outcomes in edit order, indexed by (client, call).
 pub(crate) struct RetryCache {
-    keep_ms: u64,
+    retention_ms: u64,
     max: usize,
     chunks: VecDeque<Arc<Vec<RetryEntry>>>,
     /// Number of expired entries at the start of the first chunk.
@@ -245,21 +245,21 @@ impl RetryView {
 
     /// Iterates over the entries, skipping the oldest `number`.
     pub(crate) fn from(&self, number: usize) -> impl Iterator<Item = &RetryEntry> {
-        let at = self.skipped + number;
+        let start = self.skipped + number;
         self.chunks
             .iter()
-            .skip(at / CHUNK)
+            .skip(start / CHUNK)
             .flat_map(|chunk| chunk.iter())
-            .skip(at % CHUNK)
+            .skip(start % CHUNK)
     }
 }
 
 impl RetryCache {
-    /// Creates an empty cache that keeps up to `max` outcomes, each for `keep_ms` on the edit
+    /// Creates an empty cache that keeps up to `max` outcomes, each for `retention_ms` on the edit
     /// clock.
-    pub(crate) fn new(keep_ms: u64, max: usize) -> Self {
+    pub(crate) fn new(retention_ms: u64, max: usize) -> Self {
         Self {
-            keep_ms,
+            retention_ms,
             max: max.max(1),
             chunks: VecDeque::new(),
             skipped: 0,
@@ -285,7 +285,7 @@ impl RetryCache {
     /// Records the edit's outcome, if it has one, and evicts expired outcomes.
     pub(crate) fn record(&mut self, txid: TxId, edit: &Edit) {
         self.clock
-            .advance(edit.time_ms, (self.keep_ms / STEPS).max(1));
+            .advance(edit.time_ms, (self.retention_ms / STEPS).max(1));
         if let Some(outcome) = outcome_of(edit) {
             self.push(RetryEntry {
                 client: edit.client,
@@ -296,10 +296,9 @@ impl RetryCache {
                 outcome,
             });
         }
-        while self
-            .front()
-            .is_some_and(|entry| entry.recorded_ms.saturating_add(self.keep_ms) < self.clock.now_ms)
-        {
+        while self.front().is_some_and(|entry| {
+            entry.recorded_ms.saturating_add(self.retention_ms) < self.clock.now_ms
+        }) {
             self.pop();
         }
     }
@@ -453,11 +452,11 @@ mod tests {
     #[test]
     fn namenode_initiated_edits_have_no_outcome() {
         let mut cache = RetryCache::new(1_000, 300);
-        let own = Edit {
+        let internal = Edit {
             client: ClientId::default(),
             ..edit(1, 1)
         };
-        cache.record(TxId(1), &own);
+        cache.record(TxId(1), &internal);
         assert_eq!(cache.len(), 0);
     }
 }

@@ -9,7 +9,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::output::Answer;
-use crate::walks::{PendingCall, Unanswered};
+use crate::walks::{CallError, PendingCall};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -49,13 +49,16 @@ impl StandbyReads {
         if *seen <= applied {
             return Some(Tick::default());
         }
-        self.deadlines.values().next().map(|(until, _)| *until)
+        self.deadlines
+            .values()
+            .next()
+            .map(|(deadline, _)| *deadline)
     }
 
-    fn insert(&mut self, until: Tick, ticket: u64, read: WaitingRead) {
+    fn insert(&mut self, deadline: Tick, ticket: u64, read: WaitingRead) {
         let seen = read.call.seen;
         self.bytes += read.bytes;
-        self.deadlines.insert(ticket, (until, seen));
+        self.deadlines.insert(ticket, (deadline, seen));
         self.waiting.insert((seen, ticket), read);
     }
 
@@ -91,7 +94,7 @@ impl Namesystem {
         self.standby_reads.waiting.len()
     }
 
-    pub(crate) fn may_read_here(&self, call: &ClientCall) -> bool {
+    pub(crate) fn can_serve_as_standby(&self, call: &ClientCall) -> bool {
         call.from_standby
             && call.request.is_standby_read()
             && matches!(self.ha, HaState::Standby | HaState::Observer)
@@ -105,36 +108,37 @@ impl Namesystem {
         call: ClientCall,
     ) {
         if call.seen <= self.applied() || Planted::StaleStandbyReads.is_on() {
-            return self.answer_standby_read(now, caller, ticket, call);
+            return self.serve_standby_read(now, caller, ticket, call);
         }
         let bytes = encode(&call, FormatVersion::NEWEST).len();
-        let held = self.standby_reads.bytes;
-        if self.waiting_reads() >= self.config.standby_reads_max || held + bytes > WAITING_BYTES_MAX
+        let waiting_bytes = self.standby_reads.bytes;
+        if self.waiting_reads() >= self.config.standby_reads_max
+            || waiting_bytes + bytes > WAITING_BYTES_MAX
         {
             let fault = self.redirect_to_active(format!(
-                "{} reads ({held} bytes) are already waiting for edits (standby_reads_max)",
+                "{} reads ({waiting_bytes} bytes) are already waiting for edits (standby_reads_max)",
                 self.waiting_reads()
             ));
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
-        let until = now.after_ms(self.config.standby_read_wait_ms);
+        let deadline = now.after_ms(self.config.standby_read_wait_ms);
         let caller = caller.clone();
         let read = WaitingRead {
             caller,
             call,
             bytes,
         };
-        self.standby_reads.insert(until, ticket, read);
+        self.standby_reads.insert(deadline, ticket, read);
     }
 
     /// Serves a batch of reads whose edits have now been applied. The rest are served on the next
     /// edit or [`Self::handle_timeout`] call.
-    pub(crate) fn answer_standby_reads(&mut self, now: Tick) {
+    pub(crate) fn serve_ready_standby_reads(&mut self, now: Tick) {
         for _ in 0..READS_PER_BATCH {
             let Some((ticket, read)) = self.standby_reads.pop_ready(self.applied()) else {
                 return;
             };
-            self.answer_standby_read(now, &read.caller, ticket, read.call);
+            self.serve_standby_read(now, &read.caller, ticket, read.call);
         }
     }
 
@@ -160,13 +164,13 @@ impl Namesystem {
     }
 
     /// Serves a read. A standby applies only committed edits, so the reply bypasses the barrier.
-    fn answer_standby_read(&mut self, now: Tick, caller: &Caller, ticket: u64, call: ClientCall) {
+    fn serve_standby_read(&mut self, now: Tick, caller: &Caller, ticket: u64, call: ClientCall) {
         let holder = OnceCell::new();
         let context = Context::new(now, 0, caller, call.client, call.call, &holder);
         let mut outcome = match self.begin_call(context, call.request, None) {
             Ok(response) => Ok(response),
-            Err(Unanswered::Fault(fault)) => Err(fault),
-            Err(Unanswered::Unfinished(unfinished)) => {
+            Err(CallError::Fault(fault)) => Err(fault),
+            Err(CallError::Unfinished(unfinished)) => {
                 let request = unfinished.request;
                 let pending = PendingCall {
                     ticket,

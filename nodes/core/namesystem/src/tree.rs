@@ -132,7 +132,7 @@ impl Tree {
             };
             (children, place)
         });
-        let left = found.map_or(0, |(children, place)| {
+        let remaining = found.map_or(0, |(children, place)| {
             children.len() - children.before(place)
         });
         // If an entry called `name` exists, the position points at it, so skip it.
@@ -145,7 +145,7 @@ impl Tree {
                 self.get(InodeId(id))
                     .expect("every directory entry has an inode")
             });
-        (left - skip, entries)
+        (remaining - skip, entries)
     }
 
     /// Iterates over a directory's entries in name order.
@@ -200,7 +200,7 @@ impl Tree {
 
     /// Stores the inode page that covers `id`, merging it into the existing page if there is one.
     /// Used when loading an image. The caller must update [`Self::counts`].
-    pub(crate) fn place_page(&mut self, id: InodeId, page: Arc<InodePage>) {
+    pub(crate) fn insert_page(&mut self, id: InodeId, page: Arc<InodePage>) {
         match self.inodes.page_mut(id.0) {
             None => self.inodes.set_page(id.0, page),
             Some(before) => before.append(&page),
@@ -299,15 +299,15 @@ impl Tree {
         from_parent
     }
 
-    /// Removes an inode and its descendants, calling `removed` for each one. Returns the old
+    /// Removes an inode and its descendants, calling `on_remove` for each one. Returns the old
     /// parent.
     pub(crate) fn remove(
         &mut self,
         id: InodeId,
-        removed: impl FnMut(InodeId, InodeRef<'_>),
+        on_remove: impl FnMut(InodeId, InodeRef<'_>),
     ) -> InodeId {
         let parent = self.unlink(id);
-        self.remove_subtree(id.0, &mut { u64::MAX }, usize::MAX, removed);
+        self.remove_subtree(id.0, &mut { u64::MAX }, usize::MAX, on_remove);
         parent
     }
 
@@ -321,11 +321,11 @@ impl Tree {
     }
 
     /// Removes detached subtrees, stopping early once the number of inodes and blocks freed reaches
-    /// `most`. Calls `removed` for each inode.
-    pub(crate) fn reclaim(&mut self, most: u64, mut removed: impl FnMut(InodeId, InodeRef<'_>)) {
-        let mut left = most;
+    /// `limit`. Calls `on_remove` for each inode.
+    pub(crate) fn reclaim(&mut self, limit: u64, mut on_remove: impl FnMut(InodeId, InodeRef<'_>)) {
+        let mut remaining = limit;
         while let Some(top) = self.detached.first().copied() {
-            if !self.remove_subtree(top, &mut left, 2 * PATH_DEPTH_MAX, &mut removed) {
+            if !self.remove_subtree(top, &mut remaining, 2 * PATH_DEPTH_MAX, &mut on_remove) {
                 return;
             }
             self.detached.remove(&top);
@@ -342,19 +342,19 @@ impl Tree {
     /// # Errors
     /// Returns the first ID that is not a valid detached directory.
     pub(crate) fn set_detached(&mut self, detached: BTreeSet<u64>) -> Result<(), InodeId> {
-        let is_top = |id: &u64| {
+        let is_detached_root = |id: &u64| {
             let inode = self.inode(*id);
             *id != InodeId::ROOT.0 && inode.is_some_and(|it| it.is_dir() && it.parent() == 0)
         };
-        if let Some(wrong) = detached.iter().find(|id| !is_top(id)) {
-            return Err(InodeId(*wrong));
+        if let Some(invalid) = detached.iter().find(|id| !is_detached_root(id)) {
+            return Err(InodeId(*invalid));
         }
         self.detached = detached;
         Ok(())
     }
 
     /// Removes an unlinked inode and its descendants bottom-up, starting with the last entries.
-    /// Each inode and each block uses one unit of `left`. Returns `false` if the subtree was not
+    /// Each inode and each block uses one unit of `remaining`. Returns `false` if the subtree was not
     /// removed completely.
     ///
     /// Every call has to descend from the subtree's root again, and renames can make the tree
@@ -363,24 +363,26 @@ impl Tree {
     fn remove_subtree(
         &mut self,
         top: u64,
-        left: &mut u64,
+        remaining: &mut u64,
         depth_max: usize,
-        mut removed: impl FnMut(InodeId, InodeRef<'_>),
+        mut on_remove: impl FnMut(InodeId, InodeRef<'_>),
     ) -> bool {
         // The current chain of directories, outermost first. Each is the last entry of its parent.
         let mut path: SmallVec<[u64; 8]> = SmallVec::from_slice(&[top]);
         let mut last_ids = Vec::new();
-        while let Some(at) = path.last().copied() {
-            if *left == 0 {
+        while let Some(current) = path.last().copied() {
+            if *remaining == 0 {
                 return false;
             }
             if path.len() > depth_max {
                 self.detach(InodeId(path[depth_max / 2]));
                 return false;
             }
-            let inode = self.inode(at).expect("every directory entry has an inode");
+            let inode = self
+                .inode(current)
+                .expect("every directory entry has an inode");
             let Some(children) = inode.children() else {
-                self.remove_leaf(at, left, &mut removed);
+                self.remove_leaf(current, remaining, &mut on_remove);
                 path.pop();
                 if let Some(parent) = path.last() {
                     self.drop_last(*parent, 1);
@@ -389,20 +391,20 @@ impl Tree {
             };
             last_ids.clear();
             last_ids.extend(children.last_ids());
-            let mut gone = 0;
+            let mut removed_count = 0;
             for id in last_ids.iter().rev() {
                 let child = self.inode(*id).expect("every directory entry has an inode");
                 if child.child_count() > 0 {
                     path.push(*id);
                     break;
                 }
-                if *left == 0 {
+                if *remaining == 0 {
                     break;
                 }
-                self.remove_leaf(*id, left, &mut removed);
-                gone += 1;
+                self.remove_leaf(*id, remaining, &mut on_remove);
+                removed_count += 1;
             }
-            self.drop_last(at, gone);
+            self.drop_last(current, removed_count);
         }
         true
     }
@@ -411,8 +413,8 @@ impl Tree {
     fn remove_leaf(
         &mut self,
         id: u64,
-        left: &mut u64,
-        removed: &mut impl FnMut(InodeId, InodeRef<'_>),
+        remaining: &mut u64,
+        on_remove: &mut impl FnMut(InodeId, InodeRef<'_>),
     ) {
         let page = self
             .inodes
@@ -430,8 +432,8 @@ impl Tree {
                 self.counts.blocks -= blocks;
             }
         }
-        removed(InodeId(id), inode);
-        *left = left.saturating_sub(1 + blocks);
+        on_remove(InodeId(id), inode);
+        *remaining = remaining.saturating_sub(1 + blocks);
         page.remove(slot(id));
         self.inodes.prune(id);
     }
@@ -488,18 +490,19 @@ impl Tree {
     /// Estimates [`Self::heap_bytes`] by sampling a few hundred pages, which is cheap for a tree of
     /// any size. `last` is the last allocated inode ID.
     pub(crate) fn estimate_heap_bytes(&self, last: InodeId) -> u64 {
-        let (mut bytes, mut seen, mut from) = (0, 0, 0);
+        let (mut bytes, mut sampled_inodes, mut from) = (0, 0, 0);
         let step = (last.0 / SAMPLED_PAGES).max(crate::radix::PAGE_IDS);
         while let Some((base, page)) = self.next_page(from) {
             bytes += page_bytes(page) as u64;
-            seen += page.inodes().count() as u64;
+            sampled_inodes += page.inodes().count() as u64;
             from = base.saturating_add(step);
         }
         let inodes = self.counts.directories + self.counts.files;
-        let share = u128::from(bytes) * u128::from(inodes) / u128::from(seen.max(1));
+        let extrapolated =
+            u128::from(bytes) * u128::from(inodes) / u128::from(sampled_inodes.max(1));
         // Add the memory used by directory entries. Directory sizes vary too much for sampling, so
         // assume one 8-byte entry per inode.
-        u64::try_from(share)
+        u64::try_from(extrapolated)
             .unwrap_or(u64::MAX)
             .saturating_add(8 * inodes)
     }

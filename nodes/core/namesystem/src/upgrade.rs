@@ -106,7 +106,7 @@ impl Namesystem {
                     self.blocks.leave_safe_mode(now);
                 }
                 self.reject_in_safe_mode("start")?;
-                self.own_edit(wall_ms, EditOp::StartUpgrade);
+                self.internal_edit(wall_ms, EditOp::StartUpgrade);
                 self.upgrade_status()
             }
             (UpgradeAction::Finalize, Some(upgrade)) => {
@@ -118,7 +118,7 @@ impl Namesystem {
                     .min(self.upgrade.format_limit)
                     .min(self.blocks.newest_format());
                 let version = supported_by_all.max(before.format);
-                self.own_edit(wall_ms, EditOp::FinishUpgrade { version });
+                self.internal_edit(wall_ms, EditOp::FinishUpgrade { version });
                 // Roll the log so that the next segment uses the new version.
                 self.roll_edits(wall_ms);
                 UpgradeStatus {
@@ -132,11 +132,11 @@ impl Namesystem {
         Ok(Response::RollingUpgrade { status })
     }
 
-    fn reject_in_safe_mode(&self, what: &str) -> Result<(), Fault> {
+    fn reject_in_safe_mode(&self, operation: &str) -> Result<(), Fault> {
         if !self.in_safe_mode() {
             return Ok(());
         }
-        Err(self.safe_mode_fault(&format!("Failed to {what} rolling upgrade")))
+        Err(self.safe_mode_fault(&format!("Failed to {operation} rolling upgrade")))
     }
 
     /// Attaches a note to the namespace. Notes are a placeholder for whatever the next format
@@ -156,7 +156,7 @@ impl Namesystem {
                 message,
             ));
         }
-        self.own_edit(wall_ms, EditOp::Note { text });
+        self.internal_edit(wall_ms, EditOp::Note { text });
         Ok(Response::Done)
     }
 
@@ -164,9 +164,9 @@ impl Namesystem {
     /// software could not read the edit, and an operator may still want to downgrade. Only notes
     /// need this check so far. Remove the `cfg` once a release adds a new edit type.
     #[cfg(debug_assertions)]
-    fn require_format(&self, since: FormatVersion, what: &str) -> Result<(), Fault> {
+    fn require_format(&self, min_version: FormatVersion, operation: &str) -> Result<(), Fault> {
         let version = self.state.format.version;
-        if version >= since {
+        if version >= min_version {
             return Ok(());
         }
         // The version can be too old even with no upgrade in progress, if some node was still
@@ -182,7 +182,7 @@ impl Namesystem {
         Err(Fault::new(
             hadal_proto::FaultClass::Unsupported,
             format!(
-                "{what} requires format version {since}, but the namespace uses version {version}: {remedy}"
+                "{operation} requires format version {min_version}, but the namespace uses version {version}: {remedy}"
             ),
         ))
     }

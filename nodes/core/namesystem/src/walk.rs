@@ -1,7 +1,7 @@
 //! Walks a subtree to count its contents and check the caller's permissions on all of it. A
 //! [`Walker`] can pause at any point and resume later, on the same tree or on a clone.
 
-use crate::ancestors::Whereabouts;
+use crate::ancestors::Ancestry;
 use crate::caller::Caller;
 use crate::children::Position;
 use crate::inode::{FileRef, STICKY};
@@ -57,12 +57,12 @@ impl Walker {
             inode: top,
             deep: true,
         };
-        Self::again(top, rights, alloc::vec![visit])
+        Self::with_visits(top, rights, alloc::vec![visit])
     }
 
     /// Creates a walk over the inodes under `top` that changed since the previous walk. Inodes that
     /// were moved out of `top` are skipped.
-    pub(crate) fn again(top: InodeId, rights: Option<Rights>, todo: Vec<Visit>) -> Self {
+    pub(crate) fn with_visits(top: InodeId, rights: Option<Rights>, todo: Vec<Visit>) -> Self {
         Self {
             top,
             rights,
@@ -106,7 +106,7 @@ impl Walker {
             if *budget == 0 {
                 return Ok(self.path.is_empty() && self.todo.is_empty());
             }
-            let Some(at) = self.path.last_mut() else {
+            let Some(cursor) = self.path.last_mut() else {
                 let Some(visit) = self.todo.pop() else {
                     return Ok(true);
                 };
@@ -119,18 +119,18 @@ impl Walker {
                 continue;
             };
             let directory = tree
-                .get(at.directory)
+                .get(cursor.directory)
                 .expect("the tree does not change during a walk");
-            let mut below = None;
+            let mut subdirectory = None;
             while let Some((id, next)) = directory
                 .inode
                 .children()
                 .filter(|_| *budget > 0)
-                .and_then(|children| children.step(at.next))
+                .and_then(|children| children.step(cursor.next))
             {
-                at.next = next;
+                cursor.next = next;
                 *budget -= 1;
-                if at.sticky {
+                if cursor.sticky {
                     let child = tree
                         .get(InodeId(id))
                         .expect("every directory entry has an inode");
@@ -142,14 +142,14 @@ impl Walker {
                         *budget = budget.saturating_sub(file.blocks.len() as u64);
                         self.tally.add_file(file);
                     }
-                    None if at.deep => {
-                        below = Some(InodeId(id));
+                    None if cursor.deep => {
+                        subdirectory = Some(InodeId(id));
                         break;
                     }
                     None => {}
                 }
             }
-            match below {
+            match subdirectory {
                 Some(id) => {
                     let entry = tree.get(id).expect("every directory entry has an inode");
                     self.enter(checker, entry, true)?;
@@ -171,7 +171,7 @@ impl Walker {
             // Skip an inode that is outside the subtree or too deep to locate. A deep inode was
             // reachable by path when it changed, so one of its ancestors must have been renamed
             // since then. The recursive visit of that ancestor will check it.
-            if tree.whereabouts(entry.id, self.top) != Whereabouts::Within {
+            if tree.ancestry(entry.id, self.top) != Ancestry::Within {
                 return Ok(());
             }
             // Check the parent too. Empty directories are exempt from the check, and the parent may
@@ -179,7 +179,7 @@ impl Walker {
             if let Some(rights) = self.rights {
                 let parent = InodeId(entry.inode.parent());
                 let parent = tree.get(parent).expect("the parent exists");
-                checker.need(parent, rights.access)?;
+                checker.require_access(parent, rights.access)?;
                 if is_sticky(parent, rights) {
                     checker.sticky(parent, entry)?;
                 }
@@ -198,7 +198,7 @@ impl Walker {
         if let Some(rights) = self.rights
             && !(is_empty && rights.ignore_empty)
         {
-            checker.need(entry, rights.access)?;
+            checker.require_access(entry, rights.access)?;
         }
         let sticky = self.rights.is_some_and(|rights| is_sticky(entry, rights));
         if !is_empty && (deep || sticky) {
@@ -232,8 +232,8 @@ impl Tally {
         self.summary.length += length;
         self.summary.space_consumed += length * replication;
         if let Some(last) = file.blocks.last().filter(|_| file.is_open) {
-            let room = file.block_size.saturating_sub(last.length);
-            self.open_blocks.push((last.id, room * replication));
+            let unused_bytes = file.block_size.saturating_sub(last.length);
+            self.open_blocks.push((last.id, unused_bytes * replication));
         }
     }
 
@@ -241,9 +241,9 @@ impl Tally {
     /// block manager is needed to identify those blocks, because an open file does not always end
     /// with one: after an append that starts a new block, the last block is still complete.
     pub(crate) fn into_summary(mut self, blocks: &BlockManager) -> ContentSummary {
-        for (block, room) in self.open_blocks {
+        for (block, unused_bytes) in self.open_blocks {
             if !blocks.is_complete(block) {
-                self.summary.space_consumed += room;
+                self.summary.space_consumed += unused_bytes;
             }
         }
         self.summary

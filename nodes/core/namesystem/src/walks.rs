@@ -49,7 +49,7 @@ pub(crate) enum Progress {
 }
 
 /// The reason a call did not produce a response.
-pub(crate) enum Unanswered {
+pub(crate) enum CallError {
     /// The call failed.
     Fault(Fault),
     /// The call needs a walk.
@@ -62,7 +62,7 @@ pub(crate) struct UnfinishedCall {
     pub(crate) walker: Walker,
 }
 
-impl From<Fault> for Unanswered {
+impl From<Fault> for CallError {
     fn from(fault: Fault) -> Self {
         Self::Fault(fault)
     }
@@ -91,7 +91,7 @@ enum Work {
 /// The result of a [`Walk`].
 pub struct Walked {
     ticket: u64,
-    found: WalkResult,
+    result: WalkResult,
 }
 
 enum WalkResult {
@@ -105,13 +105,13 @@ impl Walk {
     /// namespace can also be slow.
     #[must_use]
     pub fn step(&mut self) -> Option<Walked> {
-        let found = match &mut self.work {
+        let result = match &mut self.work {
             Work::Tree(tree_walk) => WalkResult::Tree(tree_walk.step()?),
             Work::Digest(view) => WalkResult::Digest(view.digest()),
         };
         Some(Walked {
             ticket: self.ticket,
-            found,
+            result,
         })
     }
 }
@@ -143,16 +143,16 @@ enum Running {
 /// All calls that need a walk.
 #[derive(Default)]
 pub(crate) struct Walks {
-    begun: VecDeque<Walk>,
+    ready_to_run: VecDeque<Walk>,
     /// Walks in progress, keyed by ticket.
     running: BTreeMap<u64, Running>,
-    ended: VecDeque<Walked>,
+    finished: VecDeque<Walked>,
     waiting: VecDeque<PendingCall>,
 }
 
 impl Walks {
     /// Returns whether a walk can start for this user.
-    fn has_room(&self, user: &str) -> bool {
+    fn can_start(&self, user: &str) -> bool {
         let users = self.running.values().filter_map(|running| match running {
             Running::Client { pending, .. } => Some(&pending.caller.user),
             Running::Digest { .. } => None,
@@ -170,20 +170,20 @@ impl Walks {
     /// Removes and returns the next queued call whose walk can start.
     fn next_waiting(&mut self) -> Option<PendingCall> {
         let mut waiting = self.waiting.iter();
-        let at = waiting.position(|pending| self.has_room(&pending.caller.user))?;
+        let at = waiting.position(|pending| self.can_start(&pending.caller.user))?;
         self.waiting.remove(at)
     }
 
     fn enqueue(&mut self, pending: PendingCall) -> Result<(), (u64, Fault)> {
         let user = &pending.caller.user;
         let waiting = self.waiting.iter();
-        let own = waiting.filter(|other| other.caller.user == *user).count();
-        if own < WAITING_PER_USER && self.waiting.len() < WAITING_MAX {
+        let user_count = waiting.filter(|other| other.caller.user == *user).count();
+        if user_count < WAITING_PER_USER && self.waiting.len() < WAITING_MAX {
             self.waiting.push_back(pending);
             return Ok(());
         }
         let message = format!(
-            "too many calls on large directories are queued ({own} from user {user}, {} in total); try again later",
+            "too many calls on large directories are queued ({user_count} from user {user}, {} in total); try again later",
             self.waiting.len()
         );
         let fault = Fault::new(FaultClass::Busy, message).with_value(RETRY_AFTER_MS);
@@ -222,7 +222,7 @@ impl Walks {
     /// Returns an immediate deadline if a finished walk is waiting for
     /// [`Namesystem::finish_walks`].
     pub(crate) fn poll_timeout(&self) -> Option<Tick> {
-        (!self.ended.is_empty()).then(Tick::default)
+        (!self.finished.is_empty()).then(Tick::default)
     }
 
     /// Drops all calls and returns a `fault` reply for each. Client calls whose walk had started
@@ -247,18 +247,18 @@ impl Walks {
 impl Namesystem {
     /// Returns the next walk to run on another core. Pass its result to [`Self::handle_walked`].
     pub fn poll_walk(&mut self) -> Option<Walk> {
-        self.walks.begun.pop_front()
+        self.walks.ready_to_run.pop_front()
     }
 
     /// Accepts the result of a [`Walk`]. This triggers an immediate timeout, and
     /// [`Self::handle_timeout`] processes the result.
     pub fn handle_walked(&mut self, walked: Walked) {
-        self.walks.ended.push_back(walked);
+        self.walks.finished.push_back(walked);
     }
 
     /// Starts a walk for a call, or queues the call if no slot is free.
     pub(crate) fn begin_walk(&mut self, pending: PendingCall, walker: Walker, rounds: u32) {
-        if !self.walks.has_room(&pending.caller.user) {
+        if !self.walks.can_start(&pending.caller.user) {
             if let Err((ticket, fault)) = self.walks.enqueue(pending) {
                 self.barrier.send(ticket, Answer::Client(Err(fault)));
             }
@@ -271,7 +271,7 @@ impl Namesystem {
             walker,
         };
         let work = Work::Tree(Box::new(tree_walk));
-        self.walks.begun.push_back(Walk { ticket, work });
+        self.walks.ready_to_run.push_back(Walk { ticket, work });
         let running = Running::Client {
             pending: Box::new(pending),
             txid: self.applied(),
@@ -287,23 +287,23 @@ impl Namesystem {
         let view = self.view();
         let txid = view.txid();
         let work = Work::Digest(Box::new(view));
-        self.walks.begun.push_back(Walk { ticket, work });
+        self.walks.ready_to_run.push_back(Walk { ticket, work });
         let running = Running::Digest { txid };
         self.walks.running.insert(ticket, running);
     }
 
     /// Completes or resumes the calls whose walks have finished, and starts queued calls.
     pub(crate) fn finish_walks(&mut self, now: Tick, wall_ms: u64) {
-        if self.walks.ended.is_empty() {
+        if self.walks.finished.is_empty() {
             return;
         }
-        while let Some(walked) = self.walks.ended.pop_front() {
+        while let Some(walked) = self.walks.finished.pop_front() {
             // If the call is no longer in `running`, it already failed when this NameNode stopped
             // being active.
-            match (self.walks.running.remove(&walked.ticket), walked.found) {
+            match (self.walks.running.remove(&walked.ticket), walked.result) {
                 (Some(Running::Digest { txid }), WalkResult::Digest(digest)) => {
                     let answer = Ok(admin::Response::Digest { txid, digest });
-                    self.answer_as_of(txid, walked.ticket, Answer::Admin(answer));
+                    self.reply_as_of(txid, walked.ticket, Answer::Admin(answer));
                 }
                 (
                     Some(Running::Client {
@@ -313,24 +313,24 @@ impl Namesystem {
                         changed,
                         rounds,
                     }),
-                    WalkResult::Tree(found),
-                ) => match (pending.call.request.is_mutation(), found) {
+                    WalkResult::Tree(result),
+                ) => match (pending.call.request.is_mutation(), result) {
                     (true, Ok(_)) => {
                         let checked = CheckedSubtree {
                             top,
-                            changed: changed.unwrap_or_else(|| everything(top)),
+                            changed: changed.unwrap_or_else(|| visit_whole_subtree(top)),
                             rounds: rounds + 1,
                         };
                         self.resume_mutation(now, wall_ms, *pending, checked);
                     }
-                    (_, found) => {
-                        let answer = found.map(|tally| Reply {
+                    (_, result) => {
+                        let answer = result.map(|tally| Reply {
                             txid,
                             response: Response::ContentSummary {
                                 summary: tally.into_summary(&self.blocks),
                             },
                         });
-                        self.answer_as_of(txid, pending.ticket, Answer::Client(answer));
+                        self.reply_as_of(txid, pending.ticket, Answer::Client(answer));
                     }
                 },
                 _ => {}
@@ -366,16 +366,16 @@ impl Namesystem {
             let fault = Fault::new(FaultClass::Busy, message).with_value(RETRY_AFTER_MS);
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
-        self.answer_client(now, wall_ms, &caller, ticket, call, Some(checked));
+        self.process_client_call(now, wall_ms, &caller, ticket, call, Some(checked));
     }
 
-    /// Replies to a call that observed edits up to `seen`.
-    fn answer_as_of(&mut self, seen: TxId, ticket: u64, answer: Answer) {
-        if seen <= self.committed() {
+    /// Replies to a call that observed edits up to `observed_txid`.
+    fn reply_as_of(&mut self, observed_txid: TxId, ticket: u64, answer: Answer) {
+        if observed_txid <= self.committed() {
             self.barrier.send(ticket, answer);
         } else {
             // The barrier requires txids in ascending order, so wait for the newest edit instead of
-            // `seen`.
+            // `observed_txid`.
             self.barrier.answer(self.applied(), ticket, answer);
         }
     }
@@ -387,21 +387,21 @@ impl Namesystem {
             // Use a smaller batch than for walks, because removing an inode is slower than visiting
             // it. Shrink the batch further while a walk is running. The walk holds a clone of the
             // tree, so pages must be copied before they are modified.
-            let share = if self.walks.running.is_empty() { 2 } else { 10 };
-            let most = (self.config.inodes_at_once / share).max(1);
-            self.reclaimed = self.own_edit(wall_ms, EditOp::Reclaim { most });
+            let divisor = if self.walks.running.is_empty() { 2 } else { 10 };
+            let limit = (self.config.inodes_at_once / divisor).max(1);
+            self.reclaimed = self.internal_edit(wall_ms, EditOp::Reclaim { limit });
             self.next_reclaim = now.after_ms(RECLAIM_PAUSE_MS);
         }
     }
 
     pub(crate) fn reclaim_timeout(&self) -> Option<Tick> {
-        let is_due = self.ha == HaState::Active
+        let can_reclaim = self.ha == HaState::Active
             && !self.state.tree.detached().is_empty()
             // Keep one batch in flight at a time, so that reclaiming cannot outpace the journal.
             && self.committed() >= self.reclaimed
             && !self.blocks.has_backlog()
             && !self.blocks.in_safe_mode();
-        is_due.then_some(self.next_reclaim)
+        can_reclaim.then_some(self.next_reclaim)
     }
 }
 
@@ -409,7 +409,7 @@ impl Namesystem {
 /// traffic, since every JournalNode writes an edit for each batch.
 const RECLAIM_PAUSE_MS: u64 = 10;
 
-fn everything(top: InodeId) -> Vec<Visit> {
+fn visit_whole_subtree(top: InodeId) -> Vec<Visit> {
     alloc::vec![Visit {
         inode: top,
         deep: true,

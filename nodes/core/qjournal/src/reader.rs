@@ -241,13 +241,20 @@ impl Reader {
             .nodes
             .iter()
             .any(|node| matches!(node, NodeStatus::Pending));
-        let enough = match self.until {
+        let quorum = match self.until {
             Until::End(_) => 0,
             Until::Committed | Until::Held => majority(self.nodes.len()),
         };
-        if self.manifests().count() < enough {
-            let out = |node: &NodeStatus| matches!(node, NodeStatus::Unavailable(_));
-            if self.nodes.iter().filter(|node| out(node)).count() + enough > self.nodes.len() {
+        if self.manifests().count() < quorum {
+            let is_unavailable = |node: &NodeStatus| matches!(node, NodeStatus::Unavailable(_));
+            if self
+                .nodes
+                .iter()
+                .filter(|node| is_unavailable(node))
+                .count()
+                + quorum
+                > self.nodes.len()
+            {
                 let reasons = self.reasons();
                 self.finish(Output::Failed(ReadError::NoMajority { reasons }));
             }

@@ -89,7 +89,7 @@ pub enum Doubt {
 }
 
 /// Returns the epoch used to rank a response, or `None` if the node does not have the segment.
-fn seen_epoch(prepared: &Prepared) -> Option<Epoch> {
+fn ranking_epoch(prepared: &Prepared) -> Option<Epoch> {
     prepared
         .segment
         .as_ref()
@@ -97,27 +97,27 @@ fn seen_epoch(prepared: &Prepared) -> Option<Epoch> {
 }
 
 /// Decides the content of the segment that starts at `first`. `nodes` is the number of
-/// JournalNodes, and `answers` holds at most one (node, response) pair per node. `learners` is the
+/// JournalNodes, and `responses` holds at most one (node, response) pair per node. `learners` is the
 /// number of remaining nodes that are known to be learners and will never respond.
 #[must_use]
 pub fn decide(
     first: TxId,
     nodes: usize,
-    answers: &[(usize, &Prepared)],
+    responses: &[(usize, &Prepared)],
     learners: usize,
 ) -> Decision {
-    let enough = majority(nodes);
-    if answers.len() < enough {
+    let quorum = majority(nodes);
+    if responses.len() < quorum {
         return Decision::Wait(Doubt::NoMajority);
     }
-    let committed = answers
+    let committed = responses
         .iter()
         .map(|(_, prepared)| prepared.committed.txid)
         .max()
         .unwrap_or_default();
-    let decision = match finalized(first, answers) {
+    let decision = match finalized(first, responses) {
         Some(decision) => decision,
-        None => in_progress(first, nodes, answers, learners),
+        None => in_progress(first, nodes, responses, learners),
     };
     let end = match &decision {
         Decision::Keep { segment, .. } => segment.last,
@@ -127,7 +127,7 @@ pub fn decide(
     if end >= committed {
         return decision;
     }
-    if answers.len() < nodes {
+    if responses.len() < nodes {
         Decision::Wait(Doubt::CommittedMissing(committed))
     } else {
         Decision::Contradiction(format!(
@@ -136,14 +136,14 @@ pub fn decide(
     }
 }
 
-fn finalized(first: TxId, answers: &[(usize, &Prepared)]) -> Option<Decision> {
-    let mut whole = answers.iter().filter_map(|(jn, prepared)| {
+fn finalized(first: TxId, responses: &[(usize, &Prepared)]) -> Option<Decision> {
+    let mut intact = responses.iter().filter_map(|(jn, prepared)| {
         let segment = prepared.segment.as_ref()?;
         (segment.finalized && segment.doubtful_from.is_none()).then_some((*jn, segment))
     });
-    let (jn, segment) = whole.next()?;
+    let (jn, segment) = intact.next()?;
     let mut sources = Vec::from([jn]);
-    for (other_jn, other) in whole {
+    for (other_jn, other) in intact {
         if (other.last, other.digest_end) != (segment.last, segment.digest_end) {
             return Some(Decision::Contradiction(format!(
                 "segment {first} is finalized both at {} with digest {} and at {} with digest {}",
@@ -161,12 +161,12 @@ fn finalized(first: TxId, answers: &[(usize, &Prepared)]) -> Option<Decision> {
 fn in_progress(
     first: TxId,
     nodes: usize,
-    answers: &[(usize, &Prepared)],
+    responses: &[(usize, &Prepared)],
     learners: usize,
 ) -> Decision {
-    let all_queried = answers.len() + learners >= nodes;
+    let all_queried = responses.len() + learners >= nodes;
     let epoch_of = |prepared: &Prepared| {
-        seen_epoch(prepared).map(|epoch| {
+        ranking_epoch(prepared).map(|epoch| {
             if Planted::LongestWins.is_on() {
                 Epoch(0)
             } else {
@@ -174,7 +174,7 @@ fn in_progress(
             }
         })
     };
-    let mut epochs: Vec<Epoch> = answers.iter().filter_map(|(_, p)| epoch_of(p)).collect();
+    let mut epochs: Vec<Epoch> = responses.iter().filter_map(|(_, p)| epoch_of(p)).collect();
     epochs.sort_unstable();
     epochs.dedup();
     // Try epochs from highest to lowest. If all records from one epoch are discarded, fall back to
@@ -182,31 +182,32 @@ fn in_progress(
     // writer of the higher epoch would have kept them. Keeping these records is safe but not
     // required.
     for epoch in epochs.into_iter().rev() {
-        let of_epoch = || {
-            answers.iter().filter_map(move |(jn, prepared)| {
+        let segments_in_epoch = || {
+            responses.iter().filter_map(move |(jn, prepared)| {
                 let segment = prepared.segment.as_ref()?;
                 (epoch_of(prepared) == Some(epoch)).then_some((*jn, segment))
             })
         };
-        let best = of_epoch()
+        let best = segments_in_epoch()
             .map(|(_, segment)| segment)
             .filter(|segment| segment.last >= first)
             .max_by_key(|segment| segment.last);
-        let doubters = of_epoch()
+        let doubtful_count = segments_in_epoch()
             .filter(|(_, segment)| match best {
                 Some(best) if all_queried => is_in_doubt(segment, best),
                 _ => segment.doubtful_from.is_some(),
             })
             .count();
         let end = best.map_or(TxId(first.0 - 1), |segment| segment.last);
-        let absent = answers.len() - doubters;
-        let doubt_resolved = doubters == 0 || absent >= majority(nodes) || answers.len() == nodes;
+        let absent = responses.len() - doubtful_count;
+        let doubt_resolved =
+            doubtful_count == 0 || absent >= majority(nodes) || responses.len() == nodes;
         if !doubt_resolved && !Planted::DropDoubtful.is_on() {
             return Decision::Wait(Doubt::Doubtful(end.next()));
         }
         let Some(best) = best else { continue };
         let mut sources = Vec::new();
-        for (jn, segment) in of_epoch() {
+        for (jn, segment) in segments_in_epoch() {
             if segment.last != best.last {
                 continue;
             }
@@ -230,7 +231,7 @@ fn in_progress(
             sources,
         };
     }
-    match digest_before(first, answers) {
+    match digest_before(first, responses) {
         Some(digest_before) => Decision::Drop { digest_before },
         None => Decision::Wait(Doubt::DigestUnknown),
     }
@@ -250,11 +251,11 @@ fn is_in_doubt(segment: &SegmentState, longest: &SegmentState) -> bool {
         .is_none_or(|bytes| bytes > longest.bytes)
 }
 
-fn digest_before(first: TxId, answers: &[(usize, &Prepared)]) -> Option<LogDigest> {
+fn digest_before(first: TxId, responses: &[(usize, &Prepared)]) -> Option<LogDigest> {
     if first == TxId(1) {
         return Some(LogDigest::default());
     }
-    answers.iter().find_map(|(_, prepared)| {
+    responses.iter().find_map(|(_, prepared)| {
         let from_segment = prepared.segment.as_ref().map(|s| s.digest_before);
         let from_before = prepared
             .before
@@ -277,7 +278,7 @@ mod tests {
         LogDigest([n; 16])
     }
 
-    fn answer(last: u64, epoch: u64) -> Prepared {
+    fn response(last: u64, epoch: u64) -> Prepared {
         Prepared {
             first: TxId(1),
             segment: Some(SegmentState {
@@ -300,7 +301,7 @@ mod tests {
     }
 
     fn finalized(last: u64) -> Prepared {
-        let mut prepared = answer(last, 1);
+        let mut prepared = response(last, 1);
         prepared.segment.as_mut().unwrap().finalized = true;
         prepared
     }
@@ -308,12 +309,12 @@ mod tests {
     fn accepted(last: u64, epoch: u64, accepted_in: u64) -> Prepared {
         Prepared {
             accepted_in: Epoch(accepted_in),
-            ..answer(last, epoch)
+            ..response(last, epoch)
         }
     }
 
     fn doubtful(last: u64, epoch: u64) -> Prepared {
-        let mut prepared = answer(last, epoch);
+        let mut prepared = response(last, epoch);
         prepared.segment.as_mut().unwrap().doubtful_from = Some(TxId(last + 1));
         prepared
     }
@@ -328,22 +329,22 @@ mod tests {
     fn absent() -> Prepared {
         Prepared {
             segment: None,
-            ..answer(0, 0)
+            ..response(0, 0)
         }
     }
 
-    fn run(answers: &[Prepared]) -> Decision {
-        run_with_learners(answers, 0)
+    fn run(responses: &[Prepared]) -> Decision {
+        run_with_learners(responses, 0)
     }
 
     /// Runs the decision with `learners` of the non-responding nodes known to be learners.
-    fn run_with_learners(answers: &[Prepared], learners: usize) -> Decision {
-        let list: Vec<_> = answers.iter().enumerate().collect();
+    fn run_with_learners(responses: &[Prepared], learners: usize) -> Decision {
+        let list: Vec<_> = responses.iter().enumerate().collect();
         decide(TxId(1), 3, &list, learners)
     }
 
-    fn end(answers: &[Prepared]) -> u64 {
-        end_of(run(answers))
+    fn end(responses: &[Prepared]) -> u64 {
+        end_of(run(responses))
     }
 
     fn end_of(decision: Decision) -> u64 {
@@ -356,9 +357,13 @@ mod tests {
 
     #[test]
     fn responses_are_ranked_by_finalized_then_epoch_then_length() {
-        assert_eq!(end(&[answer(3, 1), answer(5, 1)]), 5, "the longer log wins");
         assert_eq!(
-            end(&[finalized(3), answer(5, 1)]),
+            end(&[response(3, 1), response(5, 1)]),
+            5,
+            "the longer log wins"
+        );
+        assert_eq!(
+            end(&[finalized(3), response(5, 1)]),
             3,
             "a finalized segment wins"
         );
@@ -368,41 +373,41 @@ mod tests {
             "a finalized segment wins over an accepted recovery"
         );
         assert_eq!(
-            end(&[accepted(3, 1, 2), answer(5, 1)]),
+            end(&[accepted(3, 1, 2), response(5, 1)]),
             3,
             "an accepted recovery wins"
         );
         assert_eq!(
-            end(&[accepted(1, 1, 2), answer(50, 3)]),
+            end(&[accepted(1, 1, 2), response(50, 3)]),
             50,
             "a newer writer wins"
         );
-        assert_eq!(end(&[absent(), answer(2, 1)]), 2);
+        assert_eq!(end(&[absent(), response(2, 1)]), 2);
         assert_eq!(end(&[absent(), absent()]), 0);
     }
 
     #[test]
-    fn torn_record_is_discarded_only_with_proof() {
-        let wait = |answers: &[Prepared]| matches!(run(answers), Decision::Wait(_));
-        assert!(wait(&[doubtful(1, 1), answer(1, 1)]));
-        assert_eq!(end(&[doubtful(1, 1), answer(1, 1), answer(1, 1)]), 1);
+    fn torn_record_is_discarded_only_if_provably_uncommitted() {
+        let wait = |responses: &[Prepared]| matches!(run(responses), Decision::Wait(_));
+        assert!(wait(&[doubtful(1, 1), response(1, 1)]));
+        assert_eq!(end(&[doubtful(1, 1), response(1, 1), response(1, 1)]), 1);
         assert_eq!(
-            end(&[doubtful(1, 1), doubtful(1, 1), answer(1, 1)]),
+            end(&[doubtful(1, 1), doubtful(1, 1), response(1, 1)]),
             1,
             "all nodes responded and none can read the record"
         );
         assert_eq!(
-            end(&[doubtful(1, 1), answer(2, 1), answer(1, 1)]),
+            end(&[doubtful(1, 1), response(2, 1), response(1, 1)]),
             2,
             "one node can read the record"
         );
         assert!(
-            wait(&[doubtful(0, 3), answer(1, 1)]),
+            wait(&[doubtful(0, 3), response(1, 1)]),
             "doubt in a newer epoch must be resolved first"
         );
-        assert_eq!(end(&[doubtful(0, 3), answer(1, 1), absent()]), 1);
+        assert_eq!(end(&[doubtful(0, 3), response(1, 1), absent()]), 1);
         assert_eq!(
-            end(&[doubtful(0, 1), answer(2, 3)]),
+            end(&[doubtful(0, 1), response(2, 3)]),
             2,
             "doubt in an older epoch does not matter"
         );
@@ -410,14 +415,14 @@ mod tests {
 
     /// Doubt about one record extends to all the records after it.
     #[test]
-    fn doubt_covers_all_later_records() {
-        let mut rotted = answer(0, 1);
-        rotted.segment.as_mut().unwrap().doubtful_from = Some(TxId(1));
+    fn records_after_an_unreadable_one_are_also_in_doubt() {
+        let mut corrupted = response(0, 1);
+        corrupted.segment.as_mut().unwrap().doubtful_from = Some(TxId(1));
         assert_eq!(
-            run(&[rotted.clone(), answer(1, 1)]),
+            run(&[corrupted.clone(), response(1, 1)]),
             Decision::Wait(Doubt::Doubtful(TxId(2)))
         );
-        assert_eq!(end(&[rotted, answer(1, 1), answer(2, 1)]), 2);
+        assert_eq!(end(&[corrupted, response(1, 1), response(2, 1)]), 2);
     }
 
     /// The third node is a learner and never responds. If the intact node's log is from the same
@@ -426,34 +431,37 @@ mod tests {
     /// record.
     #[test]
     fn doubt_is_bounded_by_the_end_of_the_data() {
-        let waits = |answers: &[Prepared]| {
-            let decision = run_with_learners(answers, 1);
+        let assert_waits = |responses: &[Prepared]| {
+            let decision = run_with_learners(responses, 1);
             assert!(matches!(decision, Decision::Wait(Doubt::Doubtful(_))));
         };
-        let end = |answers: &[Prepared]| end_of(run_with_learners(answers, 1));
+        let end = |responses: &[Prepared]| end_of(run_with_learners(responses, 1));
         // Edit 2 is torn, and the data ends inside it or exactly at its end.
         for bytes in [RECORD + 1, RECORD + 24, 2 * RECORD] {
-            assert_eq!(end(&[bounded(1, 1, bytes), answer(2, 1)]), 2);
-            assert_eq!(end(&[bounded(1, 1, bytes), answer(3, 1)]), 3);
-            waits(&[bounded(1, 1, bytes), answer(1, 1)]);
+            assert_eq!(end(&[bounded(1, 1, bytes), response(2, 1)]), 2);
+            assert_eq!(end(&[bounded(1, 1, bytes), response(3, 1)]), 3);
+            assert_waits(&[bounded(1, 1, bytes), response(1, 1)]);
         }
         // Part of edit 3 is present, so it may have been acknowledged.
-        waits(&[bounded(1, 1, 2 * RECORD + 1), answer(2, 1)]);
-        assert_eq!(end(&[bounded(1, 1, 2 * RECORD + 1), answer(3, 1)]), 3);
+        assert_waits(&[bounded(1, 1, 2 * RECORD + 1), response(2, 1)]);
+        assert_eq!(end(&[bounded(1, 1, 2 * RECORD + 1), response(3, 1)]), 3);
         // The third node is merely unreachable, so recovery waits for it regardless of the bound.
-        let away = run(&[bounded(1, 1, RECORD + 1), answer(3, 1)]);
-        assert!(matches!(away, Decision::Wait(Doubt::Doubtful(_))));
+        let with_unreachable_node = run(&[bounded(1, 1, RECORD + 1), response(3, 1)]);
+        assert!(matches!(
+            with_unreachable_node,
+            Decision::Wait(Doubt::Doubtful(_))
+        ));
         // The doubt has no known bound.
-        waits(&[doubtful(1, 1), answer(9, 1)]);
+        assert_waits(&[doubtful(1, 1), response(9, 1)]);
         // Neither a log from another epoch nor a missing log can resolve the doubt.
-        waits(&[bounded(0, 3, 1), answer(9, 1)]);
-        waits(&[bounded(0, 1, 1), absent()]);
-        waits(&[bounded(1, 1, 2 * RECORD), bounded(0, 1, RECORD)]);
+        assert_waits(&[bounded(0, 3, 1), response(9, 1)]);
+        assert_waits(&[bounded(0, 1, 1), absent()]);
+        assert_waits(&[bounded(1, 1, 2 * RECORD), bounded(0, 1, RECORD)]);
         // A node's readable records can resolve another node's doubt, but not its own.
-        waits(&[bounded(2, 1, 3 * RECORD), bounded(0, 1, RECORD)]);
+        assert_waits(&[bounded(2, 1, 3 * RECORD), bounded(0, 1, RECORD)]);
         let mut kept = None;
         if let Decision::Keep { segment, sources } =
-            run_with_learners(&[bounded(0, 1, 150), answer(2, 1)], 1)
+            run_with_learners(&[bounded(0, 1, 150), response(2, 1)], 1)
         {
             kept = Some((segment.doubtful_from, segment.doubtful_bytes, sources));
         }
@@ -473,26 +481,28 @@ mod tests {
                 Some(*end)
             })
             .collect();
-        let at = |records: usize| records.checked_sub(1).map_or(0, |last| ends[last]);
+        let end_offset = |records: usize| records.checked_sub(1).map_or(0, |last| ends[last]);
         let (mut kept, mut waited) = (0, 0);
         for durable in 0..=3_usize {
             for readable in 0..=durable {
                 // A record header has a nonzero byte within its first 24 bytes.
-                let least = durable.checked_sub(1).map_or(1, |last| at(last) + 1);
-                for bound in least.max(at(readable) + 1)..=at(3) + 1 {
+                let min_bound = durable
+                    .checked_sub(1)
+                    .map_or(1, |last| end_offset(last) + 1);
+                for bound in min_bound.max(end_offset(readable) + 1)..=end_offset(3) + 1 {
                     for other in 0..=3 {
                         let mut torn = bounded(readable as u64, 1, bound);
-                        torn.segment.as_mut().unwrap().bytes = at(readable);
-                        let mut whole = answer(other as u64, 1);
-                        whole.segment.as_mut().unwrap().bytes = at(other);
-                        let list = [(0, &torn), (1, &whole)];
+                        torn.segment.as_mut().unwrap().bytes = end_offset(readable);
+                        let mut intact = response(other as u64, 1);
+                        intact.segment.as_mut().unwrap().bytes = end_offset(other);
+                        let list = [(0, &torn), (1, &intact)];
                         match decide(TxId(1), 3, &list, 1) {
                             Decision::Keep { segment, .. } => {
                                 assert!(segment.last.0 >= durable as u64, "{list:?}");
                                 kept += 1;
                             }
                             Decision::Wait(_) => {
-                                assert!(bound > at(other.max(readable)), "{list:?}");
+                                assert!(bound > end_offset(other.max(readable)), "{list:?}");
                                 waited += 1;
                             }
                             outcome => panic!("{list:?}: {outcome:?}"),
@@ -506,14 +516,14 @@ mod tests {
 
     #[test]
     fn committed_records_are_never_discarded() {
-        let mut marked = answer(1, 1);
+        let mut marked = response(1, 1);
         marked.committed.txid = TxId(2);
         assert_eq!(
-            run(&[marked.clone(), answer(1, 1)]),
+            run(&[marked.clone(), response(1, 1)]),
             Decision::Wait(Doubt::CommittedMissing(TxId(2)))
         );
         assert!(matches!(
-            run(&[marked, answer(1, 1), absent()]),
+            run(&[marked, response(1, 1), absent()]),
             Decision::Contradiction(_)
         ));
         assert!(matches!(
@@ -523,20 +533,20 @@ mod tests {
     }
 
     #[test]
-    fn unknown_digest_waits() {
+    fn decision_waits_until_the_starting_digest_is_known() {
         let list = [absent(), absent()];
         let list: Vec<_> = list.iter().enumerate().collect();
         assert_eq!(
             decide(TxId(5), 3, &list, 0),
             Decision::Wait(Doubt::DigestUnknown)
         );
-        let mut knows = absent();
-        knows.before = Some(CommitMark {
+        let mut with_digest = absent();
+        with_digest.before = Some(CommitMark {
             txid: TxId(4),
             digest: digest(4),
         });
         assert_eq!(
-            decide(TxId(5), 3, &[(0, &absent()), (1, &knows)], 0),
+            decide(TxId(5), 3, &[(0, &absent()), (1, &with_digest)], 0),
             Decision::Drop {
                 digest_before: digest(4)
             }
@@ -550,7 +560,7 @@ mod tests {
         let mut kinds = vec![absent()];
         for last in 0..3 {
             for epoch in 1..3 {
-                kinds.push(answer(last, epoch));
+                kinds.push(response(last, epoch));
                 kinds.push(doubtful(last, epoch));
                 kinds.push(bounded(last, epoch, RECORD + 1));
                 kinds.push(accepted(last, epoch, 3));

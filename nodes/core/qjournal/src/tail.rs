@@ -138,7 +138,7 @@ pub struct Tail {
     /// The ID, target node and deadline of the call in flight.
     asked: Option<(TailCallId, usize, Tick)>,
     /// The node to query next.
-    turn: usize,
+    next_node: usize,
     next_id: u64,
     missing_reported: bool,
     outputs: VecDeque<Output>,
@@ -167,7 +167,7 @@ impl Tail {
             ends: vec![None; count],
             at_end: vec![false; count],
             asked: None,
-            turn: 0,
+            next_node: 0,
             next_id: 0,
             missing_reported: false,
             outputs: VecDeque::new(),
@@ -185,7 +185,7 @@ impl Tail {
         }
         self.asked = None;
         match outcome {
-            Ok(Response::Edits { edits }) => self.take(now, jn, edits),
+            Ok(Response::Edits { edits }) => self.handle_edits(now, jn, edits),
             Ok(other) => {
                 let skip_reason = format!("unexpected response {}", other.name());
                 self.skip(now, jn, skip_reason);
@@ -256,8 +256,8 @@ impl Tail {
     /// has a writer.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        let heard = self.at_end.iter().filter(|at_end| **at_end).count();
-        heard >= crate::majority(self.at_end.len())
+        let caught_up_nodes = self.at_end.iter().filter(|at_end| **at_end).count();
+        caught_up_nodes >= crate::majority(self.at_end.len())
     }
 
     fn note_end(&mut self, jn: usize, committed: CommitMark, held: TxId) {
@@ -268,7 +268,7 @@ impl Tail {
         }
     }
 
-    fn take(&mut self, now: Tick, jn: usize, edits: Edits) {
+    fn handle_edits(&mut self, now: Tick, jn: usize, edits: Edits) {
         let next = self.at.txid.next();
         self.committed = self.committed.max(edits.committed);
         if edits.first != next {
@@ -287,7 +287,7 @@ impl Tail {
             self.note_end(jn, edits.committed, edits.held);
             // This node has nothing new, but another one may.
             self.nodes[jn] = NodeState::default();
-            self.turn = (jn + 1) % self.nodes.len();
+            self.next_node = (jn + 1) % self.nodes.len();
             return;
         }
         let last = TxId(edits.first.0 + u64::from(edits.count) - 1);
@@ -306,12 +306,12 @@ impl Tail {
             (node.skip_reason, node.begins_later) = (None, false);
         }
         self.nodes[jn].failures = 0;
-        self.turn = jn;
+        self.next_node = jn;
         self.note_end(jn, edits.committed, edits.held);
         if self.at_end[jn] && !self.is_caught_up() {
             // This node's log has been read to its end, so query the next node, which may have
             // later edits.
-            self.turn = (jn + 1) % self.nodes.len();
+            self.next_node = (jn + 1) % self.nodes.len();
         }
         self.outputs.push_back(Output::Edits(edits));
     }
@@ -322,15 +322,15 @@ impl Tail {
         node.not_before = Some(now.after_ms(retry_ms << node.failures.min(RETRY_DOUBLINGS)));
         node.failures = node.failures.saturating_add(1);
         node.skip_reason = Some(skip_reason);
-        self.turn = (jn + 1) % self.nodes.len();
+        self.next_node = (jn + 1) % self.nodes.len();
         if self.nodes.iter().any(|node| node.skip_reason.is_none()) {
             return;
         }
         // Every node has been skipped. Cap their backoff so that the first node to recover is found
         // quickly.
-        let soon = now.after_ms(retry_ms);
+        let retry_at = now.after_ms(retry_ms);
         for node in &mut self.nodes {
-            node.not_before = node.not_before.map(|at| at.min(soon));
+            node.not_before = node.not_before.map(|at| at.min(retry_at));
         }
         if self.nodes.iter().any(|node| node.begins_later) && !self.missing_reported {
             self.missing_reported = true;
@@ -356,8 +356,11 @@ impl Tail {
             return;
         }
         let count = self.nodes.len();
-        let free = |jn: &usize| self.nodes[*jn].not_before.is_none_or(|at| at <= now);
-        let Some(jn) = (0..count).map(|n| (self.turn + n) % count).find(free) else {
+        let is_available = |jn: &usize| self.nodes[*jn].not_before.is_none_or(|at| at <= now);
+        let Some(jn) = (0..count)
+            .map(|n| (self.next_node + n) % count)
+            .find(is_available)
+        else {
             return;
         };
         self.nodes[jn].not_before = None;

@@ -179,7 +179,7 @@ impl<E: Env> Node<E> {
                     let task = fetch::run(Rc::clone(self), fetch, source, segment);
                     self.env.spawn("journalnode fetch", task);
                 }
-                Output::Ask { ask, peer, request } => {
+                Output::QueryPeer { ask, peer, request } => {
                     let peer_call = peers::ask(Rc::clone(self), ask, peer, request);
                     self.env.spawn("journalnode question", peer_call);
                 }

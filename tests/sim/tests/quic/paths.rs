@@ -176,7 +176,7 @@ fn stateless_reset_is_detected_immediately() {
         scene.world.crash(scene.server, Crash::Process);
         scene.world.run_for(Duration::from_millis(50));
         scene.world.restart(scene.server);
-        let (error, took_ms) = scene.world.block_on(scene.client, async move {
+        let (error, elapsed_ms) = scene.world.block_on(scene.client, async move {
             let began = env.now();
             if makes_call {
                 calls.call(&Bytes::from_static(b"after")).await.unwrap_err();
@@ -186,8 +186,8 @@ fn stateless_reset_is_detected_immediately() {
         assert_eq!(error.kind, NetErrorKind::Lost);
         assert!(error.detail.contains("the peer restarted"), "{error}");
         assert!(
-            took_ms <= limit_ms,
-            "noticed the reset after {took_ms} ms (made a call: {makes_call})"
+            elapsed_ms <= limit_ms,
+            "noticed the reset after {elapsed_ms} ms (made a call: {makes_call})"
         );
     }
 }
@@ -248,7 +248,7 @@ fn stream_survives_mtu_reduction() {
     let total = 16 << 20;
     let net = scene.net.clone();
     let seen = conn.clone();
-    let took_ms = stream_through(&scene, &conn, total, move || {
+    let elapsed_ms = stream_through(&scene, &conn, total, move || {
         assert!(
             seen.stats().path.current_mtu > 8_000,
             "jumbo frames should be in use"
@@ -258,7 +258,10 @@ fn stream_survives_mtu_reduction() {
     let path = conn.stats().path;
     assert!(path.current_mtu <= 1_472, "{}", path.current_mtu);
     assert!(path.black_holes_detected > 0 && scene.net.counters().too_large > 0);
-    assert!(took_ms < 10_000, "the stream took too long: {took_ms} ms");
+    assert!(
+        elapsed_ms < 10_000,
+        "the stream took too long: {elapsed_ms} ms"
+    );
 }
 
 /// With a 20 ms round trip, flow control windows sized for a LAN would limit throughput to 100
@@ -313,10 +316,13 @@ fn stream_survives_address_change() {
     let env = scene.alice();
     let conn = scene.connect(&env);
     let net = scene.net.clone();
-    let took_ms = stream_through(&scene, &conn, 16 << 20, move || {
+    let elapsed_ms = stream_through(&scene, &conn, 16 << 20, move || {
         net.move_to(client_addr(), SocketAddr::from(([10, 0, 0, 2], 40_001)));
     });
-    assert!(took_ms < 10_000, "the stream took too long: {took_ms} ms");
+    assert!(
+        elapsed_ms < 10_000,
+        "the stream took too long: {elapsed_ms} ms"
+    );
     assert!(!conn.is_closed());
 }
 
@@ -342,12 +348,12 @@ fn identities_are_verified_on_unreliable_network() {
         let mut decided = 0;
         for _ in 0..20 {
             let (dialing, wanted) = (env.clone(), expect.clone());
-            let (outcome, took_ms) = scene.world.block_on(scene.client, async move {
+            let (outcome, elapsed_ms) = scene.world.block_on(scene.client, async move {
                 let began = dialing.now();
                 let outcome = dialing.net().connect(server_addr(), &wanted).await;
                 (outcome, dialing.now().ms_since(began))
             });
-            assert!(took_ms <= u64::from(options().handshake_timeout_ms) + 1);
+            assert!(elapsed_ms <= u64::from(options().handshake_timeout_ms) + 1);
             match outcome {
                 Ok(_) if should_succeed => decided += 1,
                 Ok(_) => panic!("a dial expecting {expect:?} succeeded but should have failed"),

@@ -432,7 +432,7 @@ fn corrupt_replicas_are_reported_until_accepted_or_rejected() {
 }
 
 #[test]
-fn error_reports_are_sent_until_answered() {
+fn error_reports_are_resent_until_acknowledged() {
     let mut actor = registered();
     actor.push_error("volume /a failed".into());
     let expected = Some(ActorOutput::SendErrorReport {
@@ -449,7 +449,7 @@ fn error_reports_are_sent_until_answered() {
 }
 
 #[test]
-fn a_failed_copy_is_reported_after_the_corrupt_replica() {
+fn failed_transfer_is_reported_after_corrupt_replica() {
     let mut actor = registered();
     let block = received(1).block;
     actor.push_failed_copy(block, DatanodeUuid(0));
@@ -471,7 +471,7 @@ fn a_failed_copy_is_reported_after_the_corrupt_replica() {
 }
 
 #[test]
-fn a_report_can_be_requested_for_every_storage_in_use() {
+fn triggered_report_covers_only_storages_in_use() {
     let mut actor = registered();
     let now = Tick(0);
     for _ in 0..2 {

@@ -46,7 +46,7 @@ struct Pipeline {
     done: usize,
     next_acked: usize,
     acked: usize,
-    writer_knows_set_up: bool,
+    setup_acked: bool,
 }
 
 impl Pipeline {
@@ -74,7 +74,7 @@ impl Pipeline {
             done: 0,
             next_acked: 0,
             acked: 0,
-            writer_knows_set_up: false,
+            setup_acked: false,
         }
     }
 
@@ -122,27 +122,21 @@ impl Pipeline {
                 self.next_acked += 1;
             }
             Event::ReplicaIsFinalized => {
-                let before_the_last = self.frames.len() - 1;
-                assert_eq!(self.done, before_the_last);
-                assert!(!self.has_next || self.next_acked >= before_the_last);
+                let frames_before_last = self.frames.len() - 1;
+                assert_eq!(self.done, frames_before_last);
+                assert!(!self.has_next || self.next_acked >= frames_before_last);
                 self.receiver.handle_finalized();
                 self.done += 1;
             }
         }
         while let Some(ack) = self.receiver.poll_ack() {
             let Some(sequence) = ack.sequence else {
-                assert!(
-                    !self.writer_knows_set_up,
-                    "setup should be acknowledged only once"
-                );
+                assert!(!self.setup_acked, "setup should be acknowledged only once");
                 assert!(!self.has_next || self.next_is_set_up);
-                self.writer_knows_set_up = true;
+                self.setup_acked = true;
                 continue;
             };
-            assert!(
-                self.writer_knows_set_up,
-                "setup is acknowledged before any frame"
-            );
+            assert!(self.setup_acked, "setup is acknowledged before any frame");
             let acked = sequence as usize + 1;
             assert!(acked > self.acked && acked <= self.done);
             assert!(!self.has_next || acked <= self.next_acked);
@@ -163,13 +157,13 @@ impl Pipeline {
             Event::NextAcknowledges,
             Event::ReplicaIsFinalized,
         ];
-        let mut orders = 0;
+        let mut orderings = 0;
         for event in all.into_iter().filter(|event| self.can_happen(*event)) {
             let mut after = self.clone();
             after.apply(event);
-            orders += after.explore_orderings();
+            orderings += after.explore_orderings();
         }
-        if orders == 0 {
+        if orderings == 0 {
             assert!(
                 self.receiver.is_complete(),
                 "stuck before the block is complete"
@@ -178,7 +172,7 @@ impl Pipeline {
             return 1;
         }
         assert!(!self.receiver.is_complete());
-        orders
+        orderings
     }
 }
 
@@ -188,8 +182,8 @@ impl Pipeline {
 #[test]
 fn every_event_ordering_is_safe_and_completes() {
     assert_eq!(Pipeline::new(false).explore_orderings(), 1);
-    let orders = Pipeline::new(true).explore_orderings();
-    assert!(orders > 100, "{orders}");
+    let orderings = Pipeline::new(true).explore_orderings();
+    assert!(orderings > 100, "{orderings}");
 }
 
 #[test]
@@ -240,9 +234,9 @@ fn the_node_that_broke_the_pipeline_is_blamed() {
         other => panic!("{other:?}"),
     };
     let mut node = receiver(Downstream::Ready);
-    let far = frame(Data, 0, u64::MAX - 3);
+    let overflowing = frame(Data, 0, u64::MAX - 3);
     assert_eq!(
-        blamed(node.handle_frame(NOW, &far, 0)),
+        blamed(node.handle_frame(NOW, &overflowing, 0)),
         (Some(0), FaultClass::BadRequest)
     );
     let short = frame(Finish, 0, 99);
@@ -271,11 +265,11 @@ fn the_node_that_broke_the_pipeline_is_blamed() {
             bad_node: reported_node,
             ..Ack::of_stream(0).with_fault(fault())
         };
-        let broken = node
+        let pipeline_error = node
             .handle_ack(NOW, &ack)
             .expect_err("an acknowledgment with a fault should fail");
         assert_eq!(
-            broken,
+            pipeline_error,
             PipelineError {
                 bad_node: Some(bad_node),
                 fault: fault()
@@ -289,10 +283,11 @@ fn slow_node_bits_are_relative_to_the_acknowledging_node() {
     let mut node = receiver(Downstream::Ready);
     assert_eq!(node.poll_ack(), Some(Ack::of_stream(0)));
     let mut reported = Vec::new();
-    for (sequence, took_ms, slow_nodes) in [(0, 0, 0), (1, 20, 0), (2, 19, 0b1), (3, 500, 0b10)] {
+    for (sequence, elapsed_ms, slow_nodes) in [(0, 0, 0), (1, 20, 0), (2, 19, 0b1), (3, 500, 0b10)]
+    {
         node.handle_frame(NOW, &frame(KeepAlive, sequence, 0), 0)
             .expect("the frame is valid");
-        node.handle_done(sequence, took_ms);
+        node.handle_done(sequence, elapsed_ms);
         let ack = Ack {
             slow_nodes,
             ..Ack::of_frame(sequence, 0)

@@ -15,10 +15,10 @@ fn movable(w: &World, dn: usize, min_bytes: u64, limit: usize) -> Vec<(Block, Ve
         let page = w.m.movable_blocks(w.dns[dn].uuid, after, min_bytes, limit);
         let page = page.expect("the DataNode is alive");
         assert!(page.blocks.len() <= limit);
-        for held in &page.blocks {
-            let names = held.holders.iter();
+        for entry in &page.blocks {
+            let names = entry.holders.iter();
             let names = names.map(|at| page.holders[*at as usize].name.clone());
-            all.push((held.block, names.collect()));
+            all.push((entry.block, names.collect()));
         }
         let Some(next) = page.next else { return all };
         assert!(
@@ -32,15 +32,19 @@ fn movable(w: &World, dn: usize, min_bytes: u64, limit: usize) -> Vec<(Block, Ve
 #[test]
 fn only_exactly_replicated_blocks_are_movable() {
     let mut w = World::active(config(), &[RACK; 4]);
-    let good: BTreeSet<BlockId> = (0..7).map(|_| w.stored_on(2, &[0, 1]).id).collect();
+    let expected_ids: BTreeSet<BlockId> = (0..7).map(|_| w.stored_on(2, &[0, 1]).id).collect();
     let elsewhere = w.stored_on(2, &[1, 2]);
     w.stored_on(3, &[0, 1]); // under-replicated
     w.create(2, 100); // no replicas yet
-    let over = w.stored_on(2, &[0, 2]);
-    w.received(1, over); // over-replicated
+    let over_replicated = w.stored_on(2, &[0, 2]);
+    w.received(1, over_replicated); // over-replicated
     let found = movable(&w, 0, 1, 3);
     let ids: BTreeSet<BlockId> = found.iter().map(|(block, _)| block.id).collect();
-    assert_eq!((found.len(), &ids), (7, &good), "each block is listed once");
+    assert_eq!(
+        (found.len(), &ids),
+        (7, &expected_ids),
+        "each block is listed once"
+    );
     for (_, holders) in &found {
         let holders: BTreeSet<&str> = holders.iter().map(|name| &**name).collect();
         assert_eq!(holders, BTreeSet::from(["dn0", "dn1"]));
@@ -64,10 +68,10 @@ fn paging_always_makes_progress() {
         let open = block(unmix(at << 40).0, 1, 0);
         w.m.allocated(txid, open, InodeId(7), 1);
     }
-    let good: BTreeSet<BlockId> = (0..3).map(|_| w.stored_on(1, &[0]).id).collect();
+    let expected_ids: BTreeSet<BlockId> = (0..3).map(|_| w.stored_on(1, &[0]).id).collect();
     let found = movable(&w, 0, 1, 1);
     let found: BTreeSet<BlockId> = found.iter().map(|(block, _)| block.id).collect();
-    assert_eq!(found, good);
+    assert_eq!(found, expected_ids);
 }
 
 /// The balancer's new replica arrives with a deletion hint. The block is then over-replicated, so

@@ -44,7 +44,8 @@ fn transfers_excess_deletions_and_recovery_wait_for_commit() {
     }
     w.committed = w.txid;
     let all: Vec<Action> = (0..4).flat_map(|dn| w.execute(dn)).collect();
-    let count = |of: fn(&Action) -> bool| all.iter().filter(|action| of(action)).count();
+    let count =
+        |predicate: fn(&Action) -> bool| all.iter().filter(|action| predicate(action)).count();
     assert_eq!(
         count(|a| matches!(a, Action::Transfer { .. })),
         1,

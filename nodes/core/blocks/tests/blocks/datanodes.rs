@@ -15,21 +15,21 @@ const RACK: &str = "/default-rack";
 #[test]
 fn datanode_from_another_cluster_namespace_or_pool_is_rejected() {
     let mut w = World::new(config(), &[RACK]);
-    let mut wrong = [info(), info(), info()];
-    wrong[0].namespace_id = 78;
-    wrong[1].cluster_id = ClusterId("CID-y".into());
-    wrong[2].block_pool_id = BlockPoolId("BP-y".into());
-    let words = [
+    let mut mismatched = [info(), info(), info()];
+    mismatched[0].namespace_id = 78;
+    mismatched[1].cluster_id = ClusterId("CID-y".into());
+    mismatched[2].block_pool_id = BlockPoolId("BP-y".into());
+    let expected_parts = [
         ("namespace id mismatch", "77", "78"),
         ("cluster id mismatch", "CID-x", "CID-y"),
         ("block pool id mismatch", "BP-x", "BP-y"),
     ];
-    for (info, (what, ours, theirs)) in wrong.into_iter().zip(words) {
+    for (info, (description, ours, theirs)) in mismatched.into_iter().zip(expected_parts) {
         let mut registration = w.registration(0);
         registration.info = info;
         let fault = w.call(0, Request::Register { registration }).unwrap_err();
         assert_eq!(fault.class, FaultClass::IdentityMismatch);
-        for part in [what, ours, theirs, "dn0"] {
+        for part in [description, ours, theirs, "dn0"] {
             assert!(fault.message.contains(part), "{}", fault.message);
         }
     }
@@ -42,14 +42,15 @@ fn datanode_from_another_cluster_namespace_or_pool_is_rejected() {
 fn datanode_without_support_for_the_format_version_is_rejected() {
     let mut w = World::new(config(), &[RACK]);
     w.m.set_format(FormatVersion(4), None);
-    for (oldest, newest, fits) in [(1, 3, false), (1, 4, true), (4, 7, true), (5, 7, false)] {
+    for (oldest, newest, is_supported) in [(1, 3, false), (1, 4, true), (4, 7, true), (5, 7, false)]
+    {
         let mut registration = w.registration(0);
         registration.formats = FormatRange {
             oldest: FormatVersion(oldest),
             newest: FormatVersion(newest),
         };
         let result = w.call(0, Request::Register { registration });
-        assert_eq!(result.is_ok(), fits, "{oldest} to {newest}");
+        assert_eq!(result.is_ok(), is_supported, "{oldest} to {newest}");
         if let Err(fault) = result {
             assert_eq!(fault.class, FaultClass::IncorrectVersion);
             for part in [
@@ -126,7 +127,7 @@ fn certificate_authorizes_only_its_own_datanode() {
 }
 
 #[test]
-fn stale_after_30_s_dead_after_10_min_30_s() {
+fn silent_datanode_becomes_stale_then_dead() {
     let mut w = World::active(config(), &[RACK, RACK]);
     let b = w.stored_on(2, &[0, 1]);
     w.advance(29_999);
@@ -142,7 +143,7 @@ fn stale_after_30_s_dead_after_10_min_30_s() {
     let first = w.m.locate(b.id, None).unwrap().locations[0].name.clone();
     assert_eq!(first, "dn1", "stale nodes come last");
     while w.m.stats().dead_datanodes == 0 {
-        w.round_of(1);
+        w.round_with_only(1);
     }
     let silent = w.now.ms_since(Tick::from_ms(1_000_000));
     assert!((630_000..637_000).contains(&silent), "{silent}");
@@ -198,23 +199,23 @@ impl World {
 
     /// Asserts that one DataNode is accepted, and that its clone is rejected and listed in the
     /// DataNode report.
-    fn assert_clone_rejected(&mut self, served: usize, refused: usize) {
+    fn assert_clone_rejected(&mut self, accepted: usize, refused: usize) {
         assert!(self.try_register(refused).is_err());
-        self.round_of(served);
+        self.round_with_only(accepted);
         let fault = self.try_register(refused).unwrap_err();
         assert_eq!(fault.class, FaultClass::IdentityMismatch);
         let report = self.m.datanode_report(self.now);
         assert_eq!(report.len(), 2);
-        for (dn, state) in [(served, "live"), (refused, "refused")] {
+        for (dn, state) in [(accepted, "live"), (refused, "refused")] {
             let address = self.dns[dn].address;
-            let shown = report.iter().find(|status| status.address == address);
-            assert_eq!(shown.unwrap().state.name(), state);
+            let listed = report.iter().find(|status| status.address == address);
+            assert_eq!(listed.unwrap().state.name(), state);
             assert!(fault.message.contains(&address.to_string()), "{fault}");
         }
     }
 
     /// Runs a round in which only one DataNode sends a heartbeat.
-    fn round_of(&mut self, dn: usize) {
+    fn round_with_only(&mut self, dn: usize) {
         self.advance(3_000);
         self.heartbeat(dn);
         self.run_due();
@@ -230,7 +231,7 @@ fn a_dead_datanode_comes_back_with_its_replicas() {
             w.m.become_standby(w.now, HaState::Standby);
         }
         for _ in 0..211 {
-            w.round_of(1);
+            w.round_with_only(1);
         }
         assert_eq!(w.locations(b.id), ["dn1"]);
         w.register(0);
@@ -262,16 +263,20 @@ fn dead_datanode_replicas_are_removed_incrementally() {
         ["dn1"],
         "readers are not sent to the dead node"
     );
-    let missed = |w: &World| w.m.stats().under_replicated;
-    assert!((1..5_000).contains(&missed(&w)), "{}", missed(&w));
+    let under_replicated = |w: &World| w.m.stats().under_replicated;
+    assert!(
+        (1..5_000).contains(&under_replicated(&w)),
+        "{}",
+        under_replicated(&w)
+    );
     let registration = w.registration(0);
     let early = w.call(0, Request::Register { registration });
     assert_eq!(class(early), FaultClass::Retry);
     w.run_due();
     w.register(0);
-    assert_eq!(missed(&w), 5_000);
+    assert_eq!(under_replicated(&w), 5_000);
     w.report(0, &blocks);
-    assert_eq!(missed(&w), 0);
+    assert_eq!(under_replicated(&w), 0);
 }
 
 /// Replicas on a live DataNode's failed volume are also removed incrementally. Reports from that
@@ -282,8 +287,12 @@ fn failed_volume_replicas_are_removed_incrementally() {
     let blocks: Vec<_> = (0..5_000).map(|_| w.stored_on(2, &[0, 1])).collect();
     w.run_due();
     w.fail_volume(0);
-    let missed = |w: &World| w.m.stats().under_replicated;
-    assert!((1..5_000).contains(&missed(&w)), "{}", missed(&w));
+    let under_replicated = |w: &World| w.m.stats().under_replicated;
+    assert!(
+        (1..5_000).contains(&under_replicated(&w)),
+        "{}",
+        under_replicated(&w)
+    );
     assert_eq!(
         w.locations(blocks[0].id),
         ["dn1"],
@@ -294,7 +303,7 @@ fn failed_volume_replicas_are_removed_incrementally() {
     while w.m.poll_timeout().is_some_and(|due| due <= w.now) {
         w.m.handle_timeout(w.now);
     }
-    assert_eq!(missed(&w), 5_000);
+    assert_eq!(under_replicated(&w), 5_000);
     assert!(blocks.iter().all(|block| w.live(block.id) == 1));
     assert_eq!(w.m.stats().live_datanodes, 2);
 }
@@ -302,7 +311,7 @@ fn failed_volume_replicas_are_removed_incrementally() {
 /// If the NameNode became active before receiving the report, blocks would appear to be missing
 /// after a manual failover.
 #[test]
-fn a_namenode_that_lacks_a_report_is_not_ready_to_become_active() {
+fn promotion_readiness_requires_all_reports() {
     let mut w = World::active(config(), &[RACK, RACK]);
     let a = w.stored_on(1, &[0]);
     assert!(w.m.ready_to_become_active());
@@ -313,7 +322,7 @@ fn a_namenode_that_lacks_a_report_is_not_ready_to_become_active() {
 }
 
 #[test]
-fn re_registration_replaces_the_address_and_keeps_replicas_until_the_report() {
+fn reregistration_updates_address_and_keeps_replicas() {
     let mut w = World::active(config(), &[RACK]);
     let (a, b) = (w.stored_on(1, &[0]), w.stored_on(1, &[0]));
     w.dns[0].address = ([10, 9, 9, 9], 1).into();
@@ -416,7 +425,7 @@ fn old_clone_rejection_does_not_affect_a_moved_datanode() {
     w.add_clone();
     w.assert_clone_rejected(0, 1);
     for _ in 0..50 {
-        w.round_of(0);
+        w.round_with_only(0);
     }
     w.dns[0].address = ([10, 8, 8, 8], 9866).into();
     assert_eq!(class(w.try_register(0)), FaultClass::Retry);

@@ -31,8 +31,8 @@ fn decommissioning_finishes_once_all_blocks_are_re_replicated() {
     assert_eq!((stats.under_replicated, stats.missing), (21, 0));
     w.round();
     assert_eq!(w.state(0), "decommissioning", "nothing has been copied yet");
-    let made = w.copies(30);
-    assert_eq!(made, 21, "one transfer per block");
+    let created = w.copies(30);
+    assert_eq!(created, 21, "one transfer per block");
     assert_eq!(w.state(0), "decommissioned");
     assert_eq!(w.m.stats().under_replicated, 0);
     for b in &blocks {
@@ -66,7 +66,7 @@ fn decommissioning_finishes_once_all_blocks_are_re_replicated() {
 /// The node's replicas count toward replication again and any excess replicas are deleted, whether
 /// or not decommissioning had finished.
 #[test]
-fn a_datanode_taken_off_the_exclude_list_is_back_in_service() {
+fn removal_from_exclude_list_returns_datanode_to_service() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(3, &[0, 1, 2]);
     w.exclude(&["10.0.0.0:9866"]);
@@ -93,16 +93,20 @@ fn decommissioning_recounts_blocks_incrementally() {
         w.stored_on(2, &[0, 1]);
     }
     w.run_due();
-    let missed = |w: &World| w.m.stats().under_replicated;
+    let under_replicated = |w: &World| w.m.stats().under_replicated;
     w.exclude(&["dn0"]);
-    assert!((1..5_000).contains(&missed(&w)), "{}", missed(&w));
+    assert!(
+        (1..5_000).contains(&under_replicated(&w)),
+        "{}",
+        under_replicated(&w)
+    );
     // Remove the node from the list while the recount is still running.
     w.exclude(&[]);
     w.run_due();
-    assert_eq!((w.state(0).as_str(), missed(&w)), ("live", 0));
+    assert_eq!((w.state(0).as_str(), under_replicated(&w)), ("live", 0));
     w.exclude(&["dn0"]);
     w.run_due();
-    assert_eq!(missed(&w), 5_000);
+    assert_eq!(under_replicated(&w), 5_000);
 }
 
 /// As in HDFS, the node stays in the "decommissioning" state and no replica is deleted.

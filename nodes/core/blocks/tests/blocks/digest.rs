@@ -66,7 +66,7 @@ fn round(w: &World, dn: usize, round: DigestRound, open: Vec<OpenReplica>) -> Re
     }
 }
 
-fn answer(disk: &Disk, ask: Option<&DigestRequest>) -> DigestRound {
+fn reply(disk: &Disk, ask: Option<&DigestRequest>) -> DigestRound {
     let tree = tree(disk);
     match ask {
         None => DigestRound::Root {
@@ -102,7 +102,7 @@ pub(crate) fn digest(w: &mut World, dn: usize, disk: &Disk) -> Cost {
     let mut cost = Cost::default();
     let mut ask = None;
     loop {
-        let payload = answer(disk, ask.as_ref());
+        let payload = reply(disk, ask.as_ref());
         cost.rounds.push(payload.name());
         let is_last = matches!(
             payload,
@@ -114,10 +114,10 @@ pub(crate) fn digest(w: &mut World, dn: usize, disk: &Disk) -> Cost {
         let open = if is_last { open(disk) } else { Vec::new() };
         let request = round(w, dn, payload, open);
         cost.bytes += encode(&request, FormatVersion::NEWEST).len();
-        let answer = w.call(dn, request).unwrap();
-        cost.bytes += encode(&answer, FormatVersion::NEWEST).len();
-        let Response::Digest { ask: next, .. } = answer else {
-            panic!("{answer:?}");
+        let reply = w.call(dn, request).unwrap();
+        cost.bytes += encode(&reply, FormatVersion::NEWEST).len();
+        let Response::Digest { ask: next, .. } = reply else {
+            panic!("{reply:?}");
         };
         match next {
             None => return cost,
@@ -174,7 +174,7 @@ pub(crate) fn map(w: &mut World, blocks: u64) -> Vec<String> {
 
 /// Two NameNodes that see the same sequence of events. One receives digest reports and the other
 /// receives full reports.
-struct Twins {
+struct NamenodePair {
     /// The first world receives digest reports, and the second receives full reports.
     worlds: [World; 2],
     disks: Vec<Disk>,
@@ -182,7 +182,7 @@ struct Twins {
     blocks: Vec<Block>,
     epoch: u64,
     /// Edits that the NameNodes have not applied yet.
-    late: Vec<Edit>,
+    pending_edits: Vec<Edit>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -196,7 +196,7 @@ enum Edit {
     Replication(BlockId, u16),
 }
 
-impl Twins {
+impl NamenodePair {
     fn new(seed: u64) -> Self {
         let config = || BlockConfig {
             // Disable replication.
@@ -210,7 +210,7 @@ impl Twins {
             random: Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
             blocks: Vec::new(),
             epoch: EPOCH.0,
-            late: Vec::new(),
+            pending_edits: Vec::new(),
         }
     }
 
@@ -219,11 +219,11 @@ impl Twins {
     }
 
     fn edit(&mut self, edit: Edit) {
-        self.late.push(edit);
+        self.pending_edits.push(edit);
         if self.random.one_in(4) {
             return;
         }
-        for edit in std::mem::take(&mut self.late) {
+        for edit in std::mem::take(&mut self.pending_edits) {
             self.both(|w| {
                 let txid = w.next_txid();
                 match edit {
@@ -297,8 +297,8 @@ impl Twins {
                 self.edit(Edit::Complete(it));
             }
             (8, Some(it)) => {
-                if let Some((gone, _)) = self.disks[dn].remove(&it.id.0) {
-                    self.maybe_report(dn, ChangeKind::Deleted, gone);
+                if let Some((removed_replica, _)) = self.disks[dn].remove(&it.id.0) {
+                    self.maybe_report(dn, ChangeKind::Deleted, removed_replica);
                 }
             }
             (9, Some(it)) => {
@@ -394,24 +394,24 @@ impl Twins {
 /// For any sequence of events, even if some changes are lost, a digest report produces the same map
 /// as a full report.
 #[test]
-fn digest_and_full_reports_agree_on_random_histories() {
-    let (mut agreed, mut drilled) = (0, 0);
+fn digest_and_full_reports_agree_after_random_events() {
+    let (mut matched, mut descended) = (0, 0);
     for seed in 1..=150 {
-        let mut twins = Twins::new(seed);
+        let mut pair = NamenodePair::new(seed);
         for _ in 0..12 {
             for _ in 0..20 {
-                twins.step();
+                pair.step();
             }
-            let dn = twins.random.below(DNS);
-            let cost = twins.report(dn);
+            let dn = pair.random.below(DNS);
+            let cost = pair.report(dn);
             if cost.rounds == ["Root"] {
-                agreed += 1;
+                matched += 1;
             } else if cost.rounds.contains(&"Replicas") {
-                drilled += 1;
+                descended += 1;
             }
         }
     }
-    assert!(agreed > 100 && drilled > 500, "{agreed} {drilled}");
+    assert!(matched > 100 && descended > 500, "{matched} {descended}");
 }
 
 fn active_with(blocks: u64) -> (World, Disk) {
@@ -427,7 +427,7 @@ fn active_with(blocks: u64) -> (World, Disk) {
 
 /// The cost does not depend on the size of the storage.
 #[test]
-fn an_unchanged_storage_costs_one_small_call() {
+fn unchanged_storage_is_reported_in_one_small_call() {
     let (mut w, disk) = active_with(20_000);
     let cost = digest(&mut w, 0, &disk);
     assert_eq!(cost.rounds, ["Root"]);
@@ -465,8 +465,8 @@ fn digest_report_detects_lost_changes() {
     let (mut w, mut disk) = active_with(2_000);
     let new = w.create(1, 9);
     disk.insert(new.id.0, (new, ReplicaState::Finalized));
-    let cut = disk.get_mut(&5).unwrap();
-    cut.0.length += 1;
+    let resized = disk.get_mut(&5).unwrap();
+    resized.0.length += 1;
     let cost = digest(&mut w, 0, &disk);
     assert_eq!(cost.rounds.last(), Some(&"Replicas"));
     assert_eq!((w.live(new.id), w.live(BlockId(5))), (1, 0));
@@ -485,8 +485,8 @@ fn orphans_cause_a_mismatch_but_pending_deletions_do_not() {
     w.remove(&[BlockId(3), BlockId(4)]);
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
     assert_eq!(w.deletions(0).len(), 2);
-    let (gone, _) = disk.remove(&3).unwrap();
-    w.deleted(0, gone);
+    let (removed_replica, _) = disk.remove(&3).unwrap();
+    w.deleted(0, removed_replica);
     disk.remove(&4);
     let cost = digest(&mut w, 0, &disk);
     assert_eq!(
@@ -496,9 +496,12 @@ fn orphans_cause_a_mismatch_but_pending_deletions_do_not() {
     );
     assert_eq!(w.m.stats().pending_deletion, 0);
     // An old disk brings back a replica of a block that was deleted long ago.
-    disk.insert(gone.id.0, (gone, ReplicaState::Finalized));
+    disk.insert(
+        removed_replica.id.0,
+        (removed_replica, ReplicaState::Finalized),
+    );
     digest(&mut w, 0, &disk);
-    assert_eq!(w.deletions(0), [gone]);
+    assert_eq!(w.deletions(0), [removed_replica]);
 }
 
 /// A standby queues reports until the matching edits arrive, and its digests include these queued
@@ -519,8 +522,8 @@ fn digests_include_reports_waiting_for_edits() {
     }
     assert_eq!(w.m.stats().queued_reports, 10);
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
-    let (gone, _) = disk.remove(&55).unwrap();
-    w.deleted(0, gone);
+    let (removed_replica, _) = disk.remove(&55).unwrap();
+    w.deleted(0, removed_replica);
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
     disk.remove(&56);
     assert_ne!(digest(&mut w, 0, &disk).rounds, ["Root"]);
@@ -549,7 +552,7 @@ fn digest_report_clears_content_stale_only_in_the_new_epoch() {
     w.dns[0].report_id += 1;
     let mut ask = None;
     loop {
-        let request = round(&w, 0, answer(&disk, ask.as_ref()), Vec::new());
+        let request = round(&w, 0, reply(&disk, ask.as_ref()), Vec::new());
         let Ok(Response::Digest { ask: next, .. }) = w.call(0, request) else {
             panic!("the digest round was rejected");
         };
@@ -571,7 +574,7 @@ fn round_with_mismatched_sequence_is_rejected() {
     let new = w.create(1, 3);
     disk.insert(new.id.0, (new, ReplicaState::Finalized));
     w.dns[0].report_id += 1;
-    let early = round(&w, 0, answer(&before, None), Vec::new());
+    let early = round(&w, 0, reply(&before, None), Vec::new());
     w.received(0, new);
     assert_eq!(class(w.call(0, early)), FaultClass::Retry);
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
@@ -581,7 +584,7 @@ fn round_with_mismatched_sequence_is_rejected() {
     w.dns[0].report_id += 1;
     let mut ask = None;
     let lists = loop {
-        let request = round(&w, 0, answer(&disk, ask.as_ref()), Vec::new());
+        let request = round(&w, 0, reply(&disk, ask.as_ref()), Vec::new());
         if matches!(ask, Some(DigestRequest::Replicas { .. })) {
             break request;
         }
@@ -638,20 +641,20 @@ fn out_of_order_or_malformed_rounds_are_rejected() {
 }
 
 #[test]
-fn a_digest_report_shows_a_lost_replica() {
-    assert_eq!(live_after_a_loss(), (0, 1));
+fn digest_report_detects_lost_replica() {
+    assert_eq!(live_counts_after_loss(), (0, 1));
 }
 
 /// A NameNode that treats every digest as a match never learns about the lost replica.
 #[cfg(planted_faults)]
 #[test]
-fn planted_a_namenode_that_trusts_any_digest_is_noticed() {
+fn planted_trust_any_digest_misses_lost_replica() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::TrustAnyDigest]);
-    assert_eq!(live_after_a_loss(), (1, 1));
+    assert_eq!(live_counts_after_loss(), (1, 1));
 }
 
 /// Returns the live replica counts of a lost block and an intact block after a digest report.
-fn live_after_a_loss() -> (u16, u16) {
+fn live_counts_after_loss() -> (u16, u16) {
     let mut w = World::active(config(), &[RACK]);
     let (lost, kept) = (w.stored_on(1, &[0]), w.stored_on(1, &[0]));
     let disk: Disk = [(kept.id.0, (kept, ReplicaState::Finalized))].into();
@@ -680,8 +683,8 @@ fn aborted_report_can_be_restarted() {
     let (mut w, mut disk) = active_with(50);
     disk.remove(&9);
     w.dns[0].report_id += 1;
-    let begun = round(&w, 0, answer(&disk, None), Vec::new());
-    w.call(0, begun).unwrap();
+    let first_round = round(&w, 0, reply(&disk, None), Vec::new());
+    w.call(0, first_round).unwrap();
     w.dns[0].wants = w.dns[0].storages.clone();
     let Response::Heartbeat { report_slot, .. } = w.heartbeat_response(0) else {
         panic!();

@@ -9,7 +9,7 @@ use hadal_types::{Block, DatanodeUuid};
 
 const RACK: &str = "/default-rack";
 
-fn bad(w: &World, b: Block, dn: usize) -> BadReplica {
+fn bad_replica(w: &World, b: Block, dn: usize) -> BadReplica {
     BadReplica {
         block: b,
         datanode: w.dns[dn].uuid,
@@ -37,7 +37,7 @@ fn next_transfer(w: &mut World) -> Option<(usize, TransferWork)> {
     found
 }
 
-fn failed(w: &mut World, dn: usize, block: Block, target: DatanodeUuid) {
+fn report_failure(w: &mut World, dn: usize, block: Block, target: DatanodeUuid) {
     let uuid = w.dns[dn].uuid;
     let request = Request::TransferFailed {
         uuid,
@@ -49,10 +49,10 @@ fn failed(w: &mut World, dn: usize, block: Block, target: DatanodeUuid) {
 
 /// Sets up five replicas, one of which is known to be corrupt, and a sixth DataNode to act as the
 /// target.
-fn one_corrupt(config: BlockConfig) -> (World, Block) {
+fn setup_with_corrupt_replica(config: BlockConfig) -> (World, Block) {
     let mut w = World::active(config, &[RACK; 6]);
     let b = w.stored_on(5, &[0, 1, 2, 3, 4]);
-    let corrupt = bad(&w, b, 0);
+    let corrupt = bad_replica(&w, b, 0);
     w.m.report_bad_blocks(w.now, &[corrupt]);
     (w, b)
 }
@@ -60,13 +60,13 @@ fn one_corrupt(config: BlockConfig) -> (World, Block) {
 /// A failed source is not used again until all the others have been tried.
 #[test]
 fn failed_source_is_tried_last() {
-    let (mut w, b) = one_corrupt(config());
+    let (mut w, b) = setup_with_corrupt_replica(config());
     let mut sources = Vec::new();
     for _ in 0..4 {
         let (source, work) = next_transfer(&mut w).expect("a transfer is scheduled");
         assert_eq!(work.targets[0].name, "dn5");
         sources.push(source);
-        failed(&mut w, source, b, DatanodeUuid(0));
+        report_failure(&mut w, source, b, DatanodeUuid(0));
     }
     let mut all = sources.clone();
     all.sort_unstable();
@@ -88,7 +88,7 @@ fn timed_out_source_is_tried_last() {
         pending_timeout_ms: 10_000,
         ..config()
     };
-    let (mut w, _) = one_corrupt(short);
+    let (mut w, _) = setup_with_corrupt_replica(short);
     let mut sources = Vec::new();
     while sources.len() < 4 {
         if let Some((source, _)) = next_transfer(&mut w) {
@@ -103,18 +103,18 @@ fn timed_out_source_is_tried_last() {
 /// transfer finds the second. The remaining good replica immediately becomes the source, and the
 /// block ends up with three good replicas.
 #[test]
-fn a_corrupt_replica_is_found_when_it_is_copied() {
+fn corruption_found_during_transfer_is_repaired() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let corrupt = bad(&w, b, 0);
+    let corrupt = bad_replica(&w, b, 0);
     w.m.report_bad_blocks(w.now, &[corrupt]);
     let (source, _) = next_transfer(&mut w).expect("a transfer is scheduled");
-    let found = bad(&w, b, source);
+    let found = bad_replica(&w, b, source);
     let request = Request::ReportBadBlocks {
         blocks: vec![found],
     };
     w.call(source, request).unwrap();
-    failed(&mut w, source, b, DatanodeUuid(0));
+    report_failure(&mut w, source, b, DatanodeUuid(0));
     assert_eq!(w.m.stats().pending_replication, 0);
     let good = 3 - source;
     let (source, work) = next_transfer(&mut w).expect("another source is chosen");
@@ -147,7 +147,7 @@ fn a_corrupt_replica_is_found_when_it_is_copied() {
 fn corrupt_replica_is_deleted_when_no_other_target_exists() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let corrupt = bad(&w, b, 0);
+    let corrupt = bad_replica(&w, b, 0);
     w.m.report_bad_blocks(w.now, &[corrupt]);
     assert_eq!(w.deletions(0), [b]);
     w.deleted(0, b);
@@ -163,7 +163,7 @@ fn corrupt_replica_is_deleted_when_no_other_target_exists() {
 fn corrupt_replica_is_deleted_when_the_only_target_dies() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let corrupt = bad(&w, b, 0);
+    let corrupt = bad_replica(&w, b, 0);
     w.m.report_bad_blocks(w.now, &[corrupt]);
     assert!(w.deletions(0).is_empty(), "dn3 is available as a target");
     let heartbeat = |w: &mut World| {
@@ -193,7 +193,7 @@ fn failed_target_is_avoided() {
         let (source, work) = next_transfer(&mut w).expect("a transfer is scheduled");
         assert_eq!(source, 0);
         refused.push(work.targets[0].name.clone());
-        failed(&mut w, source, b, work.targets[0].datanode);
+        report_failure(&mut w, source, b, work.targets[0].datanode);
     }
     refused.sort();
     assert_eq!(refused, ["dn1", "dn2", "dn3"], "each target is tried once");
@@ -207,14 +207,14 @@ fn failed_target_is_avoided() {
 /// source.
 #[test]
 fn only_the_source_can_report_a_failed_transfer() {
-    let (mut w, b) = one_corrupt(config());
+    let (mut w, b) = setup_with_corrupt_replica(config());
     let (source, _) = next_transfer(&mut w).expect("a transfer is scheduled");
     let other = (1..5).find(|dn| *dn != source).unwrap();
-    failed(&mut w, other, b, DatanodeUuid(0));
+    report_failure(&mut w, other, b, DatanodeUuid(0));
     assert_eq!(w.m.stats().pending_replication, 1);
     assert!(next_transfer(&mut w).is_none());
     w.received(5, b);
-    failed(&mut w, source, b, DatanodeUuid(0));
+    report_failure(&mut w, source, b, DatanodeUuid(0));
     assert!(next_transfer(&mut w).is_none());
     assert_eq!(w.live(b.id), 5);
 }

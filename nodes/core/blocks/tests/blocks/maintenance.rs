@@ -8,11 +8,11 @@ use hadal_proto::datanode::ChangeKind;
 const RACK: &str = "/default-rack";
 
 /// Puts each named DataNode into maintenance for the given number of milliseconds, or indefinitely.
-fn maintain(w: &mut World, names: &[(&str, Option<u64>)]) {
+fn set_maintenance(w: &mut World, names: &[(&str, Option<u64>)]) {
     let lists = HostLists {
         maintenance: names
             .iter()
-            .map(|(name, left_ms)| ((*name).to_owned(), *left_ms))
+            .map(|(name, duration_ms)| ((*name).to_owned(), *duration_ms))
             .collect(),
         ..HostLists::default()
     };
@@ -36,7 +36,7 @@ fn stopping_a_datanode_in_maintenance_triggers_no_replication() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(3, &[0, 1, 2]);
     let single = w.stored_on(1, &[0]);
-    maintain(&mut w, &[("dn0", None)]);
+    set_maintenance(&mut w, &[("dn0", None)]);
     assert_eq!(w.state(0), "entering maintenance");
     assert_eq!(
         w.m.stats().under_replicated,
@@ -44,13 +44,13 @@ fn stopping_a_datanode_in_maintenance_triggers_no_replication() {
         "only the single-replica block is under-replicated"
     );
     w.round();
-    let held = w.m.held_up(w.dns[0].uuid);
+    let blockers = w.m.held_up(w.dns[0].uuid);
     assert_eq!(
         (
-            held.len(),
-            held[0].stored.block.id,
-            held[0].staying,
-            held[0].needed
+            blockers.len(),
+            blockers[0].stored.block.id,
+            blockers[0].in_service,
+            blockers[0].needed
         ),
         (1, single.id, 0, 1)
     );
@@ -74,7 +74,7 @@ fn stopping_a_datanode_in_maintenance_triggers_no_replication() {
     );
     w.register(0);
     w.report(0, &[b, single]);
-    maintain(&mut w, &[]);
+    set_maintenance(&mut w, &[]);
     assert_eq!(w.state(0), "live");
     w.copies(10);
     assert_eq!((w.live(b.id), w.live(single.id)), (3, 1));
@@ -86,19 +86,21 @@ fn stopping_a_datanode_in_maintenance_triggers_no_replication() {
 fn replicates_only_up_to_the_maintenance_minimum() {
     let mut w = World::active(config(), &[RACK; 5]);
     let b = w.stored_on(2, &[0, 1]);
-    maintain(&mut w, &[("dn0", None), ("dn1", None)]);
+    set_maintenance(&mut w, &[("dn0", None), ("dn1", None)]);
     assert_eq!(w.m.stats().under_replicated, 1);
     assert_eq!(w.copies(10), 1, "one new replica is enough");
     assert_eq!(
         (w.state(0), w.state(1)),
         ("in maintenance".into(), "in maintenance".into())
     );
-    let on: Vec<String> = w.locations(b.id);
-    assert_eq!(on.len(), 3);
+    let locations: Vec<String> = w.locations(b.id);
+    assert_eq!(locations.len(), 3);
     // The only in-service replica dies, so another is copied from a DataNode in maintenance.
-    let staying = (2..5).find(|dn| on.contains(&format!("dn{dn}"))).unwrap();
-    let rest: Vec<usize> = (0..5).filter(|dn| *dn != staying).collect();
-    kill_all_except(&mut w, &rest);
+    let in_service = (2..5)
+        .find(|dn| locations.contains(&format!("dn{dn}")))
+        .unwrap();
+    let survivors: Vec<usize> = (0..5).filter(|dn| *dn != in_service).collect();
+    kill_all_except(&mut w, &survivors);
     assert_eq!(w.copies(10), 1);
     assert_eq!(w.m.stats().under_replicated, 0);
 }
@@ -109,7 +111,7 @@ fn replicates_only_up_to_the_maintenance_minimum() {
 fn maintenance_expires() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    maintain(&mut w, &[("dn0", Some(1_000_000)), ("dn1", Some(20_000))]);
+    set_maintenance(&mut w, &[("dn0", Some(1_000_000)), ("dn1", Some(20_000))]);
     w.copies(3);
     assert_eq!(
         (w.state(0), w.state(1)),
@@ -142,10 +144,10 @@ fn open_block_delays_maintenance_and_is_listed() {
     let mut w = World::active(config(), &[RACK; 3]);
     let open = w.allocate(1);
     w.change_now(0, ChangeKind::Receiving, open);
-    maintain(&mut w, &[("10.0.0.0", None)]);
+    set_maintenance(&mut w, &[("10.0.0.0", None)]);
     w.copies(5);
     assert_eq!(w.state(0), "entering maintenance");
-    let held = w.m.held_up(w.dns[0].uuid);
-    assert_eq!(held[0].stored.block.id, open.id);
-    assert_ne!(held[0].stored.state, hadal_types::BlockState::Complete);
+    let blockers = w.m.held_up(w.dns[0].uuid);
+    assert_eq!(blockers[0].stored.block.id, open.id);
+    assert_ne!(blockers[0].stored.state, hadal_types::BlockState::Complete);
 }

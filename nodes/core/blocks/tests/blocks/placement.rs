@@ -59,12 +59,12 @@ fn placement_properties_hold_for_every_topology() {
             .collect::<std::collections::BTreeSet<_>>()
             .len();
         let mut first = BTreeMap::new();
-        for turn in 0..300 {
-            let count = 1 + turn % 6;
-            let writer = [None, host(0), host(99)][turn % 3];
-            let excluded = [w.dns[turn % layout.len()].uuid];
+        for iteration in 0..300 {
+            let count = 1 + iteration % 6;
+            let writer = [None, host(0), host(99)][iteration % 3];
+            let excluded = [w.dns[iteration % layout.len()].uuid];
             let mut request = request(count, writer);
-            if turn % 2 == 1 && layout.len() > 1 {
+            if iteration % 2 == 1 && layout.len() > 1 {
                 request.exclude = &excluded;
             }
             let excluded_count = request.exclude.len();
@@ -93,7 +93,7 @@ fn placement_properties_hold_for_every_topology() {
 }
 
 #[test]
-fn full_stale_busy_failed_and_leaving_datanodes_are_avoided() {
+fn unsuitable_datanodes_are_avoided() {
     let mut w = World::active(config(), &["/a"; 6]);
     w.dns[0].remaining = 1 << 19;
     w.dns[1].streams = 100;
@@ -232,7 +232,7 @@ fn replacement_accounts_for_racks_of_existing_nodes() {
 fn readers_get_the_nearest_replica_first() {
     let mut w = World::active(config(), &["/a", "/a", "/b", "/b", "/b"]);
     let b = w.stored_on(3, &[1, 2, 4]);
-    let mut seconds = std::collections::BTreeSet::new();
+    let mut second_choices = std::collections::BTreeSet::new();
     for _ in 0..50 {
         let names = |host| -> Vec<String> {
             let located = w.m.locate(b.id, host).unwrap();
@@ -241,9 +241,9 @@ fn readers_get_the_nearest_replica_first() {
         let same_host = names(host(4));
         assert_eq!(same_host[..2], ["dn4", "dn2"], "host, then rack");
         assert_eq!(names(host(0))[0], "dn1", "rack");
-        seconds.insert(names(host(0))[1].clone());
+        second_choices.insert(names(host(0))[1].clone());
     }
-    assert_eq!(seconds.len(), 2, "the remaining order is random");
+    assert_eq!(second_choices.len(), 2, "the remaining order is random");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use hadal_types::{
 
 const RACK: &str = "/default-rack";
 
-fn open_on(w: &mut World, dns: &[usize]) -> Block {
+fn open_block_on(w: &mut World, dns: &[usize]) -> Block {
     let open = w.allocate(3);
     for dn in dns {
         w.change_now(*dn, ChangeKind::Receiving, open);
@@ -39,7 +39,7 @@ fn recovery_commands(w: &mut World) -> Vec<(usize, RecoveryWork)> {
 #[test]
 fn live_primary_receives_all_candidate_replicas() {
     let mut w = World::active(config(), &[RACK; 3]);
-    let open = open_on(&mut w, &[0, 1, 2]);
+    let open = open_block_on(&mut w, &[0, 1, 2]);
     let id = start(&mut w, open.id).unwrap();
     let state = w.m.stored(open.id).unwrap().state;
     assert_eq!(state, BlockState::UnderRecovery);
@@ -79,7 +79,7 @@ fn live_primary_receives_all_candidate_replicas() {
 #[test]
 fn recoveries_do_not_overlap_and_rotate_the_primary() {
     let mut w = World::active(config(), &[RACK; 3]);
-    let open = open_on(&mut w, &[0, 1]);
+    let open = open_block_on(&mut w, &[0, 1]);
     let first = start(&mut w, open.id).unwrap();
     assert_eq!(
         start(&mut w, open.id),
@@ -109,7 +109,7 @@ fn recovery_does_not_wait_for_a_dead_primary() {
         ..config()
     };
     let mut w = World::active(long_timeout, &[RACK; 3]);
-    let open = open_on(&mut w, &[0, 1]);
+    let open = open_block_on(&mut w, &[0, 1]);
     start(&mut w, open.id).unwrap();
     let dead = recovery_commands(&mut w)[0].0;
     for _ in 0..100 {
@@ -135,7 +135,7 @@ fn recovery_does_not_wait_for_a_dead_primary() {
 #[test]
 fn dead_datanodes_are_not_asked_to_recover() {
     let mut w = World::active(config(), &[RACK; 3]);
-    let open = open_on(&mut w, &[0, 1]);
+    let open = open_block_on(&mut w, &[0, 1]);
     w.advance(640_000);
     w.heartbeat(1);
     w.heartbeat(2);
@@ -215,7 +215,7 @@ fn a_block_that_was_never_written_cannot_be_recovered() {
 fn reports_determine_recovery_participants_after_failover() {
     let mut w = World::active(config(), &[RACK; 2]);
     w.m.become_standby(w.now, HaState::Standby);
-    let open = open_on(&mut w, &[0, 1]);
+    let open = open_block_on(&mut w, &[0, 1]);
     w.m.become_active(w.now, Epoch(4));
     for dn in &mut w.dns {
         (dn.acknowledged, dn.executed) = (Epoch(4), 0);
@@ -227,7 +227,7 @@ fn reports_determine_recovery_participants_after_failover() {
 #[test]
 fn new_active_rejects_recovery_started_by_the_old_active() {
     let mut w = World::active(config(), &[RACK; 2]);
-    let open = open_on(&mut w, &[0, 1]);
+    let open = open_block_on(&mut w, &[0, 1]);
     let id = start(&mut w, open.id).unwrap();
     w.m.become_standby(w.now, HaState::Standby);
     w.m.become_active(w.now, Epoch(EPOCH.0 + 1));
@@ -241,12 +241,12 @@ fn new_active_rejects_recovery_started_by_the_old_active() {
 
 #[test]
 fn recovering_a_committed_block_drops_replicas_with_the_old_stamp() {
-    let two = hadal_blocks::BlockConfig {
+    let min_two_config = hadal_blocks::BlockConfig {
         min_replication: 2,
         ..config()
     };
-    let mut w = World::active(two, &[RACK; 2]);
-    let open = open_on(&mut w, &[0, 1]);
+    let mut w = World::active(min_two_config, &[RACK; 2]);
+    let open = open_block_on(&mut w, &[0, 1]);
     let done = block(open.id.0, open.generation_stamp.0, 10);
     w.received(0, done);
     let txid = w.next_txid();

@@ -10,7 +10,7 @@ const RACK: &str = "/default-rack";
 
 /// Has every DataNode execute its commands until there is no work left. Returns the number of
 /// transfers and deletions performed.
-fn work(w: &mut World, has: &mut [Vec<Block>]) -> (usize, usize) {
+fn work(w: &mut World, disks: &mut [Vec<Block>]) -> (usize, usize) {
     let (mut copies, mut deletions) = (0, 0);
     for _ in 0..30 {
         w.round();
@@ -22,25 +22,25 @@ fn work(w: &mut World, has: &mut [Vec<Block>]) -> (usize, usize) {
                     Action::Transfer { work } => {
                         for item in work {
                             assert!(
-                                has[dn].contains(&item.block),
+                                disks[dn].contains(&item.block),
                                 "the source should have the block"
                             );
                             for target in item.targets {
                                 let to: usize = target.name[2..].parse().unwrap();
                                 assert!(
-                                    !has[to].contains(&item.block),
+                                    !disks[to].contains(&item.block),
                                     "the block was copied to the same DataNode twice"
                                 );
-                                has[to].push(item.block);
+                                disks[to].push(item.block);
                                 w.received(to, item.block);
                                 copies += 1;
                             }
                         }
                     }
                     Action::Invalidate { blocks } => {
-                        for gone in blocks {
-                            has[dn].retain(|b| *b != gone);
-                            w.deleted(dn, gone);
+                        for to_delete in blocks {
+                            disks[dn].retain(|b| *b != to_delete);
+                            w.deleted(dn, to_delete);
                             deletions += 1;
                         }
                     }
@@ -55,7 +55,7 @@ fn work(w: &mut World, has: &mut [Vec<Block>]) -> (usize, usize) {
     (copies, deletions)
 }
 
-fn bad(w: &World, b: Block, dn: usize) -> BadReplica {
+fn bad_replica(w: &World, b: Block, dn: usize) -> BadReplica {
     BadReplica {
         block: b,
         datanode: w.dns[dn].uuid,
@@ -66,12 +66,12 @@ fn bad(w: &World, b: Block, dn: usize) -> BadReplica {
 #[test]
 fn blocks_of_a_dead_datanode_are_copied_to_others() {
     let mut w = World::active(config(), &[RACK; 5]);
-    let mut has = vec![Vec::new(); 5];
+    let mut disks = vec![Vec::new(); 5];
     let blocks: Vec<Block> = (0..20)
         .map(|at| {
             let on = [at % 5, (at + 1) % 5, (at + 2) % 5];
             let b = w.stored_on(3, &on);
-            on.iter().for_each(|dn| has[*dn].push(b));
+            on.iter().for_each(|dn| disks[*dn].push(b));
             b
         })
         .collect();
@@ -81,11 +81,11 @@ fn blocks_of_a_dead_datanode_are_copied_to_others() {
         w.run_due();
     }
     assert_eq!(w.m.stats().live_datanodes, 4);
-    let dead = std::mem::take(&mut has[0]);
+    let dead = std::mem::take(&mut disks[0]);
     assert_eq!(w.m.stats().under_replicated, dead.len() as u64);
     w.dns.truncate(5);
     // The dead DataNode still sends a heartbeat in each round, but it is not registered.
-    let (copies, deletions) = work(&mut w, &mut has);
+    let (copies, deletions) = work(&mut w, &mut disks);
     assert_eq!((copies, deletions), (dead.len(), 0));
     assert!(blocks.iter().all(|b| w.live(b.id) == 3));
     let stats = w.m.stats();
@@ -94,8 +94,8 @@ fn blocks_of_a_dead_datanode_are_copied_to_others() {
     w.register(0);
     w.dns[0].executed = 0;
     w.report(0, &dead);
-    has[0] = dead.clone();
-    let (copies, deletions) = work(&mut w, &mut has);
+    disks[0] = dead.clone();
+    let (copies, deletions) = work(&mut w, &mut disks);
     assert_eq!((copies, deletions), (0, dead.len()));
     assert!(blocks.iter().all(|b| w.live(b.id) == 3));
 }
@@ -122,9 +122,9 @@ fn blocks_with_one_replica_are_queued_first() {
 }
 
 /// Gives two DataNodes far more blocks to replicate than they can send at once. Asserts that each
-/// node is assigned exactly `each` transfers, and that it gets the same number again after they
+/// node is assigned exactly `per_node` transfers, and that it gets the same number again after they
 /// time out.
-fn assert_transfer_limit(whole_copy_bytes: u64, blocks: usize, each: usize) {
+fn assert_transfer_limit(whole_copy_bytes: u64, blocks: usize, per_node: usize) {
     let mut w = World::active(
         BlockConfig {
             replication_work_multiplier: 10,
@@ -138,15 +138,15 @@ fn assert_transfer_limit(whole_copy_bytes: u64, blocks: usize, each: usize) {
     }
     w.round();
     let of: Vec<usize> = (0..4).map(|dn| w.transfers(dn).len()).collect();
-    assert_eq!(of, [each, each, 0, 0]);
-    assert_eq!(w.m.stats().pending_replication, 2 * each as u64);
+    assert_eq!(of, [per_node, per_node, 0, 0]);
+    assert_eq!(w.m.stats().pending_replication, 2 * per_node as u64);
     w.round();
     assert_eq!((w.transfers(0).len(), w.transfers(1).len()), (0, 0));
     for _ in 0..100 {
         w.round();
     }
     let reassigned = (w.transfers(0).len(), w.transfers(1).len());
-    assert_eq!(reassigned, (each, each), "timed out");
+    assert_eq!(reassigned, (per_node, per_node), "timed out");
 }
 
 #[test]
@@ -216,12 +216,12 @@ fn replica_on_an_unexpected_volume_is_not_left_pending() {
 fn changing_replication_deletes_or_adds_replicas() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let mut has = vec![vec![b]; 3];
+    let mut disks = vec![vec![b]; 3];
     w.set_replication(b.id, 1);
-    assert_eq!(work(&mut w, &mut has), (0, 2));
+    assert_eq!(work(&mut w, &mut disks), (0, 2));
     assert_eq!(w.locations(b.id).len(), 1);
     w.set_replication(b.id, 3);
-    assert_eq!(work(&mut w, &mut has), (2, 0));
+    assert_eq!(work(&mut w, &mut disks), (2, 0));
     assert_eq!(w.locations(b.id).len(), 3);
 }
 
@@ -257,11 +257,11 @@ fn the_hinted_replica_is_deleted_unless_a_rack_would_be_lost() {
 }
 
 #[test]
-fn replicas_all_on_one_rack_get_a_copy_on_another() {
+fn single_rack_block_is_replicated_to_another_rack() {
     let mut w = World::active(config(), &["/a", "/a", "/a", "/b"]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let mut has = vec![vec![b], vec![b], vec![b], vec![]];
-    assert_eq!(work(&mut w, &mut has), (1, 1));
+    let mut disks = vec![vec![b], vec![b], vec![b], vec![]];
+    assert_eq!(work(&mut w, &mut disks), (1, 1));
     assert_eq!(w.m.racks_of(b.id)["/b"], 1);
     assert_eq!(w.live(b.id), 3);
 }
@@ -270,7 +270,7 @@ fn replicas_all_on_one_rack_get_a_copy_on_another() {
 fn corrupt_replicas_are_deleted_after_enough_good_ones_exist() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(2, &[0, 1]);
-    let report = [bad(&w, b, 1)];
+    let report = [bad_replica(&w, b, 1)];
     w.m.report_bad_blocks(w.now, &report);
     w.m.report_bad_blocks(w.now, &report);
     let events = core::iter::from_fn(|| w.m.poll_event());
@@ -286,10 +286,10 @@ fn corrupt_replicas_are_deleted_after_enough_good_ones_exist() {
         ["dn0"],
         "reporting a corrupt replica again does not make it good"
     );
-    let mut has = vec![vec![b], vec![b], vec![]];
-    assert_eq!(work(&mut w, &mut has), (1, 1));
+    let mut disks = vec![vec![b], vec![b], vec![]];
+    assert_eq!(work(&mut w, &mut disks), (1, 1));
     assert_eq!(
-        has,
+        disks,
         [vec![b], vec![], vec![b]],
         "the node with the corrupt replica is not a target"
     );
@@ -297,10 +297,10 @@ fn corrupt_replicas_are_deleted_after_enough_good_ones_exist() {
 }
 
 #[test]
-fn the_last_replica_is_never_deleted_for_being_corrupt() {
+fn corrupt_replicas_are_kept_if_no_good_one_exists() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(2, &[0, 1]);
-    let reports = [bad(&w, b, 0), bad(&w, b, 1)];
+    let reports = [bad_replica(&w, b, 0), bad_replica(&w, b, 1)];
     w.m.report_bad_blocks(w.now, &reports);
     for _ in 0..5 {
         w.round();
@@ -328,16 +328,16 @@ fn deletions_by_two_actives_never_destroy_the_last_replica() {
     assert_eq!(w.m.stats().postponed, 30);
     assert!((0..3).all(|dn| w.deletions(dn).is_empty()));
     // NN1 deleted every replica except those on dn2. The DataNodes report after acknowledging NN2.
-    let mut has = vec![vec![], vec![], blocks.clone()];
-    for (dn, held) in has.iter().enumerate() {
+    let mut disks = vec![vec![], vec![], blocks.clone()];
+    for (dn, on_disk) in disks.iter().enumerate() {
         w.dns[dn].acknowledged = Epoch(4);
         w.dns[dn].executed = 0;
-        w.report(dn, held);
+        w.report(dn, on_disk);
         w.run_due();
-        let left = if dn < 2 { 30 } else { 0 };
-        assert!(w.m.stats().postponed <= left);
+        let max_postponed = if dn < 2 { 30 } else { 0 };
+        assert!(w.m.stats().postponed <= max_postponed);
     }
-    assert_eq!(work(&mut w, &mut has), (0, 0));
+    assert_eq!(work(&mut w, &mut disks), (0, 0));
     assert!(blocks.iter().all(|b| w.live(b.id) == 1));
     assert_eq!(w.m.stats().postponed, 0);
 }
@@ -352,7 +352,7 @@ fn excess_replicas_are_deleted_once_all_datanodes_have_reported() {
         w.set_replication(b.id, 1);
     }
     assert_eq!(w.m.stats().postponed, 30);
-    let mut has = vec![blocks.clone(), blocks.clone(), blocks.clone()];
+    let mut disks = vec![blocks.clone(), blocks.clone(), blocks.clone()];
     for dn in 0..3 {
         w.dns[dn].acknowledged = Epoch(4);
         w.dns[dn].executed = 0;
@@ -360,7 +360,7 @@ fn excess_replicas_are_deleted_once_all_datanodes_have_reported() {
         w.run_due();
         assert_eq!(w.m.stats().postponed, if dn < 2 { 30 } else { 0 });
     }
-    assert_eq!(work(&mut w, &mut has), (0, 60));
+    assert_eq!(work(&mut w, &mut disks), (0, 60));
     assert!(blocks.iter().all(|b| w.live(b.id) == 1));
 }
 
@@ -383,8 +383,8 @@ fn deletions_queued_before_a_change_of_role_are_dropped() {
         w.report(dn, &[b]);
     }
     w.run_due();
-    let mut has = vec![vec![b]; 3];
-    assert_eq!(work(&mut w, &mut has), (0, 1));
+    let mut disks = vec![vec![b]; 3];
+    assert_eq!(work(&mut w, &mut disks), (0, 1));
     assert_eq!(w.live(b.id), 2);
 }
 
@@ -400,13 +400,13 @@ fn unsent_deletion_is_canceled_if_the_replica_is_needed_again() {
     assert_eq!((w.live(a.id), w.m.stats().pending_deletion), (3, 0));
     // A deletion is also canceled if the replica that was supposed to remain is lost.
     w.set_replication(b.id, 1);
-    let stays: usize = w.locations(b.id)[0][2..].parse().unwrap();
-    w.deleted(stays, b);
+    let survivor: usize = w.locations(b.id)[0][2..].parse().unwrap();
+    w.deleted(survivor, b);
     assert_eq!((w.live(b.id), w.m.stats().pending_deletion), (1, 1));
     w.committed = u64::MAX;
-    let mut has = vec![vec![a, b]; 3];
-    has[stays].retain(|held| *held != b);
-    assert_eq!(work(&mut w, &mut has), (0, 1));
+    let mut disks = vec![vec![a, b]; 3];
+    disks[survivor].retain(|on_disk| *on_disk != b);
+    assert_eq!(work(&mut w, &mut disks), (0, 1));
     assert_eq!((w.live(a.id), w.live(b.id)), (3, 1));
 }
 
@@ -447,7 +447,7 @@ fn scan_after_promotion_queues_under_replicated_blocks() {
     };
     let mut w = World::active(small, &[RACK; 4]);
     w.m.become_standby(w.now, HaState::Standby);
-    let lacking: Vec<Block> = (0..200).map(|_| w.stored_on(3, &[0, 1])).collect();
+    let under_replicated_blocks: Vec<Block> = (0..200).map(|_| w.stored_on(3, &[0, 1])).collect();
     for _ in 0..200 {
         w.stored_on(2, &[0, 1]);
     }
@@ -463,7 +463,10 @@ fn scan_after_promotion_queues_under_replicated_blocks() {
         "blocks are queued incrementally"
     );
     w.run_due();
-    assert_eq!(w.m.under_replicated(500).len(), lacking.len());
+    assert_eq!(
+        w.m.under_replicated(500).len(),
+        under_replicated_blocks.len()
+    );
 }
 
 #[test]
@@ -519,7 +522,7 @@ fn counters_agree_with_a_recount_after_random_events() {
                 }
                 10 if !blocks.is_empty() => {
                     let b = blocks[random(blocks.len() as u64) as usize];
-                    let report = [bad(&w, b, dn)];
+                    let report = [bad_replica(&w, b, dn)];
                     w.m.report_bad_blocks(w.now, &report);
                 }
                 11 if !blocks.is_empty() => {
@@ -539,8 +542,8 @@ fn counters_agree_with_a_recount_after_random_events() {
                 }
                 13 => {
                     w.round();
-                    let gone = w.deletions(dn);
-                    for b in gone {
+                    let to_delete = w.deletions(dn);
+                    for b in to_delete {
                         if random(4) > 0 {
                             w.deleted(dn, b);
                         }

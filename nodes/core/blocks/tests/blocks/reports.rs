@@ -24,7 +24,7 @@ fn standby(dns: usize) -> World {
 }
 
 #[test]
-fn a_report_adds_what_is_new_and_removes_what_is_missing() {
+fn full_report_adds_new_and_removes_missing_replicas() {
     let mut w = World::active(config(), &[RACK]);
     let blocks: Vec<Block> = (0..3000).map(|n| w.create(1, n)).collect();
     w.report(0, &blocks);
@@ -70,39 +70,42 @@ impl Helpers for Threads {
 
 #[test]
 fn helper_threads_do_not_change_the_result_of_a_large_report() {
-    let outcome = |help: bool| {
+    let outcome = |use_helpers: bool| {
         let mut w = World::active(config(), &[RACK; 3]);
-        if help {
+        if use_helpers {
             w.m.set_helpers(Arc::new(Threads));
         }
         let blocks: Vec<Block> = (0..40_000).map(|n| w.create(2, n)).collect();
-        let some = |rest: u64| -> Vec<Block> {
-            let some = blocks.iter().filter(|b| b.id.0 % 5 != rest);
-            some.copied().collect()
+        let subset = |skipped: u64| -> Vec<Block> {
+            let subset = blocks.iter().filter(|b| b.id.0 % 5 != skipped);
+            subset.copied().collect()
         };
-        let (orphans, gone) = (3_000, blocks[0].id.0 + 1_000_000);
+        let (orphans, first_orphan_id) = (3_000, blocks[0].id.0 + 1_000_000);
         w.report(0, &blocks);
-        w.report(1, &some(0));
-        w.report(2, &some(1));
+        w.report(1, &subset(0));
+        w.report(2, &subset(1));
         // These replicas have the wrong length or belong to no block.
-        let mut odd = some(2);
-        odd.iter_mut().step_by(9).for_each(|b| b.length += 1);
-        odd.extend((0..orphans).map(|n| block(gone + n, 1, 1)));
-        w.report(0, &odd);
+        let mut mismatched = subset(2);
+        mismatched.iter_mut().step_by(9).for_each(|b| b.length += 1);
+        mismatched.extend((0..orphans).map(|n| block(first_orphan_id + n, 1, 1)));
+        w.report(0, &mismatched);
         // An unsorted report is rejected, and the next report repairs the map.
         let mut reversed = World::packed(&blocks).to_vec();
         reversed[..48].rotate_left(24);
         let part = w.part(1, 0, 1, reversed.into());
         assert_eq!(class(w.call(1, part)), FaultClass::BadRequest);
-        w.report(1, &some(3));
+        w.report(1, &subset(3));
         w.run_due();
         let live: Vec<u16> = blocks.iter().map(|b| w.live(b.id)).collect();
         let deleted: Vec<Vec<Block>> = (0..3).map(|dn| w.deletions(dn)).collect();
         (live, deleted, format!("{:?}", w.m.stats()))
     };
-    let alone = outcome(false);
-    assert!(alone.0.contains(&1) && alone.0.contains(&2));
-    assert!(alone == outcome(true), "helpers changed the outcome");
+    let single_threaded = outcome(false);
+    assert!(single_threaded.0.contains(&1) && single_threaded.0.contains(&2));
+    assert!(
+        single_threaded == outcome(true),
+        "helpers changed the outcome"
+    );
 }
 
 #[test]
@@ -143,9 +146,9 @@ fn malformed_reports_are_rejected_and_release_the_slot() {
     for entry in packed.chunks_exact(24).rev() {
         reversed.extend_from_slice(entry);
     }
-    let mut twice = packed[..24].to_vec();
-    twice.extend_from_slice(&packed[..24]);
-    for bad in [reversed, twice, packed[..23].to_vec()] {
+    let mut duplicated = packed[..24].to_vec();
+    duplicated.extend_from_slice(&packed[..24]);
+    for bad in [reversed, duplicated, packed[..23].to_vec()] {
         let part = w.part(0, 0, 1, bad.into());
         assert_eq!(class(w.call(0, part)), FaultClass::BadRequest);
     }
@@ -160,11 +163,11 @@ fn malformed_reports_are_rejected_and_release_the_slot() {
 /// If a rejection looked like success, the DataNode would not report again for hours.
 #[test]
 fn rejected_report_is_an_error_and_heartbeats_grant_slots() {
-    let one = BlockConfig {
+    let one_slot = BlockConfig {
         report_slots: 1,
         ..config()
     };
-    let mut w = World::active(one, &[RACK, RACK]);
+    let mut w = World::active(one_slot, &[RACK, RACK]);
     let storage = w.dns[0].storages[0];
     w.dns[0].wants = vec![storage];
     let slot = |w: &mut World, dn| match w.heartbeat_response(dn) {
@@ -188,11 +191,11 @@ fn rejected_report_is_an_error_and_heartbeats_grant_slots() {
 
 #[test]
 fn report_in_progress_continues_after_its_slot_expires() {
-    let one = BlockConfig {
+    let one_slot = BlockConfig {
         report_slots: 1,
         ..config()
     };
-    let mut w = World::active(one, &[RACK, RACK]);
+    let mut w = World::active(one_slot, &[RACK, RACK]);
     let b = w.create(1, 1);
     let packed = World::packed(&[b]);
     let part = w.part(0, 0, 2, Bytes::new());
@@ -210,10 +213,10 @@ fn duplicate_report_is_ignored_and_aborted_report_is_redone() {
     let mut w = World::active(config(), &[RACK]);
     let blocks: Vec<Block> = (0..100).map(|n| w.create(1, n)).collect();
     let packed = World::packed(&blocks);
-    let whole = w.part(0, 0, 1, packed.clone());
-    w.call(0, whole.clone()).unwrap();
+    let full_report = w.part(0, 0, 1, packed.clone());
+    w.call(0, full_report.clone()).unwrap();
     w.deleted(0, blocks[3]);
-    w.call(0, whole).unwrap();
+    w.call(0, full_report).unwrap();
     assert_eq!(
         w.live(blocks[3].id),
         0,
@@ -249,10 +252,10 @@ fn incremental_reports_are_acknowledged_once_and_in_order() {
             other => panic!("{other:?}"),
         }
     };
-    let nothing: Vec<Action> = vec![];
+    let no_actions: Vec<Action> = vec![];
     assert_eq!(
         send(&mut w, 1, ChangeKind::Deleted, a),
-        (1, nothing.clone())
+        (1, no_actions.clone())
     );
     assert_eq!(w.live(a.id), 1, "a duplicate report is not applied");
     assert_eq!(
@@ -264,12 +267,12 @@ fn incremental_reports_are_acknowledged_once_and_in_order() {
         0,
         "a report that follows a gap is not applied"
     );
-    assert_eq!(send(&mut w, 2, ChangeKind::Received, b), (2, nothing));
+    assert_eq!(send(&mut w, 2, ChangeKind::Received, b), (2, no_actions));
     assert_eq!(w.live(b.id), 1);
 }
 
 #[test]
-fn a_report_does_not_undo_changes_that_are_newer_than_it() {
+fn full_report_does_not_undo_newer_changes() {
     let mut w = World::active(config(), &[RACK]);
     let blocks: Vec<Block> = (0..60).map(|n| w.create(1, n)).collect();
     w.report(0, &blocks[..40]);
@@ -302,19 +305,19 @@ fn a_report_does_not_undo_changes_that_are_newer_than_it() {
 
 #[test]
 fn unknown_replicas_are_deleted_only_by_an_active() {
-    let stray = |w: &mut World| {
-        let stray = w.create(1, 9);
-        w.remove(&[stray.id]);
-        stray
+    let orphan = |w: &mut World| {
+        let orphan = w.create(1, 9);
+        w.remove(&[orphan.id]);
+        orphan
     };
     let mut w = World::active(config(), &[RACK, RACK]);
-    let s = stray(&mut w);
+    let s = orphan(&mut w);
     w.report(0, &[s]);
     w.received(1, s);
     assert_eq!((w.deletions(0), w.deletions(1)), (vec![s], vec![s]));
     // In safe mode, unknown replicas are not deleted, but they are not forgotten either.
     let mut w = World::active(config(), &[RACK]);
-    let s = stray(&mut w);
+    let s = orphan(&mut w);
     w.m.enter_safe_mode(w.now);
     w.report(0, &[s]);
     assert_eq!(w.m.stats().pending_deletion, 0);
@@ -428,11 +431,11 @@ fn only_a_report_from_the_new_epoch_clears_content_stale() {
 
 #[test]
 fn a_datanode_that_fills_the_queue_must_register_again() {
-    let few = BlockConfig {
+    let small_queue = BlockConfig {
         queued_reports_max: 10,
         ..config()
     };
-    let mut w = World::new(few, &[RACK, RACK]);
+    let mut w = World::new(small_queue, &[RACK, RACK]);
     w.m.become_standby(w.now, HaState::Standby);
     w.applied();
     w.m.start(w.now);
@@ -452,7 +455,7 @@ fn a_datanode_that_fills_the_queue_must_register_again() {
 }
 
 #[test]
-fn deletion_reported_before_its_edit_is_applied_in_order() {
+fn queued_deletion_is_replayed_in_order() {
     let mut w = standby(1);
     let b = block(1, 1001, 5);
     w.received(0, b);
@@ -475,26 +478,26 @@ fn random_reports_match_a_model() {
     for _ in 0..20 {
         let mut w = World::active(config(), &[RACK; 5]);
         let blocks: Vec<Block> = (0..300).map(|n| w.create(200, n)).collect();
-        let mut has = vec![[false; 300]; 5];
+        let mut disks = vec![[false; 300]; 5];
         for _ in 0..200 {
             let (dn, at) = (random(5) as usize, random(300) as usize);
             match random(10) {
                 0 => {
-                    for held in &mut has[dn] {
-                        *held = random(3) > 0;
+                    for present in &mut disks[dn] {
+                        *present = random(3) > 0;
                     }
-                    let held: Vec<Block> = (0..300)
-                        .filter(|at| has[dn][*at])
+                    let present: Vec<Block> = (0..300)
+                        .filter(|at| disks[dn][*at])
                         .map(|at| blocks[at])
                         .collect();
-                    w.report(dn, &held);
+                    w.report(dn, &present);
                 }
                 1..=6 => {
-                    has[dn][at] = true;
+                    disks[dn][at] = true;
                     w.received(dn, blocks[at]);
                 }
                 _ => {
-                    has[dn][at] = false;
+                    disks[dn][at] = false;
                     w.deleted(dn, blocks[at]);
                 }
             }
@@ -502,7 +505,7 @@ fn random_reports_match_a_model() {
         let mut safe = 0;
         for (at, b) in blocks.iter().enumerate() {
             let names: Vec<String> = (0..5)
-                .filter(|dn| has[*dn][at])
+                .filter(|dn| disks[*dn][at])
                 .map(|dn| format!("dn{dn}"))
                 .collect();
             safe += u64::from(!names.is_empty());

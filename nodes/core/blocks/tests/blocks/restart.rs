@@ -17,7 +17,7 @@ struct Image {
 }
 
 /// Returns the image that would be saved for these blocks.
-fn saved(w: &World, blocks: &[(Block, u16)]) -> Image {
+fn save_image(w: &World, blocks: &[(Block, u16)]) -> Image {
     let storages = w.m.storages();
     let image_index = |storage: u32| {
         let before = storages[..storage as usize].iter().flatten();
@@ -40,7 +40,13 @@ fn saved(w: &World, blocks: &[(Block, u16)]) -> Image {
 
 /// Creates a NameNode, either standby or active, that has loaded the image. No DataNode has
 /// registered with it yet.
-fn loaded(old: &World, image: &Image, config: BlockConfig, remember: bool, active: bool) -> World {
+fn load_image(
+    old: &World,
+    image: &Image,
+    config: BlockConfig,
+    remember: bool,
+    active: bool,
+) -> World {
     let mut w = World::new(config, &[]);
     w.dns = old.dns.clone();
     for dn in &mut w.dns {
@@ -91,8 +97,8 @@ fn stored(dns: usize, blocks: u64, replication: usize) -> (World, Vec<(Block, u1
 fn one_small_call_confirms_a_storage_after_a_restart() {
     for active in [false, true] {
         let (old, blocks, disks) = stored(5, 4_000, 3);
-        let image = saved(&old, &blocks);
-        let mut w = loaded(&old, &image, config(), true, active);
+        let image = save_image(&old, &blocks);
+        let mut w = load_image(&old, &image, config(), true, active);
         assert_eq!(w.m.unconfirmed(), 12_000);
         for dn in 0..5 {
             w.register(dn);
@@ -123,7 +129,7 @@ fn one_small_call_confirms_a_storage_after_a_restart() {
 #[test]
 fn blocks_with_many_replicas_are_remembered() {
     let (old, blocks, disks) = stored(6, 300, 5);
-    let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
+    let mut w = load_image(&old, &save_image(&old, &blocks), config(), true, false);
     for (dn, disk) in disks.iter().enumerate() {
         w.register(dn);
         assert_eq!(digest(&mut w, dn, disk).rounds, ["Root"]);
@@ -137,7 +143,7 @@ fn blocks_with_many_replicas_are_remembered() {
 #[test]
 fn only_differing_leaves_are_transferred() {
     let (old, blocks, mut disks) = stored(3, 6_000, 3);
-    let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
+    let mut w = load_image(&old, &save_image(&old, &blocks), config(), true, false);
     let lost = blocks[17].0;
     disks[1].remove(&lost.id.0);
     let truncated = blocks[99].0;
@@ -164,7 +170,7 @@ fn only_differing_leaves_are_transferred() {
 #[test]
 fn full_report_replaces_remembered_locations() {
     let (old, blocks, _) = stored(3, 5_000, 3);
-    let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
+    let mut w = load_image(&old, &save_image(&old, &blocks), config(), true, false);
     w.register(0);
     w.report(0, &[blocks[3].0]);
     assert_eq!(w.m.unconfirmed(), 10_000);
@@ -183,16 +189,16 @@ fn full_report_replaces_remembered_locations() {
 #[test]
 fn incremental_reports_override_remembered_locations() {
     let (old, blocks, mut disks) = stored(3, 500, 3);
-    let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
+    let mut w = load_image(&old, &save_image(&old, &blocks), config(), true, false);
     w.register(0);
-    let (gone, re_received) = (blocks[5].0, blocks[6].0);
-    w.deleted(0, gone);
+    let (deleted_block, re_received) = (blocks[5].0, blocks[6].0);
+    w.deleted(0, deleted_block);
     w.received(0, re_received);
-    assert_eq!((w.live(gone.id), w.live(re_received.id)), (0, 1));
+    assert_eq!((w.live(deleted_block.id), w.live(re_received.id)), (0, 1));
     assert_eq!(w.m.unconfirmed(), 1_498);
-    disks[0].remove(&gone.id.0);
+    disks[0].remove(&deleted_block.id.0);
     assert_eq!(digest(&mut w, 0, &disks[0]).rounds, ["Root"]);
-    assert_eq!((w.live(gone.id), w.live(re_received.id)), (0, 1));
+    assert_eq!((w.live(deleted_block.id), w.live(re_received.id)), (0, 1));
     assert_eq!(w.safe().0, 499);
     assert!(w.m.digests_hold());
 }
@@ -200,10 +206,10 @@ fn incremental_reports_override_remembered_locations() {
 /// After the image is written, blocks can be removed or get a new replication factor or generation
 /// stamp.
 #[test]
-fn edits_newer_than_the_image_apply() {
+fn later_edits_apply_to_remembered_locations() {
     let (old, blocks, mut disks) = stored(3, 500, 3);
-    let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
-    let (removed, stamped) = (blocks[1].0, blocks[2].0);
+    let mut w = load_image(&old, &save_image(&old, &blocks), config(), true, false);
+    let (removed, appended) = (blocks[1].0, blocks[2].0);
     w.remove(&[removed.id]);
     for disk in &mut disks {
         disk.remove(&removed.id.0);
@@ -212,8 +218,8 @@ fn edits_newer_than_the_image_apply() {
     // generation stamp.
     let stamp = w.new_stamp();
     let txid = w.next_txid();
-    w.m.reopened(txid, stamped);
-    let newer = block(stamped.id.0, stamp, 77);
+    w.m.reopened(txid, appended);
+    let newer = block(appended.id.0, stamp, 77);
     w.m.updated(txid, newer);
     w.m.completed(txid, newer);
     w.applied();
@@ -225,7 +231,7 @@ fn edits_newer_than_the_image_apply() {
         let cost = digest(&mut w, dn, disk);
         assert_eq!(cost.rounds.len(), if dn < 2 { 1 } else { 4 }, "{cost:?}");
     }
-    assert_eq!(w.live(stamped.id), 2);
+    assert_eq!(w.live(appended.id), 2);
     assert_eq!(w.safe(), (499, 499));
     assert!(w.m.digests_hold());
 }
@@ -235,7 +241,7 @@ fn edits_newer_than_the_image_apply() {
 #[test]
 fn locations_of_storages_that_never_register_are_dropped() {
     let (old, blocks, disks) = stored(3, 200, 3);
-    let mut w = loaded(&old, &saved(&old, &blocks), config(), true, true);
+    let mut w = load_image(&old, &save_image(&old, &blocks), config(), true, true);
     w.register(0);
     w.register(1);
     digest(&mut w, 0, &disks[0]);
@@ -257,21 +263,21 @@ fn locations_of_storages_that_never_register_are_dropped() {
 /// would be sent to missing replicas and safe mode would end too early.
 #[test]
 fn remembered_locations_count_once_they_are_confirmed() {
-    assert_eq!(known_at_registration(), (false, 0));
+    assert_eq!(state_before_first_report(), (false, 0));
 }
 
 #[cfg(planted_faults)]
 #[test]
-fn planted_a_namenode_that_trusts_its_image_is_noticed() {
+fn planted_trust_in_image_counts_unconfirmed_locations() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::TrustRememberedLocations]);
-    assert_eq!(known_at_registration(), (true, 50));
+    assert_eq!(state_before_first_report(), (true, 50));
 }
 
 /// Returns whether a block has locations, and how many blocks count as safe, after the DataNode has
 /// registered but before it has reported.
-fn known_at_registration() -> (bool, u64) {
+fn state_before_first_report() -> (bool, u64) {
     let (old, blocks, _) = stored(1, 50, 1);
-    let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
+    let mut w = load_image(&old, &save_image(&old, &blocks), config(), true, false);
     w.register(0);
     (!w.locations(blocks[0].0.id).is_empty(), w.safe().0)
 }
@@ -280,11 +286,11 @@ fn known_at_registration() -> (bool, u64) {
 /// locations and digest reports ends up with the same map as one that uses only full reports.
 #[test]
 fn remembered_locations_and_full_reports_produce_the_same_map() {
-    let mut short = 0;
+    let mut root_only_reports = 0;
     for seed in 1..60 {
         let mut random = Random(seed * 7_919);
         let (old, blocks, mut disks) = stored(4, 120, 2 + random.below(3));
-        let image = saved(&old, &blocks);
+        let image = save_image(&old, &blocks);
         for disk in &mut disks {
             if random.one_in(3) {
                 continue;
@@ -293,8 +299,11 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
                 match random.below(40) {
                     0 => drop(disk.remove(&found.id.0)),
                     1 => {
-                        let odd = block(found.id.0, found.generation_stamp.0, 3);
-                        disk.insert(odd.id.0, (odd, ReplicaState::Finalized));
+                        let truncated_replica = block(found.id.0, found.generation_stamp.0, 3);
+                        disk.insert(
+                            truncated_replica.id.0,
+                            (truncated_replica, ReplicaState::Finalized),
+                        );
                     }
                     2 => drop(disk.insert(found.id.0, (*found, ReplicaState::Finalized))),
                     3 => drop(disk.insert(found.id.0, (*found, ReplicaState::Rwr))),
@@ -308,7 +317,7 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
         }
         let active = random.one_in(2);
         let mut worlds = [true, false].map(|remember| {
-            let mut w = loaded(&old, &image, config(), remember, active);
+            let mut w = load_image(&old, &image, config(), remember, active);
             // Stay in safe mode so that no replication or deletion is scheduled. Scheduling depends
             // on timing and could differ between the two NameNodes, whereas their recorded state
             // must be identical.
@@ -355,8 +364,8 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
                     w.change_now(dn, kind, changed);
                 }
             }
-            let [remembers, other] = &mut worlds;
-            short += usize::from(digest(remembers, dn, disk).rounds == ["Root"]);
+            let [with_locations, other] = &mut worlds;
+            root_only_reports += usize::from(digest(with_locations, dn, disk).rounds == ["Root"]);
             let all = crate::digest::finalized(disk);
             other.report_with(dn, &all, crate::digest::open(disk));
         }
@@ -371,8 +380,8 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
         }
     }
     assert!(
-        short > 20,
-        "only {short} storages were confirmed by one call"
+        root_only_reports > 20,
+        "only {root_only_reports} storages were confirmed by one call"
     );
 }
 

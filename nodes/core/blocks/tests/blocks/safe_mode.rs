@@ -129,11 +129,11 @@ fn safe_mode_ends_after_the_threshold_and_the_extension() {
 
 #[test]
 fn safe_mode_waits_for_the_minimum_number_of_datanodes() {
-    let two = BlockConfig {
+    let min_two_config = BlockConfig {
         safe_mode_min_datanodes: 2,
         ..config()
     };
-    let mut w = World::new(two, &[RACK, RACK]);
+    let mut w = World::new(min_two_config, &[RACK, RACK]);
     w.m.start(w.now);
     w.register(0);
     assert!(w.m.in_safe_mode());
@@ -184,13 +184,13 @@ fn manual_safe_mode_must_be_left_manually() {
 }
 
 #[test]
-fn a_namenode_promoted_in_safe_mode_leaves_it_with_the_right_counts() {
+fn safe_mode_counts_stay_correct_after_promotion() {
     let (mut w, mut blocks) = restarted(6);
-    let gone = blocks.split_off(4);
+    let unreported = blocks.split_off(4);
     w.report(0, &blocks);
     w.m.become_active(w.now, EPOCH);
     assert!(w.m.in_safe_mode());
-    let ids: Vec<BlockId> = gone.iter().map(|b| b.id).collect();
+    let ids: Vec<BlockId> = unreported.iter().map(|b| b.id).collect();
     w.remove(&ids);
     assert_eq!(w.safe(), (4, 4));
     w.advance(30_000);
@@ -220,7 +220,7 @@ fn standby_queues_no_replication_after_leaving_safe_mode() {
 }
 
 #[test]
-fn an_active_in_startup_safe_mode_reports_nothing_missing() {
+fn no_blocks_are_reported_missing_in_startup_safe_mode() {
     let (mut w, blocks) = restarted(4);
     w.m.become_active(w.now, EPOCH);
     w.report(0, &blocks[..2]);

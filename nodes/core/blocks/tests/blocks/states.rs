@@ -28,7 +28,7 @@ fn late_rbw_report_for_a_closed_block_is_not_corrupt() {
 }
 
 #[test]
-fn mismatched_replicas_are_corrupt_and_deleted_once_enough_are_good() {
+fn mismatched_replicas_are_deleted_once_good_replicas_exist() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.create(2, 100);
     let stale = block(b.id.0, b.generation_stamp.0 - 1, 100);
@@ -65,11 +65,11 @@ fn mismatched_replicas_are_corrupt_and_deleted_once_enough_are_good() {
 
 #[test]
 fn block_stays_committed_until_it_has_minimum_replication() {
-    let two = BlockConfig {
+    let min_two_config = BlockConfig {
         min_replication: 2,
         ..config()
     };
-    let mut w = World::active(two, &[RACK; 2]);
+    let mut w = World::active(min_two_config, &[RACK; 2]);
     let open = w.allocate(2);
     assert_eq!(state(&w, open.id), BlockState::UnderConstruction);
     let done = block(open.id.0, open.generation_stamp.0, 64);
@@ -111,7 +111,7 @@ fn block_stays_committed_until_it_has_minimum_replication() {
 }
 
 #[test]
-fn a_new_stamp_drops_replicas_that_missed_it() {
+fn replicas_with_old_stamp_are_dropped_on_update() {
     let mut w = World::active(config(), &[RACK; 3]);
     let open = w.allocate(3);
     for dn in 0..3 {
@@ -176,7 +176,7 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
 }
 
 #[test]
-fn a_replica_moved_to_another_storage_of_its_datanode_counts_once() {
+fn replica_moved_between_storages_counts_once() {
     let mut w = World::active(config(), &[RACK]);
     let b = w.stored_on(2, &[0]);
     let mut moved = w.change(0, ChangeKind::Received, b);

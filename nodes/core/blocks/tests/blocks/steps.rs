@@ -25,25 +25,29 @@ fn large_file(w: &mut World) -> Vec<BlockId> {
 fn the_blocks_of_a_large_file_are_removed_in_steps() {
     let mut w = World::active(config(), &RACKS);
     let ids = large_file(&mut w);
-    let left = |w: &World| ids.iter().filter(|id| w.m.stored(**id).is_some()).count();
+    let remaining = |w: &World| ids.iter().filter(|id| w.m.stored(**id).is_some()).count();
     w.remove(&ids);
-    assert!((1..10_000).contains(&left(&w)), "{}", left(&w));
+    assert!((1..10_000).contains(&remaining(&w)), "{}", remaining(&w));
     assert!(steps(&mut w) > 1);
-    assert_eq!(left(&w), 0);
+    assert_eq!(remaining(&w), 0);
 }
 
 #[test]
-fn the_replication_of_a_large_file_changes_in_steps_and_in_order() {
+fn large_replication_change_runs_in_steps_and_keeps_edit_order() {
     let mut w = World::active(config(), &RACKS);
     let ids = large_file(&mut w);
-    let missing = |w: &World| w.m.stats().under_replicated;
+    let under_replicated = |w: &World| w.m.stats().under_replicated;
     let txid = w.next_txid();
     w.m.replication_changed(txid, &ids, 3);
     // The earlier edit takes longer to process, but it must not overwrite this one.
     w.set_replication(ids[9_999], 2);
-    assert!((1..9_999).contains(&missing(&w)), "{}", missing(&w));
+    assert!(
+        (1..9_999).contains(&under_replicated(&w)),
+        "{}",
+        under_replicated(&w)
+    );
     steps(&mut w);
-    assert_eq!(missing(&w), 9_999);
+    assert_eq!(under_replicated(&w), 9_999);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use hadal_types::{Block, GenerationStamp};
 
 const RACK: &str = "/default-rack";
 
-fn bad(w: &World, block: Block, dn: usize) -> BadReplica {
+fn bad_replica(w: &World, block: Block, dn: usize) -> BadReplica {
     BadReplica {
         block,
         datanode: w.dns[dn].uuid,
@@ -18,14 +18,14 @@ fn bad(w: &World, block: Block, dn: usize) -> BadReplica {
 /// A false report cannot cause good replicas to be deleted. Only the DataNode that holds a replica
 /// can mark it corrupt, and it verifies the replica first.
 #[test]
-fn a_replica_is_corrupt_only_if_its_datanode_says_so() {
+fn only_the_holder_can_mark_a_replica_corrupt() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let reports = [bad(&w, b, 0), bad(&w, b, 1)];
+    let reports = [bad_replica(&w, b, 0), bad_replica(&w, b, 1)];
     w.m.suspect_blocks(w.now, &reports);
     // If one DataNode reports another's replica, that replica is also only marked as suspect.
     let request = Request::ReportBadBlocks {
-        blocks: vec![bad(&w, b, 0)],
+        blocks: vec![bad_replica(&w, b, 0)],
     };
     w.call(2, request).unwrap();
     assert_eq!((w.live(b.id), w.m.stats().corrupt), (3, 0));
@@ -36,7 +36,7 @@ fn a_replica_is_corrupt_only_if_its_datanode_says_so() {
     assert_eq!(w.execute(0), [], "the command is sent only once");
     // Of the two suspects, only dn1's replica turns out to be corrupt.
     let request = Request::ReportBadBlocks {
-        blocks: vec![bad(&w, b, 1)],
+        blocks: vec![bad_replica(&w, b, 1)],
     };
     w.call(1, request).unwrap();
     assert_eq!(w.locations(b.id), ["dn0", "dn2"]);
@@ -53,7 +53,11 @@ fn reports_about_unknown_replicas_are_ignored() {
         ..b
     };
     let unknown = crate::world::block(77, 1, 1);
-    let reports = [bad(&w, b, 1), bad(&w, older, 0), bad(&w, unknown, 0)];
+    let reports = [
+        bad_replica(&w, b, 1),
+        bad_replica(&w, older, 0),
+        bad_replica(&w, unknown, 0),
+    ];
     w.m.suspect_blocks(w.now, &reports);
     assert_eq!((w.execute(0), w.execute(1)), (vec![], vec![]));
 }

@@ -16,7 +16,7 @@ fn set_upgrade(w: &mut World, upgrade: Option<OpenUpgrade>) {
 }
 
 #[test]
-fn deleted_replicas_are_kept_until_the_end_of_the_upgrade_is_committed() {
+fn trash_is_kept_until_upgrade_finalization_commits() {
     let mut w = World::active(config(), &[RACK]);
     let (old, other) = (w.stored_on(1, &[0]), w.stored_on(1, &[0]));
     let upgrade = OpenUpgrade {
@@ -25,14 +25,14 @@ fn deleted_replicas_are_kept_until_the_end_of_the_upgrade_is_committed() {
         last_block: BlockId(w.next_block - 1),
     };
     set_upgrade(&mut w, Some(upgrade));
-    let young = w.stored_on(1, &[0]);
-    w.remove(&[old.id, young.id]);
+    let new_block = w.stored_on(1, &[0]);
+    w.remove(&[old.id, new_block.id]);
     let set_aside = |block| Action::SetAside {
         blocks: vec![block],
         upgrade: upgrade.txid,
     };
     let invalidate = Action::Invalidate {
-        blocks: vec![young],
+        blocks: vec![new_block],
     };
     assert_eq!(w.execute(0), [set_aside(old), invalidate]);
     w.dns[0].set_aside = vec![upgrade.txid];
@@ -80,17 +80,17 @@ fn a_datanode_that_missed_rollbacks_registers_again() {
         last_stamp: GenerationStamp(last),
         given_up_stamp: GenerationStamp(last + 500),
     });
-    let given_up = rolled_back.map(|back| DiscardedMetadata {
-        upgrade: Some(back.upgrade),
-        after_stamp: back.last_stamp,
-        last_stamp: back.given_up_stamp,
+    let discarded = rolled_back.map(|rollback| DiscardedMetadata {
+        upgrade: Some(rollback.upgrade),
+        after_stamp: rollback.last_stamp,
+        last_stamp: rollback.given_up_stamp,
         ..DiscardedMetadata::default()
     });
-    w.m.set_history(EPOCH, None, &given_up);
+    w.m.set_history(EPOCH, None, &discarded);
     // The DataNode must re-register if its trash is from any rolled-back upgrade, not just the
     // latest.
-    for back in &rolled_back {
-        w.dns[0].set_aside = vec![back.upgrade];
+    for rollback in &rolled_back {
+        w.dns[0].set_aside = vec![rollback.upgrade];
         assert_eq!(w.execute(0), [Action::Register]);
     }
     let response = w.call(0, Request::VersionRequest);

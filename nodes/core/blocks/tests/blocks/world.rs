@@ -261,8 +261,8 @@ impl World {
                             }
                         }
                         Action::Invalidate { blocks } => {
-                            for gone in blocks {
-                                self.deleted(dn, gone);
+                            for deleted_block in blocks {
+                                self.deleted(dn, deleted_block);
                             }
                         }
                         _ => {}
@@ -277,8 +277,8 @@ impl World {
     pub(crate) fn state(&self, dn: usize) -> String {
         let report = self.m.datanode_report(self.now);
         let name = &self.dns[dn].name;
-        let mut its = report.into_iter().filter(|status| status.name == *name);
-        its.next().unwrap().state.to_string()
+        let mut statuses = report.into_iter().filter(|status| status.name == *name);
+        statuses.next().unwrap().state.to_string()
     }
 
     pub(crate) fn packed(blocks: &[Block]) -> Bytes {
@@ -342,7 +342,10 @@ impl World {
         };
         let sequence = report.sequence;
         match self.call(dn, Request::IncrementalReport { report }) {
-            Ok(Response::Reported { sequence: got, .. }) => assert_eq!(got, sequence),
+            Ok(Response::Reported {
+                sequence: acknowledged_sequence,
+                ..
+            }) => assert_eq!(acknowledged_sequence, sequence),
             other => panic!("{other:?}"),
         }
     }

@@ -49,11 +49,11 @@ impl Controller {
     /// Starts an operator command. The result is delivered as an [`Output::CommandDone`] with the
     /// same ID.
     pub fn handle_command(&mut self, now: Tick, id: CommandId, command: Command) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         match self.begin(now, id, command) {
-            Ok(true) => self.done(Some(id), Ok(())),
+            Ok(true) => self.finish_command(Some(id), Ok(())),
             Ok(false) => {}
-            Err(error) => self.done(Some(id), Err(error)),
+            Err(error) => self.finish_command(Some(id), Err(error)),
         }
         self.advance(now);
     }
@@ -64,7 +64,7 @@ impl Controller {
     /// # Errors
     /// Returns the fault to respond with if this NameNode cannot take over.
     pub fn handle_stand(&mut self, now: Tick, from: &str) -> Result<(), Fault> {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         let name = &self.config.name;
         if self.observer {
             let message = format!("{name} cannot take over from {from} because it is an observer");
@@ -190,7 +190,7 @@ impl Controller {
         match self.phase {
             Phase::Follower => return true,
             Phase::Asking { .. } => {
-                self.stop_asking(now);
+                self.stop_requesting_lease(now);
                 return true;
             }
             Phase::Claiming { epoch, .. } | Phase::Serving { epoch, .. } => {
@@ -220,7 +220,7 @@ impl Controller {
         self.ask_at = now;
     }
 
-    fn done(&mut self, id: Option<CommandId>, outcome: Result<(), CommandError>) {
+    fn finish_command(&mut self, id: Option<CommandId>, outcome: Result<(), CommandError>) {
         if let Some(command) = id {
             self.outputs
                 .push_back(Output::CommandDone { command, outcome });
@@ -232,7 +232,7 @@ impl Controller {
         if let Some(Pending::Activate { id, .. }) = self.pending {
             self.pending = None;
             self.manually_activated = !self.config.automatic;
-            self.done(id, Ok(()));
+            self.finish_command(id, Ok(()));
         }
     }
 
@@ -242,7 +242,7 @@ impl Controller {
             self.pending = None;
             let name = self.config.name.clone();
             let reason = reason.to_string();
-            self.done(id, Err(CommandError::ClaimFailed { name, reason }));
+            self.finish_command(id, Err(CommandError::ClaimFailed { name, reason }));
         }
     }
 
@@ -257,7 +257,7 @@ impl Controller {
             unreachable!("only the active NameNode can start a handover");
         };
         self.note_end_of_service(now);
-        self.give_role_to(now, id, peer, epoch);
+        self.hand_over_to(now, id, peer, epoch);
         let to = self.peers[peer].name.clone();
         if Planted::ServeWhileReleasing.is_on() {
             self.release(now, Some(&to));
@@ -267,7 +267,7 @@ impl Controller {
 
     /// Begins handing the role to `peer`. Once the driver has resigned, the controller reserves the
     /// lease for the peer and asks it to stand for election.
-    pub(super) fn give_role_to(
+    pub(super) fn hand_over_to(
         &mut self,
         now: Tick,
         id: Option<CommandId>,
@@ -296,7 +296,7 @@ impl Controller {
         match self.pending {
             Some(Pending::Demote { id }) => {
                 self.pending = None;
-                self.done(Some(id), Ok(()));
+                self.finish_command(Some(id), Ok(()));
             }
             Some(Pending::Handover {
                 id,
@@ -321,7 +321,7 @@ impl Controller {
             Some(Pending::Check { id, .. }) => {
                 self.pending = None;
                 let error = self.not_active(now);
-                self.done(Some(id), Err(error));
+                self.finish_command(Some(id), Err(error));
             }
             Some(Pending::Activate { .. }) => {
                 self.activation_failed(
@@ -348,7 +348,7 @@ impl Controller {
         if probe != expected {
             return;
         }
-        if !self.has_answered(peer) && !failed && !force {
+        if !self.has_responded(peer) && !failed && !force {
             // Allow one retry, because the probe may have used a stale connection to a peer that
             // just restarted, for example during an upgrade.
             self.pending = Some(Pending::Check {
@@ -364,10 +364,10 @@ impl Controller {
         self.pending = None;
         if !matches!(self.phase, Phase::Serving { .. }) {
             let error = self.not_active(now);
-            self.done(Some(id), Err(error));
-        } else if let Some(reason) = self.peer_unfit(now, peer).filter(|_| !force) {
+            self.finish_command(Some(id), Err(error));
+        } else if let Some(reason) = self.ineligibility_reason(now, peer).filter(|_| !force) {
             let peer = self.peers[peer].name.clone();
-            self.done(Some(id), Err(CommandError::NotReady { peer, reason }));
+            self.finish_command(Some(id), Err(CommandError::NotReady { peer, reason }));
         } else {
             self.start_handover(now, Some(id), peer, "requested by an operator".to_string());
         }
@@ -378,7 +378,7 @@ impl Controller {
     pub(super) fn cancel_check(&mut self) {
         if let Some(Pending::Check { id, .. }) = self.pending {
             self.pending = None;
-            self.done(Some(id), Err(CommandError::Busy));
+            self.finish_command(Some(id), Err(CommandError::Busy));
         }
     }
 
@@ -417,7 +417,7 @@ impl Controller {
         self.yielded_until = now;
         let peer = self.peers[peer].name.clone();
         let reason = reason.to_string();
-        self.done(id, Err(CommandError::PeerFailed { peer, reason }));
+        self.finish_command(id, Err(CommandError::PeerFailed { peer, reason }));
     }
 
     pub(super) fn advance_command(&mut self, now: Tick) {
@@ -433,12 +433,12 @@ impl Controller {
         }
         match self.pending {
             Some(Pending::Activate { id, since, until }) => {
-                let held = other.filter(|it| it.serving).filter(|_| {
+                let lease_holder = other.filter(|it| it.serving).filter(|_| {
                     matches!(self.phase, Phase::Follower)
                         && since.after_ms(2 * self.ttl()) <= now
                         && id.is_some()
                 });
-                let error = if let Some(active) = held {
+                let error = if let Some(active) = lease_holder {
                     CommandError::HeldByOther {
                         active: active.name,
                         name: self.config.name.clone(),
@@ -453,7 +453,7 @@ impl Controller {
                 };
                 let timed_out = matches!(error, CommandError::TimedOut { .. });
                 self.pending = None;
-                self.done(id, Err(error));
+                self.finish_command(id, Err(error));
                 if timed_out {
                     self.abandon_activation(now);
                 }
@@ -468,7 +468,7 @@ impl Controller {
                 let name = &self.peers[peer].name;
                 if stand_call.is_some() && other.is_some_and(|it| it.serving && it.name == *name) {
                     self.pending = None;
-                    self.done(id, Ok(()));
+                    self.finish_command(id, Ok(()));
                 } else if stand_call.is_some() && self.is_vacant(now) {
                     self.handover_failed(
                         now,
@@ -484,7 +484,7 @@ impl Controller {
                     after_ms: self.config.command_timeout_ms,
                     reason: "the peer did not respond to the health check".to_string(),
                 };
-                self.done(Some(id), Err(error));
+                self.finish_command(Some(id), Err(error));
             }
             Some(Pending::Check { .. } | Pending::Demote { .. }) | None => {}
         }
@@ -496,13 +496,13 @@ impl Controller {
         match self.phase {
             _ if self.config.alone => {}
             Phase::Claiming { epoch, .. } => self.step_down(now, epoch, StepDownReason::Ordered),
-            Phase::Asking { .. } => self.stop_asking(now),
+            Phase::Asking { .. } => self.stop_requesting_lease(now),
             Phase::Follower | Phase::Serving { .. } | Phase::Resigning { .. } => {}
         }
     }
 
     /// Stops requesting the lease and releases the grants received so far.
-    pub(super) fn stop_asking(&mut self, now: Tick) {
+    pub(super) fn stop_requesting_lease(&mut self, now: Tick) {
         self.release(now, None);
         self.phase = Phase::Follower;
         self.back_off(now);

@@ -12,13 +12,13 @@ use hadal_types::{Epoch, Planted, Tick};
 /// reported to the operator. The lease is much shorter than the 10 s that HDFS waits for an
 /// unresponsive NameNode. On a CPU-starved host it expires repeatedly, and only an operator can fix
 /// that.
-const LAPSES_MS: u64 = 600_000;
+const LAPSE_WINDOW_MS: u64 = 600_000;
 
 impl Controller {
     /// Steps down if the lease has expired. Every `handle_*` method calls this first. Without that
     /// check, a grant that arrives after the expiration would extend the lease, even though another
     /// NameNode may have been active in between.
-    pub(super) fn note_lapse(&mut self, now: Tick) {
+    pub(super) fn check_lease_expiry(&mut self, now: Tick) {
         let epoch = match self.phase {
             Phase::Claiming { epoch, .. } | Phase::Serving { epoch, .. } => epoch,
             Phase::Follower | Phase::Asking { .. } | Phase::Resigning { .. } => return,
@@ -27,7 +27,7 @@ impl Controller {
             return;
         }
         let (times, since) = &mut self.lapses;
-        if now.ms_since(*since) >= LAPSES_MS {
+        if now.ms_since(*since) >= LAPSE_WINDOW_MS {
             (*times, *since) = (0, now);
         }
         *times += 1;
@@ -75,7 +75,7 @@ impl Controller {
                 };
                 if self.ready_at <= now {
                     self.ready_at = Tick::NEVER;
-                    self.ask_for_lease(now);
+                    self.request_lease(now);
                 }
             }
             Phase::Asking { until } => self.count_grants(now, until),
@@ -96,8 +96,8 @@ impl Controller {
             let interval = self.config.renew_interval_ms;
             // During a handover, the successor polls more often so that it sees its lease
             // reservation as soon as possible.
-            let quick = self.is_activating();
-            self.ask_at = now.after_ms(if quick {
+            let poll_fast = self.is_activating();
+            self.ask_at = now.after_ms(if poll_fast {
                 interval.div_ceil(5)
             } else {
                 interval
@@ -120,8 +120,8 @@ impl Controller {
         let vacant = self.lease.fresh(now, self.ttl()).filter(|(_, view)| {
             is_self_or_empty(&view.holder) && is_self_or_empty(&view.reserved_for)
         });
-        let enough = vacant.count() >= self.lease.majority();
-        if enough && matches!(self.phase, Phase::Follower | Phase::Asking { .. }) {
+        let has_majority = vacant.count() >= self.lease.majority();
+        if has_majority && matches!(self.phase, Phase::Follower | Phase::Asking { .. }) {
             self.vacant_since.get_or_insert(now);
         } else {
             self.vacant_since = None;
@@ -173,12 +173,13 @@ impl Controller {
         let reserved = |(_, view): (Tick, &hadal_proto::election::ActiveView)| {
             view.reserved_for == self.config.name
         };
-        let first = promised <= self.last_epoch || self.lease.fresh(now, self.ttl()).any(reserved);
+        let has_priority =
+            promised <= self.last_epoch || self.lease.fresh(now, self.ttl()).any(reserved);
         let mut free: alloc::vec::Vec<Tick> = self
             .lease
             .fresh(now, self.ttl())
             .map(|(at, view)| {
-                let owner_first = if first { 0 } else { view.owner_first_ms };
+                let owner_first = if has_priority { 0 } else { view.owner_first_ms };
                 at.after_ms(u64::from(view.free_in_ms.max(owner_first)))
             })
             .collect();
@@ -188,15 +189,15 @@ impl Controller {
         };
         // After an outage, the NameNode that claimed the last epoch requests the lease first, so
         // that the active role does not move.
-        let turn = if first {
+        let earliest_request = if has_priority {
             since
         } else {
             since.after_ms(self.ttl())
         };
-        (*free).max(turn).max(self.backoff_until)
+        (*free).max(earliest_request).max(self.backoff_until)
     }
 
-    fn ask_for_lease(&mut self, now: Tick) {
+    fn request_lease(&mut self, now: Tick) {
         if self.config.leaseless() {
             self.start_claim();
             return;
@@ -219,15 +220,16 @@ impl Controller {
             return;
         }
         let nodes = self.lease.links.len();
-        let hopeless = self.lease.refusals() > nodes - self.lease.majority();
-        if hopeless && until > now && self.wants_role(now) && self.lease.came_too_early() {
+        let majority_impossible = self.lease.refusals() > nodes - self.lease.majority();
+        if majority_impossible && until > now && self.wants_role(now) && self.lease.came_too_early()
+        {
             // The JournalNodes' clocks are slightly slower than ours, so our request arrived before
             // they considered the old lease expired. No other candidate is competing, so a random
             // backoff would only prolong the failover. The responses say when to retry.
             self.release(now, None);
             self.phase = Phase::Follower;
-        } else if hopeless || until <= now || !self.wants_role(now) {
-            self.stop_asking(now);
+        } else if majority_impossible || until <= now || !self.wants_role(now) {
+            self.stop_requesting_lease(now);
         }
     }
 
@@ -276,7 +278,7 @@ impl Controller {
             return;
         }
         for jn in 0..self.lease.links.len() {
-            if !self.lease.links[jn].asked {
+            if !self.lease.links[jn].requested {
                 continue;
             }
             let (term, seq) = (self.term, self.next_tag);

@@ -40,7 +40,7 @@ impl Controller {
     /// unhealthy during a JournalNode outage, and the outage must not affect which NameNode is
     /// active afterward.
     pub fn handle_health(&mut self, now: Tick, outcome: Result<(), String>) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         self.probed_at = now;
         match outcome {
             Ok(()) => {
@@ -62,7 +62,7 @@ impl Controller {
     /// a ready NameNode could use it. This has no effect on a NameNode that already has the active
     /// role.
     pub fn handle_ready(&mut self, now: Tick, ready: bool) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         self.ready = ready;
         self.advance(now);
     }
@@ -71,7 +71,7 @@ impl Controller {
     /// (`ha.not_become_active_in_safe_mode`). Pass `None` to lift the restriction. This has no
     /// effect on a NameNode that already has the active role or is claiming it.
     pub fn handle_barred(&mut self, now: Tick, reason: Option<String>) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         self.barred = reason;
         self.advance(now);
     }
@@ -97,7 +97,7 @@ impl Controller {
         id: CallTag,
         outcome: Result<Response, Fault>,
     ) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         match outcome {
             Ok(response) => {
                 if let Some(it) = self.peers.iter_mut().find(|it| it.name == peer)
@@ -120,7 +120,7 @@ impl Controller {
 
     /// Handles a call that failed because the peer was unreachable or did not respond.
     pub fn handle_peer_failed(&mut self, now: Tick, peer: &str, id: CallTag, reason: &str) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         self.peer_failed(now, peer, id, reason);
         self.advance(now);
     }
@@ -142,12 +142,12 @@ impl Controller {
     }
 
     /// Returns whether the peer responded to the last health probe.
-    pub(super) fn has_answered(&self, peer: usize) -> bool {
+    pub(super) fn has_responded(&self, peer: usize) -> bool {
         self.peers[peer].health.is_some()
     }
 
     /// Returns why the peer cannot take over right now, or `None` if it can.
-    pub(super) fn peer_unfit(&self, now: Tick, peer: usize) -> Option<String> {
+    pub(super) fn ineligibility_reason(&self, now: Tick, peer: usize) -> Option<String> {
         let it = &self.peers[peer];
         let window = 3 * self.config.probe_interval_ms;
         let Some((_, health)) = it
@@ -228,7 +228,7 @@ impl Controller {
         if let Phase::Serving { .. } = self.phase
             && !self.is_healthy()
             && self.pending.is_none()
-            && let Some(peer) = self.fit_peer(now)
+            && let Some(peer) = self.eligible_peer(now)
         {
             let reason = alloc::format!("unhealthy: {}", self.reason);
             self.start_handover(now, None, peer, reason);
@@ -237,9 +237,9 @@ impl Controller {
 
     /// Returns a peer that can take over without an operator command. In manual mode, this is
     /// always `None`.
-    fn fit_peer(&self, now: Tick) -> Option<usize> {
+    fn eligible_peer(&self, now: Tick) -> Option<usize> {
         (0..self.peers.len())
-            .find(|peer| self.config.automatic && self.peer_unfit(now, *peer).is_none())
+            .find(|peer| self.config.automatic && self.ineligibility_reason(now, *peer).is_none())
     }
 
     /// Handles a stalled journal: the JournalNodes keep renewing the lease, but no edit has been
@@ -247,17 +247,17 @@ impl Controller {
     /// have better connectivity to the JournalNodes. If there is no such peer, this NameNode steps
     /// down and stands for election again. A NameNode that needs no lease stays active.
     pub fn handle_journal_stalled(&mut self, now: Tick) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         if let Phase::Serving { epoch, .. } = self.phase
             && !self.config.leaseless()
         {
             // While this NameNode is serving, the only command that can be pending is a handover
             // that has not started.
             self.cancel_check();
-            let peer = self.fit_peer(now);
+            let peer = self.eligible_peer(now);
             self.step_down(now, epoch, StepDownReason::JournalStalled);
             if let Some(peer) = peer {
-                self.give_role_to(now, None, peer, epoch);
+                self.hand_over_to(now, None, peer, epoch);
             }
         }
         self.advance(now);
@@ -273,10 +273,10 @@ impl Controller {
     /// Lets a NameNode that stepped down on command rejoin elections as soon as another NameNode is
     /// serving. Waiting any longer would delay a failover if the new active failed soon afterward.
     pub(super) fn note_successor(&mut self, now: Tick) {
-        let served = |it: super::ActiveHint| it.serving && it.epoch > self.last_epoch;
+        let is_serving_successor = |it: super::ActiveHint| it.serving && it.epoch > self.last_epoch;
         if self.yielded_on_command
             && self.yielded_until > now
-            && self.other_active(now).is_some_and(served)
+            && self.other_active(now).is_some_and(is_serving_successor)
         {
             self.yielded_until = now;
         }

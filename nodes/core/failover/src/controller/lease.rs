@@ -10,7 +10,7 @@ use hadal_types::{Epoch, Planted, Tick};
 
 /// Maximum number of calls in flight to one JournalNode. Beyond this limit, the oldest call is
 /// forgotten and its response is ignored.
-const CALLS_CAP: usize = 8;
+const CALLS_MAX: usize = 8;
 
 /// The controller's view of one JournalNode.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -19,14 +19,14 @@ pub(super) struct Link {
     pub(super) acked: Option<Tick>,
     /// Whether the lease was requested from this node in this term, in which case the node may hold
     /// a grant that must be released.
-    pub(super) asked: bool,
+    pub(super) requested: bool,
     /// Whether the node has rejected a request since its last grant in this term.
     pub(super) refused: bool,
     /// Whether the request was rejected only because it came too early, while an old lease, a
     /// reservation or the node's startup quiet period was still in effect.
     pub(super) too_early: bool,
     /// The arrival time and contents of the node's last response.
-    pub(super) heard: Option<(Tick, ActiveView)>,
+    pub(super) last_response: Option<(Tick, ActiveView)>,
     /// Why the last call to the node failed.
     pub(super) last_error: Option<String>,
 }
@@ -50,7 +50,7 @@ pub(super) struct Lease {
     /// How long the holder treats a grant as valid, in nanoseconds. This is 90% of the lease
     /// duration. If the local clock runs 5% slow and the JournalNode's runs 5% fast, the safe limit
     /// is 0.95 / 1.05 = 90.5%.
-    counted_ns: u64,
+    validity_ns: u64,
 }
 
 impl Lease {
@@ -59,7 +59,7 @@ impl Lease {
         Self {
             links: (0..nodes).map(|_| Link::default()).collect(),
             sent: BTreeMap::new(),
-            counted_ns: u64::from(ttl_ms) * 10_000 * percent,
+            validity_ns: u64::from(ttl_ms) * 10_000 * percent,
         }
     }
 
@@ -71,7 +71,7 @@ impl Lease {
     pub(super) fn start_term(&mut self) {
         for link in &mut self.links {
             link.acked = None;
-            link.asked = false;
+            link.requested = false;
             link.refused = false;
             link.too_early = false;
         }
@@ -79,13 +79,13 @@ impl Lease {
 
     pub(super) fn note_sent(&mut self, tag: CallTag, sent: Sent) {
         let to_jn = |it: &(&CallTag, &Sent)| it.1.jn == sent.jn;
-        if self.sent.iter().filter(to_jn).count() >= CALLS_CAP {
+        if self.sent.iter().filter(to_jn).count() >= CALLS_MAX {
             let oldest = self.sent.iter().find(to_jn).map(|(tag, _)| *tag);
             if let Some(oldest) = oldest {
                 self.sent.remove(&oldest);
             }
         }
-        self.links[sent.jn].asked |= sent.lease;
+        self.links[sent.jn].requested |= sent.lease;
         self.sent.insert(tag, sent);
     }
 
@@ -113,13 +113,13 @@ impl Lease {
     pub(super) fn end(&self) -> Option<Tick> {
         let mut acked: Vec<Tick> = self.links.iter().filter_map(|link| link.acked).collect();
         acked.sort_unstable_by(|a, b| b.cmp(a));
-        let counted = *acked.get(self.majority() - 1)?;
-        let counted = if Planted::NewestAckCounts.is_on() {
+        let granted_at = *acked.get(self.majority() - 1)?;
+        let granted_at = if Planted::NewestAckCounts.is_on() {
             acked[0]
         } else {
-            counted
+            granted_at
         };
-        Some(Tick(counted.0.saturating_add(self.counted_ns)))
+        Some(Tick(granted_at.0.saturating_add(self.validity_ns)))
     }
 
     /// Returns how many JournalNodes have rejected a request since their last grant.
@@ -140,14 +140,17 @@ impl Lease {
         window_ms: u64,
     ) -> impl Iterator<Item = (Tick, &ActiveView)> {
         self.links.iter().filter_map(move |link| {
-            let (at, view) = link.heard.as_ref()?;
+            let (at, view) = link.last_response.as_ref()?;
             (now < at.after_ms(window_ms)).then_some((*at, view))
         })
     }
 
     /// Returns the highest promised epoch in any response.
     pub(super) fn promised(&self) -> Epoch {
-        let promises = self.links.iter().filter_map(|link| link.heard.as_ref());
+        let promises = self
+            .links
+            .iter()
+            .filter_map(|link| link.last_response.as_ref());
         promises
             .map(|(_, view)| view.promised)
             .max()

@@ -172,7 +172,7 @@ impl Controller {
         id: CallTag,
         outcome: Result<Response, Fault>,
     ) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         let Some(sent) = self.lease.take(jn, id) else {
             return;
         };
@@ -190,15 +190,15 @@ impl Controller {
                 if is_current_request {
                     link.too_early = too_early;
                 }
-                link.heard = Some((now, view));
+                link.last_response = Some((now, view));
                 link.last_error = None;
                 if granted && is_current_request && self.wants_renewal(now) {
-                    let counted = if Planted::CountFromReceive.is_on() {
+                    let granted_at = if Planted::CountFromReceive.is_on() {
                         now
                     } else {
                         sent.at
                     };
-                    self.lease.granted(jn, counted);
+                    self.lease.granted(jn, granted_at);
                 }
                 if let Some(refusal) = refusal {
                     self.refused(jn, is_current_request, refusal);
@@ -207,7 +207,7 @@ impl Controller {
             Err(fault) => {
                 let link = &mut self.lease.links[jn];
                 link.last_error = Some(fault.message);
-                link.heard = None;
+                link.last_response = None;
                 link.refused |= is_current_request;
             }
         }
@@ -252,7 +252,7 @@ impl Controller {
 
     /// Handles a call that could not be sent or got no response.
     pub fn handle_call_failed(&mut self, now: Tick, jn: Jn, id: CallTag, reason: &str) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         if let Some(sent) = self.lease.take(jn, id) {
             let link = &mut self.lease.links[jn];
             link.last_error = Some(reason.to_string());
@@ -263,7 +263,7 @@ impl Controller {
 
     /// Handles the passage of time.
     pub fn handle_timeout(&mut self, now: Tick) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         self.advance(now);
     }
 
@@ -272,9 +272,12 @@ impl Controller {
     /// Call it again if the claim proposes a higher epoch. Repeated calls with the same epoch have
     /// no effect.
     pub fn handle_claiming(&mut self, now: Tick, epoch: Epoch) {
-        self.note_lapse(now);
-        if let Phase::Claiming { epoch: ours, .. } = self.phase
-            && epoch > ours
+        self.check_lease_expiry(now);
+        if let Phase::Claiming {
+            epoch: current_epoch,
+            ..
+        } = self.phase
+            && epoch > current_epoch
         {
             self.phase = Phase::Claiming {
                 epoch,
@@ -288,9 +291,12 @@ impl Controller {
     /// Records that a majority has promised `epoch` and the end of the log has been recovered. The
     /// driver then applies the missing edits.
     pub fn handle_claimed(&mut self, now: Tick, epoch: Epoch) {
-        self.note_lapse(now);
-        if let Phase::Claiming { epoch: ours, .. } = self.phase
-            && (ours == epoch || self.config.leaseless())
+        self.check_lease_expiry(now);
+        if let Phase::Claiming {
+            epoch: current_epoch,
+            ..
+        } = self.phase
+            && (current_epoch == epoch || self.config.leaseless())
         {
             self.phase = Phase::Claiming {
                 epoch,
@@ -304,14 +310,14 @@ impl Controller {
     /// Handles a failure to claim the journal or apply the missing edits. The lease is released
     /// immediately so that another NameNode can try.
     pub fn handle_claim_failed(&mut self, now: Tick, reason: &str) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         if let Phase::Claiming { .. } = self.phase {
-            self.give_up_claim(now, reason);
+            self.abandon_claim(now, reason);
         }
         self.advance(now);
     }
 
-    fn give_up_claim(&mut self, now: Tick, reason: &str) {
+    fn abandon_claim(&mut self, now: Tick, reason: &str) {
         self.release(now, None);
         self.phase = Phase::Follower;
         self.back_off(now);
@@ -322,7 +328,7 @@ impl Controller {
     /// [`Controller::may_serve`] returns true. Returns false if the lease expired during the claim,
     /// in which case the driver must not serve and an [`Output::StepDown`] is pending.
     pub fn handle_serving(&mut self, now: Tick, epoch: Epoch) -> bool {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         let claimed = Phase::Claiming {
             epoch,
             claimed: true,
@@ -334,7 +340,7 @@ impl Controller {
             self.activated();
         } else if let Phase::Claiming { .. } = self.phase {
             // The driver never reported this epoch as claimed, so it must not serve in it.
-            self.give_up_claim(now, "it was about to serve in an epoch it had not claimed");
+            self.abandon_claim(now, "it was about to serve in an epoch it had not claimed");
         }
         self.advance(now);
         serves
@@ -344,7 +350,7 @@ impl Controller {
     /// [`Output::StepDown`] or [`Output::Handover`]. The lease is not released until this is
     /// called.
     pub fn handle_resigned(&mut self, now: Tick) {
-        self.note_lapse(now);
+        self.check_lease_expiry(now);
         let handover = match self.phase {
             Phase::Resigning { handover, .. } => handover,
             Phase::Claiming { .. } | Phase::Serving { .. } => None,
@@ -420,9 +426,17 @@ impl Controller {
     #[must_use]
     pub fn may_serve(&self, now: Tick, epoch: Epoch) -> bool {
         match self.phase {
-            Phase::Serving { epoch: ours, .. } => ours == epoch && self.lease_is_valid(now),
-            Phase::Resigning { epoch: ours, .. } => {
-                Planted::ServeWhileReleasing.is_on() && ours == epoch && self.lease_is_valid(now)
+            Phase::Serving {
+                epoch: current_epoch,
+                ..
+            } => current_epoch == epoch && self.lease_is_valid(now),
+            Phase::Resigning {
+                epoch: current_epoch,
+                ..
+            } => {
+                Planted::ServeWhileReleasing.is_on()
+                    && current_epoch == epoch
+                    && self.lease_is_valid(now)
             }
             Phase::Follower | Phase::Asking { .. } | Phase::Claiming { .. } => false,
         }
@@ -481,7 +495,12 @@ impl Controller {
         let fresh = |at: Tick| now < at.after_ms(self.ttl());
         let links = self.config.journalnodes.iter().zip(&self.lease.links);
         links
-            .filter(|(_, link)| !link.heard.as_ref().is_some_and(|(at, _)| fresh(*at)))
+            .filter(|(_, link)| {
+                !link
+                    .last_response
+                    .as_ref()
+                    .is_some_and(|(at, _)| fresh(*at))
+            })
             .map(|(name, link)| {
                 let reason = link.last_error.clone();
                 (name.clone(), reason.unwrap_or_else(|| "no response".into()))
@@ -507,12 +526,12 @@ impl Controller {
 
     /// Like [`Controller::active_hint`], but considers only other NameNodes.
     fn other_active(&self, now: Tick) -> Option<ActiveHint> {
-        let held = |(at, view): &(Tick, &hadal_proto::election::ActiveView)| {
+        let is_held_by_other = |(at, view): &(Tick, &hadal_proto::election::ActiveView)| {
             !view.holder.is_empty()
                 && view.holder != self.config.name
                 && now < at.after_ms(u64::from(view.left_ms))
         };
-        let views = self.lease.fresh(now, self.ttl()).filter(held);
+        let views = self.lease.fresh(now, self.ttl()).filter(is_held_by_other);
         let newest = views.max_by_key(|(at, view)| (view.epoch, view.serving, *at));
         newest.map(|(_, view)| ActiveHint {
             name: view.holder.clone(),
@@ -524,7 +543,7 @@ impl Controller {
     /// Returns a one-line summary of this NameNode's state and the reason for it, for operators.
     #[must_use]
     pub fn state_line(&self, now: Tick) -> String {
-        let left = |controller: &Self| {
+        let lease_status = |controller: &Self| {
             let end = controller.lease_end().unwrap_or(Tick(0));
             match end {
                 Tick::NEVER if self.config.alone => "no lease needed (only NameNode)".to_string(),
@@ -533,9 +552,14 @@ impl Controller {
             }
         };
         let mut line = match self.phase {
-            Phase::Serving { epoch, .. } => format!("active in epoch {epoch}, {}", left(self)),
+            Phase::Serving { epoch, .. } => {
+                format!("active in epoch {epoch}, {}", lease_status(self))
+            }
             Phase::Claiming { epoch, .. } => {
-                format!("claiming the journal in epoch {epoch}, {}", left(self))
+                format!(
+                    "claiming the journal in epoch {epoch}, {}",
+                    lease_status(self)
+                )
             }
             Phase::Resigning { .. } => "leaving the active role".to_string(),
             Phase::Asking { .. } => "asking the JournalNodes for the active lease".to_string(),
@@ -578,10 +602,10 @@ impl Controller {
 /// lease, a reservation or the startup quiet period was still in effect. A lease held by a NameNode
 /// that is not serving does not count, because it belongs to a competing candidate.
 fn is_too_early(refusal: &Refusal, view: &ActiveView) -> bool {
-    let runs = match refusal {
+    let is_temporary = match refusal {
         Refusal::Held => view.serving,
         Refusal::Reserved | Refusal::Silence => true,
         Refusal::OwnerFirst | Refusal::BelowPromise | Refusal::Stale { .. } => false,
     };
-    runs && view.free_in_ms > 0
+    is_temporary && view.free_in_ms > 0
 }

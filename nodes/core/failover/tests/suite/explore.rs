@@ -9,7 +9,7 @@ use hadal_failover::Command;
 fn storm(world: &mut World, storms: u64) {
     for _ in 0..storms {
         world.network = match world.rng.below(4) {
-            0 => NetworkConditions::FINE,
+            0 => NetworkConditions::HEALTHY,
             1 => NetworkConditions {
                 loss: 0,
                 repeat: 10,
@@ -72,7 +72,7 @@ fn storm(world: &mut World, storms: u64) {
 }
 
 fn heal(world: &mut World) {
-    world.network = NetworkConditions::FINE;
+    world.network = NetworkConditions::HEALTHY;
     world.healthy = [true; 2];
     world.extra_reply_delay_ms = [0; 2];
     for nn in 0..2 {
@@ -139,7 +139,7 @@ mod planted {
 
     /// Plants the given faults, tries `seeds` seeds, and returns the first seed that produces a
     /// violation.
-    fn find(faults: &[Planted], seeds: u64) -> Option<(u64, String)> {
+    fn find_violation(faults: &[Planted], seeds: u64) -> Option<(u64, String)> {
         let _planted = plant(faults);
         (0..seeds).find_map(|seed| {
             let mut world = World::new(seed, true);
@@ -160,7 +160,7 @@ mod planted {
             &[Planted::IgnoreOrder],
             &[Planted::ServeWhileReleasing],
         ] {
-            let found = find(faults, 2_000);
+            let found = find_violation(faults, 2_000);
             assert!(found.is_some(), "the runs did not detect {faults:?}");
         }
     }
@@ -169,9 +169,9 @@ mod planted {
     /// compensates. If this test fails, the rules no longer overlap, and the test above can plant
     /// the two faults separately.
     #[test]
-    fn resumption_and_old_renewals_mask_each_other() {
+    fn lease_resumption_or_old_renewal_alone_causes_no_violation() {
         for fault in [Planted::ResumeAfterLapse, Planted::AcceptOldRenewals] {
-            assert_eq!(find(&[fault], 150), None, "{fault:?}");
+            assert_eq!(find_violation(&[fault], 150), None, "{fault:?}");
         }
     }
 }

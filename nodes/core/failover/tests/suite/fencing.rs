@@ -26,7 +26,7 @@ struct Outcomes {
     fences_target: bool,
 }
 
-const GOOD: Outcomes = Outcomes {
+const ALL_SUCCEED: Outcomes = Outcomes {
     ready: true,
     demotes: true,
     fences: true,
@@ -40,8 +40,8 @@ const GOOD: Outcomes = Outcomes {
 fn run(plan: FailoverPlan, outcomes: &Outcomes) -> (String, Result<FailedOver, FailoverError>) {
     let mut failover = Failover::new(plan);
     let mut steps = Vec::new();
-    let fenced = |good: bool| {
-        if good {
+    let fenced = |succeeds: bool| {
+        if succeeds {
             FenceOutcome::Fenced
         } else {
             FenceOutcome::Failed {
@@ -49,7 +49,9 @@ fn run(plan: FailoverPlan, outcomes: &Outcomes) -> (String, Result<FailedOver, F
             }
         }
     };
-    let result = |good: bool, what: &str| good.then_some(()).ok_or_else(|| what.to_string());
+    let result = |succeeds: bool, error_text: &str| {
+        succeeds.then_some(()).ok_or_else(|| error_text.to_string())
+    };
     loop {
         let name = match failover.step().clone() {
             Step::CheckTarget => {
@@ -88,18 +90,18 @@ fn run(plan: FailoverPlan, outcomes: &Outcomes) -> (String, Result<FailedOver, F
 
 #[test]
 fn graceful_failover_does_not_fence() {
-    let (steps, outcome) = run(plan(), &GOOD);
+    let (steps, outcome) = run(plan(), &ALL_SUCCEED);
     assert_eq!(steps, "check demote promote");
-    let over = FailedOver {
+    let failed_over = FailedOver {
         fenced: false,
         left_to_lease: false,
     };
-    assert_eq!(outcome, Ok(over));
+    assert_eq!(outcome, Ok(failed_over));
     let required = FailoverPlan {
         fence_required: true,
         ..plan()
     };
-    assert_eq!(run(required, &GOOD).0, "check demote promote");
+    assert_eq!(run(required, &ALL_SUCCEED).0, "check demote promote");
 }
 
 #[test]
@@ -108,9 +110,9 @@ fn forced_fencing_runs_with_the_targets_environment() {
         force_fence: true,
         ..plan()
     };
-    let (steps, outcome) = run(forced, &GOOD);
+    let (steps, outcome) = run(forced, &ALL_SUCCEED);
     assert_eq!(steps, "check demote fence promote");
-    assert!(outcome.is_ok_and(|over| over.fenced));
+    assert!(outcome.is_ok_and(|failed_over| failed_over.fenced));
     let environment = fence_environment("nn1", "10.0.0.1", 8020);
     let expected = [
         ("HADAL_TARGET_ID", "nn1"),
@@ -133,23 +135,23 @@ fn missing_fencing_command_is_rejected_up_front() {
             ..plan()
         };
         assert_eq!(
-            run(plan, &GOOD),
+            run(plan, &ALL_SUCCEED),
             (String::new(), Err(FailoverError::NoFencer))
         );
     }
     // With a quorum journal, no fencing command is needed.
-    let bare = FailoverPlan {
+    let no_fencer = FailoverPlan {
         fence_configured: false,
         ..plan()
     };
-    assert!(run(bare, &GOOD).1.is_ok());
+    assert!(run(no_fencer, &ALL_SUCCEED).1.is_ok());
 }
 
 #[test]
-fn a_target_that_is_not_ready_changes_nothing() {
+fn failover_to_unready_target_is_rejected() {
     let outcomes = Outcomes {
         ready: false,
-        ..GOOD
+        ..ALL_SUCCEED
     };
     let (steps, outcome) = run(plan(), &outcomes);
     assert_eq!(steps, "check");
@@ -168,7 +170,7 @@ fn a_target_that_is_not_ready_changes_nothing() {
 fn unreachable_active_is_fenced_only_if_required() {
     let outcomes = Outcomes {
         demotes: false,
-        ..GOOD
+        ..ALL_SUCCEED
     };
     let required = FailoverPlan {
         fence_required: true,
@@ -176,11 +178,11 @@ fn unreachable_active_is_fenced_only_if_required() {
     };
     let (steps, outcome) = run(required, &outcomes);
     assert_eq!(steps, "check demote fence promote");
-    assert!(outcome.is_ok_and(|over| over.fenced && !over.left_to_lease));
+    assert!(outcome.is_ok_and(|failed_over| failed_over.fenced && !failed_over.left_to_lease));
     // If fencing is not required, the lease and the epoch stop the old active.
     let (steps, outcome) = run(plan(), &outcomes);
     assert_eq!(steps, "check demote promote");
-    assert!(outcome.is_ok_and(|over| !over.fenced && over.left_to_lease));
+    assert!(outcome.is_ok_and(|failed_over| !failed_over.fenced && failed_over.left_to_lease));
 }
 
 #[test]
@@ -188,7 +190,7 @@ fn failed_fencing_prevents_promotion() {
     let outcomes = Outcomes {
         demotes: false,
         fences: false,
-        ..GOOD
+        ..ALL_SUCCEED
     };
     let required = FailoverPlan {
         fence_required: true,
@@ -209,7 +211,7 @@ fn failed_fencing_prevents_promotion() {
 fn the_old_active_is_restored_when_the_target_fails() {
     let mut outcomes = Outcomes {
         promotes: false,
-        ..GOOD
+        ..ALL_SUCCEED
     };
     let (steps, outcome) = run(plan(), &outcomes);
     assert_eq!(steps, "check demote promote restore");
@@ -246,7 +248,7 @@ fn a_failed_target_is_stopped_before_the_old_active_is_restored() {
     };
     let mut outcomes = Outcomes {
         promotes: false,
-        ..GOOD
+        ..ALL_SUCCEED
     };
     let (steps, outcome) = run(required(), &outcomes);
     assert_eq!(steps, "check demote promote withdraw restore");
@@ -275,7 +277,7 @@ fn failover_to_the_same_node_is_rejected() {
         ..plan()
     };
     assert!(matches!(
-        run(same, &GOOD).1,
+        run(same, &ALL_SUCCEED).1,
         Err(FailoverError::Same { .. })
     ));
 }

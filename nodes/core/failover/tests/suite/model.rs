@@ -15,9 +15,9 @@ struct Harness {
     jns: Vec<Grantor>,
     promised: [u64; 3],
     /// Whether each NameNode can reach the JournalNodes.
-    reach: [bool; 2],
+    reachable: [bool; 2],
     claims: [u32; 2],
-    steps_down: [u32; 2],
+    step_downs: [u32; 2],
 }
 
 impl Harness {
@@ -30,9 +30,9 @@ impl Harness {
                 .map(|jn| Grantor::new(grantor_config(jn), Tick(0)))
                 .collect(),
             promised: [0; 3],
-            reach: [true, false],
+            reachable: [true, false],
             claims: [0; 2],
-            steps_down: [0; 2],
+            step_downs: [0; 2],
         }
     }
 
@@ -40,11 +40,11 @@ impl Harness {
         Tick::from_ms(self.now)
     }
 
-    fn turn(&mut self, nn: usize) {
+    fn process_outputs(&mut self, nn: usize) {
         let now = self.tick();
         while let Some(output) = self.nns[nn].poll_output() {
             match output {
-                Output::Call { jn, id, request } if self.reach[nn] => {
+                Output::Call { jn, id, request } if self.reachable[nn] => {
                     let voter = Voter {
                         namespace_id: Some(0),
                         votes: true,
@@ -55,29 +55,29 @@ impl Harness {
                     self.nns[nn].handle_reply(now, jn, id, outcome);
                 }
                 Output::StartClaim => self.claims[nn] += 1,
-                Output::StepDown { .. } => self.steps_down[nn] += 1,
+                Output::StepDown { .. } => self.step_downs[nn] += 1,
                 _ => {}
             }
         }
     }
 
-    fn pass(&mut self, ms: u64) {
+    fn advance(&mut self, ms: u64) {
         let end = self.now + ms;
         while self.now < end {
             self.now += 5;
             for nn in 0..2 {
                 let now = self.tick();
                 self.nns[nn].handle_timeout(now);
-                self.turn(nn);
+                self.process_outputs(nn);
             }
         }
     }
 
     /// Runs until the given NameNode holds the lease and is told to claim the journal.
-    fn elected(&mut self, nn: usize) {
+    fn run_until_elected(&mut self, nn: usize) {
         let before = self.claims[nn];
         while self.claims[nn] == before {
-            self.pass(5);
+            self.advance(5);
             assert!(self.now < 60_000, "the NameNode was never elected");
         }
     }
@@ -85,7 +85,7 @@ impl Harness {
     fn claim_message(&mut self, nn: usize, epoch: u64) {
         let now = self.tick();
         self.nns[nn].handle_claiming(now, Epoch(epoch));
-        self.turn(nn);
+        self.process_outputs(nn);
     }
 
     fn claim(&mut self, nn: usize, epoch: u64) {
@@ -93,13 +93,13 @@ impl Harness {
         let now = self.tick();
         self.promised = [epoch; 3];
         self.nns[nn].handle_claimed(now, Epoch(epoch));
-        self.turn(nn);
+        self.process_outputs(nn);
     }
 
     fn serve(&mut self, nn: usize, epoch: u64) -> bool {
         let now = self.tick();
         let serves = self.nns[nn].handle_serving(now, Epoch(epoch));
-        self.turn(nn);
+        self.process_outputs(nn);
         serves && self.nns[nn].may_serve(now, Epoch(epoch))
     }
 }
@@ -108,16 +108,16 @@ impl Harness {
 /// 2, writes and dies. Returns whether nn1 goes on to serve based on its old promises.
 fn serves_on_old_promises() -> (bool, Harness) {
     let mut harness = Harness::new();
-    harness.elected(0);
+    harness.run_until_elected(0);
     harness.claim(0, 1);
-    harness.reach = [false, true];
-    harness.elected(1);
+    harness.reachable = [false, true];
+    harness.run_until_elected(1);
     harness.claim(1, 2);
     assert!(harness.serve(1, 2));
-    harness.reach = [false, false];
-    harness.pass(u64::from(TTL));
-    harness.reach = [true, false];
-    harness.pass(2 * u64::from(TTL));
+    harness.reachable = [false, false];
+    harness.advance(u64::from(TTL));
+    harness.reachable = [true, false];
+    harness.advance(2 * u64::from(TTL));
     let serves = harness.serve(0, 1);
     (serves, harness)
 }
@@ -126,14 +126,14 @@ fn serves_on_old_promises() -> (bool, Harness) {
 fn claim_with_an_expired_lease_cannot_serve() {
     let (serves, mut harness) = serves_on_old_promises();
     assert!(!serves);
-    assert_eq!(harness.steps_down[0], 1);
+    assert_eq!(harness.step_downs[0], 1);
     // nn1 starts over in a new epoch.
     let now = harness.tick();
     harness.nns[0].handle_resigned(now);
-    harness.elected(0);
+    harness.run_until_elected(0);
     harness.claim(0, 3);
     assert!(harness.serve(0, 3));
-    assert_eq!(harness.steps_down[0], 1);
+    assert_eq!(harness.step_downs[0], 1);
 }
 
 /// Neither promising a higher epoch nor restarting causes a JournalNode to grant the lease while
@@ -159,17 +159,17 @@ fn promise_does_not_override_a_lease() {
 #[test]
 fn calls_from_an_earlier_epoch_are_not_served() {
     let mut harness = Harness::new();
-    harness.elected(0);
+    harness.run_until_elected(0);
     harness.claim(0, 1);
     assert!(harness.serve(0, 1));
-    harness.reach[0] = false;
-    harness.pass(u64::from(TTL));
-    assert_eq!(harness.steps_down[0], 1);
+    harness.reachable[0] = false;
+    harness.advance(u64::from(TTL));
+    assert_eq!(harness.step_downs[0], 1);
     let now = harness.tick();
     assert!(!harness.nns[0].may_serve(now, Epoch(1)));
     harness.nns[0].handle_resigned(now);
-    harness.reach[0] = true;
-    harness.elected(0);
+    harness.reachable[0] = true;
+    harness.run_until_elected(0);
     harness.claim(0, 2);
     let now = harness.tick();
     assert!(
@@ -188,10 +188,10 @@ fn calls_from_an_earlier_epoch_are_not_served() {
 #[test]
 fn candidate_gets_the_lease_regardless_of_promised_epoch() {
     let mut harness = Harness::new();
-    harness.elected(0);
+    harness.run_until_elected(0);
     harness.claim(0, 7);
-    harness.reach = [false, true];
-    harness.elected(1);
+    harness.reachable = [false, true];
+    harness.run_until_elected(1);
     assert!(harness.now < 10 * u64::from(TTL));
     harness.claim(1, 8);
     assert!(harness.serve(1, 8));
@@ -202,7 +202,7 @@ fn candidate_gets_the_lease_regardless_of_promised_epoch() {
 #[test]
 fn late_promises_do_not_undo_a_claim() {
     let mut harness = Harness::new();
-    harness.elected(0);
+    harness.run_until_elected(0);
     harness.claim(0, 1);
     harness.claim_message(0, 1);
     assert!(harness.serve(0, 1));
@@ -215,11 +215,11 @@ fn late_promises_do_not_undo_a_claim() {
 #[test]
 fn lease_is_timed_from_the_oldest_grant_in_the_majority() {
     let mut harness = Harness::new();
-    harness.elected(0);
+    harness.run_until_elected(0);
     harness.claim(0, 1);
     assert!(harness.serve(0, 1));
     let last_sent = harness.now;
-    harness.reach[0] = false;
+    harness.reachable[0] = false;
     let end = harness.nns[0].lease_end().expect("the lease is held");
     assert!(end <= Tick::from_ms(last_sent + u64::from(TTL) * 9 / 10));
     let before = Tick(end.0 - 1);

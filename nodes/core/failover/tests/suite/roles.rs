@@ -8,12 +8,12 @@ fn world(seed: u64) -> World {
     World::new(seed, true)
 }
 
-fn manual(seed: u64) -> World {
+fn manual_world(seed: u64) -> World {
     World::new(seed, false)
 }
 
 /// Runs until the given NameNode is the only one serving.
-fn serves(world: &mut World, nn: usize) {
+fn run_until_serving(world: &mut World, nn: usize) {
     let served = world.run_until(15_000, |world| world.serving() == [nn]);
     assert_eq!(world.violation, None);
     let lines = [0, 1].map(|nn| {
@@ -25,7 +25,7 @@ fn serves(world: &mut World, nn: usize) {
 }
 
 /// Runs until a NameNode is elected and returns its index.
-fn first(world: &mut World) -> usize {
+fn run_until_elected(world: &mut World) -> usize {
     assert!(world.run_until(8_000, |world| !world.serving().is_empty()));
     world.run_for(1_000);
     world.serving()[0]
@@ -53,25 +53,25 @@ fn failover(world: &mut World, from: usize, to: usize) -> Result<(), String> {
 const ACTIVE: Command = Command::TransitionToActive { force: false };
 
 /// Disconnects a NameNode from every JournalNode, or reconnects it.
-fn cut(world: &mut World, nn: usize, cut: bool) {
-    (0..3).for_each(|jn| world.set_reachable(nn, jn, !cut));
+fn partition(world: &mut World, nn: usize, partition: bool) {
+    (0..3).for_each(|jn| world.set_reachable(nn, jn, !partition));
 }
 
 /// An active NameNode that cannot reach any JournalNode stops serving before its lease expires, and
 /// therefore before another NameNode can start.
 #[test]
-fn a_partitioned_active_stops_within_the_lease() {
+fn partitioned_active_stops_before_lease_expires() {
     for seed in 0..30 {
         let mut world = world(seed);
-        let old = first(&mut world);
-        cut(&mut world, old, true);
+        let old = run_until_elected(&mut world);
+        partition(&mut world, old, true);
         world.run_for(u64::from(TTL));
         assert_eq!(world.violation, None, "seed {seed}");
         assert!(
             !world.serving().contains(&old),
             "seed {seed}: the partitioned NameNode is still serving"
         );
-        serves(&mut world, 1 - old);
+        run_until_serving(&mut world, 1 - old);
         let hint = world.controller(1 - old).active_hint(world.local(1 - old));
         assert_eq!(
             hint.expect("the new active should report itself as active")
@@ -79,7 +79,7 @@ fn a_partitioned_active_stops_within_the_lease() {
             crate::world::names()[1 - old]
         );
         // Once it reconnects, the old active learns which NameNode is now active.
-        cut(&mut world, old, false);
+        partition(&mut world, old, false);
         world.run_for(1_000);
         let hint = world
             .controller(old)
@@ -99,7 +99,7 @@ fn a_partitioned_active_stops_within_the_lease() {
 fn an_active_that_hangs_loses_the_role() {
     for seed in 0..20 {
         let mut world = world(seed);
-        let old = first(&mut world);
+        let old = run_until_elected(&mut world);
         world.stuck[old] = true;
         world.run_for(5_000);
         assert_eq!(
@@ -107,7 +107,7 @@ fn an_active_that_hangs_loses_the_role() {
             [old],
             "seed {seed}: a short pause must not cause a failover"
         );
-        serves(&mut world, 1 - old);
+        run_until_serving(&mut world, 1 - old);
     }
 }
 
@@ -116,11 +116,11 @@ fn an_active_that_hangs_loses_the_role() {
 #[test]
 fn losing_the_lease_causes_a_failover() {
     let mut world = world(3);
-    let mut active = first(&mut world);
+    let mut active = run_until_elected(&mut world);
     for _ in 0..4 {
-        cut(&mut world, active, true);
-        serves(&mut world, 1 - active);
-        cut(&mut world, active, false);
+        partition(&mut world, active, true);
+        run_until_serving(&mut world, 1 - active);
+        partition(&mut world, active, false);
         world.run_for(2_000);
         active = 1 - active;
         assert_eq!(world.serving(), [active]);
@@ -139,11 +139,11 @@ fn losing_the_lease_causes_a_failover() {
 fn journalnode_outage_does_not_change_roles() {
     for seed in 0..40 {
         for restart in [false, true] {
-            for gone in [2, 3] {
+            for down_count in [2, 3] {
                 let mut world = world(seed);
-                let active = first(&mut world);
+                let active = run_until_elected(&mut world);
                 let elections = world.elections;
-                for jn in 0..gone {
+                for jn in 0..down_count {
                     (0..2).for_each(|nn| world.set_reachable(nn, jn, false));
                 }
                 // Health checks cover the journal, so they fail during the outage and for up to a
@@ -158,15 +158,15 @@ fn journalnode_outage_does_not_change_roles() {
                         .controller(0)
                         .silent_journalnodes(world.local(0))
                         .len(),
-                    gone
+                    down_count
                 );
-                for jn in 0..gone {
+                for jn in 0..down_count {
                     if restart {
                         world.restart_journalnode(jn);
                     }
                     (0..2).for_each(|nn| world.set_reachable(nn, jn, true));
                 }
-                serves(&mut world, active);
+                run_until_serving(&mut world, active);
                 world.run_for(5_000);
                 assert_eq!(world.serving(), [active], "seed {seed}");
                 assert_eq!(
@@ -184,9 +184,9 @@ fn journalnode_outage_does_not_change_roles() {
 #[test]
 fn unhealthy_active_hands_over_and_can_return() {
     let mut world = world(5);
-    let flaky = first(&mut world);
+    let flaky = run_until_elected(&mut world);
     world.healthy[flaky] = false;
-    serves(&mut world, 1 - flaky);
+    run_until_serving(&mut world, 1 - flaky);
     assert_eq!(world.handovers, 1);
     world.run_for(20_000);
     assert_eq!(
@@ -198,7 +198,7 @@ fn unhealthy_active_hands_over_and_can_return() {
     world.run_for(5_000);
     assert!(world.serving().is_empty());
     world.healthy[flaky] = true;
-    serves(&mut world, flaky);
+    run_until_serving(&mut world, flaky);
 }
 
 /// The role moves only after three consecutive failed health checks, and only to a peer that is
@@ -206,7 +206,7 @@ fn unhealthy_active_hands_over_and_can_return() {
 #[test]
 fn only_persistent_health_failures_move_the_role() {
     let mut world = world(6);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     for _ in 0..5 {
         world.healthy[active] = false;
         world.run_for(2_000);
@@ -220,7 +220,7 @@ fn only_persistent_health_failures_move_the_role() {
     world.run_for(10_000);
     assert_eq!((world.handovers, world.serving()), (0, vec![active]));
     world.ready[1 - active] = Ok(());
-    serves(&mut world, 1 - active);
+    run_until_serving(&mut world, 1 - active);
 }
 
 /// The more often a NameNode has been unhealthy, the longer its rejoin delay. This test kills the
@@ -230,26 +230,26 @@ fn only_persistent_health_failures_move_the_role() {
 #[test]
 fn rejoin_delay_grows_for_a_repeatedly_unhealthy_namenode() {
     let mut world = world(24);
-    let flaky = first(&mut world);
+    let flaky = run_until_elected(&mut world);
     // The successive rejoin delays are 10, 20, 40 and 60 s.
-    for (rest_ms, defers) in [
+    for (recovery_ms, is_delayed) in [
         (11_000, false),
         (11_000, true),
         (21_000, true),
         (65_000, false),
     ] {
         world.healthy[flaky] = false;
-        serves(&mut world, 1 - flaky);
+        run_until_serving(&mut world, 1 - flaky);
         world.healthy[flaky] = true;
-        world.run_for(rest_ms);
+        world.run_for(recovery_ms);
         world.crash(1 - flaky);
-        let died = world.now;
-        serves(&mut world, flaky);
-        let took_ms = (world.now - died) / MS;
+        let crashed_at = world.now;
+        run_until_serving(&mut world, flaky);
+        let takeover_ms = (world.now - crashed_at) / MS;
         assert_eq!(
-            took_ms >= 2 * u64::from(TTL),
-            defers,
-            "{took_ms} ms after {rest_ms} ms"
+            takeover_ms >= 2 * u64::from(TTL),
+            is_delayed,
+            "{takeover_ms} ms after {recovery_ms} ms"
         );
         world.start(1 - flaky);
         world.run_for(3_000);
@@ -261,16 +261,16 @@ fn rejoin_delay_grows_for_a_repeatedly_unhealthy_namenode() {
 #[test]
 fn demoted_namenode_takes_over_if_no_other_is_serving() {
     let mut world = world(7);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     assert_eq!(
         run_command(&mut world, active, Command::TransitionToStandby),
         Ok(())
     );
-    serves(&mut world, 1 - active);
+    run_until_serving(&mut world, 1 - active);
     // The new active dies, which cuts the 10 s delay short.
     world.crash(1 - active);
     let before = world.now;
-    serves(&mut world, active);
+    run_until_serving(&mut world, active);
     assert!(world.now - before < 6_000 * MS);
 }
 
@@ -279,27 +279,27 @@ fn demoted_namenode_takes_over_if_no_other_is_serving() {
 #[test]
 fn unhealthy_standby_does_not_take_over() {
     let mut world = world(8);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     world.healthy[1 - active] = false;
     world.run_for(4_000);
-    cut(&mut world, active, true);
+    partition(&mut world, active, true);
     world.run_for(5_000);
     assert!(world.serving().is_empty());
-    cut(&mut world, active, false);
-    serves(&mut world, active);
+    partition(&mut world, active, false);
+    run_until_serving(&mut world, active);
 }
 
 /// A standby that cannot claim the journal releases the lease, so the old active can reacquire it.
 #[test]
 fn a_failed_promotion_releases_the_lease() {
     let mut world = world(9);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     world.claims_fail[1 - active] = true;
     world.crash(active);
     world.run_for(6_000);
     assert!(world.serving().is_empty());
     world.start(active);
-    serves(&mut world, active);
+    run_until_serving(&mut world, active);
 }
 
 /// An active that is told to become a standby confirms within a second. Its peer takes over, and
@@ -307,18 +307,18 @@ fn a_failed_promotion_releases_the_lease() {
 #[test]
 fn transition_to_standby_lets_the_peer_take_over() {
     let mut world = world(10);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     let before = world.now;
     assert_eq!(
         run_command(&mut world, active, Command::TransitionToStandby),
         Ok(())
     );
     assert!(world.now - before < 1_000 * MS);
-    serves(&mut world, 1 - active);
+    run_until_serving(&mut world, 1 - active);
     world.run_for(15_000);
     assert_eq!(world.states()[active], Some(HaState::Standby));
     world.crash(1 - active);
-    serves(&mut world, active);
+    run_until_serving(&mut world, active);
 }
 
 /// Manual failover and failback work in both automatic and manual mode, without any lease expiring.
@@ -329,14 +329,14 @@ fn manual_failover_and_failback_succeed() {
         if !automatic {
             assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
         }
-        let active = first(&mut world);
+        let active = run_until_elected(&mut world);
         let elections = world.elections;
         world.run_for(2_000);
         assert_eq!(failover(&mut world, active, 1 - active), Ok(()));
-        serves(&mut world, 1 - active);
+        run_until_serving(&mut world, 1 - active);
         world.run_for(2_000);
         assert_eq!(failover(&mut world, 1 - active, active), Ok(()));
-        serves(&mut world, active);
+        run_until_serving(&mut world, active);
         world.run_for(30_000);
         assert_eq!(world.serving(), [active]);
         assert_eq!((world.elections - elections, world.handovers), (2, 2));
@@ -349,7 +349,7 @@ fn manual_failover_and_failback_succeed() {
 #[test]
 fn failed_handover_leaves_a_namenode_serving() {
     let mut world = world(12);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     world.ready[1 - active] = Err("in safe mode");
     let error =
         failover(&mut world, active, 1 - active).expect_err("the failover should be rejected");
@@ -378,11 +378,11 @@ fn failed_handover_leaves_a_namenode_serving() {
     assert!(world.run_until(15_000, |world| !world.serving().is_empty()));
     // In manual mode, the old active must be the one that resumes, because no other NameNode can
     // stand for election.
-    let mut world = manual(12);
+    let mut world = manual_world(12);
     assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
     world.claims_fail[1] = true;
     assert!(failover(&mut world, 0, 1).is_err());
-    serves(&mut world, 0);
+    run_until_serving(&mut world, 0);
 }
 
 /// If the successor dies during a handover, the old active takes the role back.
@@ -390,7 +390,7 @@ fn failed_handover_leaves_a_namenode_serving() {
 fn the_old_active_returns_when_its_successor_dies() {
     for seed in 0..20 {
         let mut world = world(seed);
-        let active = first(&mut world);
+        let active = run_until_elected(&mut world);
         let id = world.command(
             active,
             Command::FailoverTo {
@@ -401,7 +401,7 @@ fn the_old_active_returns_when_its_successor_dies() {
         assert!(world.run_until(5_000, |world| world.serving().is_empty()));
         world.run_for(seed * 10);
         world.crash(1 - active);
-        serves(&mut world, active);
+        run_until_serving(&mut world, active);
         assert!(world.run_until(25_000, |world| world.outcome(id).is_some()));
     }
 }
@@ -415,7 +415,7 @@ fn stuck_handover_is_abandoned() {
         if !automatic {
             assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
         }
-        let active = first(&mut world);
+        let active = run_until_elected(&mut world);
         world.run_for(2_000);
         world.handovers_hang[active] = true;
         let error =
@@ -432,7 +432,7 @@ fn stuck_handover_is_abandoned() {
 /// A NameNode does not become active after its activation has been reported as failed.
 #[test]
 fn timed_out_activation_is_abandoned() {
-    let mut world = manual(22);
+    let mut world = manual_world(22);
     world.run_for(2_000);
     world.claims_hang[0] = true;
     let error = run_command(&mut world, 0, ACTIVE).expect_err("the activation should time out");
@@ -460,7 +460,7 @@ fn timed_out_activation_is_abandoned() {
 #[test]
 fn journal_stall_preempts_a_requested_handover() {
     let mut world = world(23);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     world.run_for(2_000);
     let id = world.command(
         active,
@@ -477,14 +477,14 @@ fn journal_stall_preempts_a_requested_handover() {
             .expect_err("the command should fail as busy")
             .contains("in progress")
     );
-    serves(&mut world, 1 - active);
+    run_until_serving(&mut world, 1 - active);
 }
 
 /// A standby can become an observer and switch back, but there is no direct transition between
 /// active and observer. Repeating a transition has no effect.
 #[test]
 fn an_observer_never_becomes_active_directly() {
-    let mut world = manual(13);
+    let mut world = manual_world(13);
     world.run_for(2_000);
     assert_eq!(world.states(), [Some(HaState::Standby); 2]);
     for (command, state) in [
@@ -517,7 +517,7 @@ fn an_observer_never_becomes_active_directly() {
 /// force. It can acquire the lease once the holder is down.
 #[test]
 fn transition_to_active_does_not_steal_the_lease() {
-    let mut world = manual(14);
+    let mut world = manual_world(14);
     assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
     let error = run_command(&mut world, 1, Command::TransitionToActive { force: true })
         .expect_err("the transition should fail while the lease is held");
@@ -533,7 +533,7 @@ fn transition_to_active_does_not_steal_the_lease() {
     assert_eq!(world.serving(), [1]);
     // In automatic mode, a transition must be forced.
     let mut world = self::world(14);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     let error = run_command(&mut world, 1 - active, ACTIVE)
         .expect_err("an unforced transition should fail in automatic mode");
     assert!(error.contains("ha.automatic"), "{error}");
@@ -543,23 +543,23 @@ fn transition_to_active_does_not_steal_the_lease() {
 /// one resumes after an outage.
 #[test]
 fn manual_mode_keeps_the_chosen_active() {
-    let mut world = manual(15);
+    let mut world = manual_world(15);
     world.run_for(10_000);
     assert!(world.serving().is_empty());
     assert_eq!(run_command(&mut world, 1, ACTIVE), Ok(()));
-    cut(&mut world, 1, true);
+    partition(&mut world, 1, true);
     world.run_for(5_000);
     assert!(
         world.serving().is_empty(),
         "the other NameNode was never activated"
     );
-    cut(&mut world, 1, false);
-    serves(&mut world, 1);
+    partition(&mut world, 1, false);
+    run_until_serving(&mut world, 1);
     // If an operator activates the other NameNode during the outage, the original stays a standby.
-    cut(&mut world, 1, true);
+    partition(&mut world, 1, true);
     world.run_for(2_000);
     assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
-    cut(&mut world, 1, false);
+    partition(&mut world, 1, false);
     world.run_for(2_000);
     world.crash(0);
     world.run_for(10_000);
@@ -571,7 +571,7 @@ fn manual_mode_keeps_the_chosen_active() {
 #[test]
 fn only_the_active_hands_over() {
     let mut world = world(16);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     let error =
         failover(&mut world, 1 - active, active).expect_err("a standby should reject the handover");
     assert!(error.contains("is not active, nn"), "{error}");
@@ -595,12 +595,12 @@ fn only_the_active_hands_over() {
 #[test]
 fn namenode_recovers_from_a_lost_start_count() {
     let mut world = world(17);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     world.crash(1 - active);
     world.crash(active);
     world.forget_starts(active);
     world.start(active);
-    serves(&mut world, active);
+    run_until_serving(&mut world, active);
 }
 
 /// This simulates a CPU-starved host. The role moves each time the lease expires, and the log
@@ -608,11 +608,11 @@ fn namenode_recovers_from_a_lost_start_count() {
 #[test]
 fn repeated_lease_expiration_suggests_a_fix() {
     let mut world = world(40);
-    let mut active = first(&mut world);
+    let mut active = run_until_elected(&mut world);
     for _ in 0..6 {
-        cut(&mut world, active, true);
-        serves(&mut world, 1 - active);
-        cut(&mut world, active, false);
+        partition(&mut world, active, true);
+        run_until_serving(&mut world, 1 - active);
+        partition(&mut world, active, false);
         world.run_for(1_000);
         active = 1 - active;
     }
@@ -664,24 +664,24 @@ fn single_namenode_claims_immediately_without_a_lease() {
 #[test]
 fn a_stalled_journal_moves_the_role_to_a_ready_peer() {
     let mut world = world(18);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     world.run_for(2_000);
     world.stall(active);
     assert!(world.serving().is_empty());
     assert_eq!(world.handovers, 0);
-    serves(&mut world, 1 - active);
+    run_until_serving(&mut world, 1 - active);
     world.run_for(2_000);
     world.ready[active] = Err("in safe mode");
     world.run_for(2_000);
     world.stall(1 - active);
     world.crash(active);
-    serves(&mut world, 1 - active);
+    run_until_serving(&mut world, 1 - active);
     // In manual mode, only an operator can move the role.
-    let mut world = manual(18);
+    let mut world = manual_world(18);
     assert_eq!(run_command(&mut world, 1, ACTIVE), Ok(()));
     world.run_for(3_000);
     world.stall(1);
-    serves(&mut world, 1);
+    run_until_serving(&mut world, 1);
     world.healthy[1] = false;
     world.run_for(10_000);
     assert_eq!(world.serving(), [1]);
@@ -692,7 +692,7 @@ fn a_stalled_journal_moves_the_role_to_a_ready_peer() {
 fn handover_does_not_wait_for_the_lease_to_expire() {
     for seed in 0..20 {
         let mut world = world(seed);
-        let active = first(&mut world);
+        let active = run_until_elected(&mut world);
         world.run_for(2_000);
         let peer = crate::world::names()[1 - active].to_string();
         let command = Command::FailoverTo {
@@ -703,9 +703,12 @@ fn handover_does_not_wait_for_the_lease_to_expire() {
         assert!(world.run_until(5_000, |world| world.serving().is_empty()));
         assert!(world.run_until(5_000, |world| world.resigned(active)));
         let before = world.now;
-        serves(&mut world, 1 - active);
-        let took = (world.now - before) / MS;
-        assert!(took < 150, "seed {seed}: the handover took {took} ms");
+        run_until_serving(&mut world, 1 - active);
+        let handover_ms = (world.now - before) / MS;
+        assert!(
+            handover_ms < 150,
+            "seed {seed}: the handover took {handover_ms} ms"
+        );
     }
 }
 
@@ -714,7 +717,7 @@ fn handover_does_not_wait_for_the_lease_to_expire() {
 #[test]
 fn a_loading_namenode_does_not_stand_for_election() {
     let mut world = world(19);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     world.set_loaded(active, false);
     world.run_for(2_000);
     assert_eq!(
@@ -723,19 +726,19 @@ fn a_loading_namenode_does_not_stand_for_election() {
         "an active NameNode keeps its role"
     );
     world.fence(active);
-    serves(&mut world, 1 - active);
+    run_until_serving(&mut world, 1 - active);
     world.crash(1 - active);
     world.run_for(10_000);
     assert!(world.serving().is_empty());
     world.set_loaded(active, true);
-    serves(&mut world, active);
-    let mut world = manual(19);
+    run_until_serving(&mut world, active);
+    let mut world = manual_world(19);
     world.set_loaded(0, false);
     let id = world.command(0, ACTIVE);
     world.run_for(5_000);
     assert_eq!(world.outcome(id), None);
     world.set_loaded(0, true);
-    serves(&mut world, 0);
+    run_until_serving(&mut world, 0);
     assert_eq!(world.outcome(id), Some(&Ok(())));
 }
 
@@ -744,7 +747,7 @@ fn a_loading_namenode_does_not_stand_for_election() {
 #[test]
 fn a_barred_namenode_never_becomes_active() {
     let mut world = world(20);
-    let active = first(&mut world);
+    let active = run_until_elected(&mut world);
     let other = 1 - active;
     world.run_for(2_000);
     world.set_barred(other, Some("in safe mode"));
@@ -761,7 +764,7 @@ fn a_barred_namenode_never_becomes_active() {
     let error = run_command(&mut world, active, hand_over)
         .expect_err("a handover to a barred NameNode should fail");
     assert!(error.contains("in safe mode"), "{error}");
-    serves(&mut world, active);
+    run_until_serving(&mut world, active);
     world.crash(active);
     world.run_for(10_000);
     assert!(
@@ -770,7 +773,7 @@ fn a_barred_namenode_never_becomes_active() {
     );
     assert_eq!(world.states()[other], Some(HaState::Standby));
     world.set_barred(other, None);
-    serves(&mut world, other);
+    run_until_serving(&mut world, other);
     assert!(world.elections <= elections + 2);
     // Barring a NameNode that is already active does not take its role away.
     world.set_barred(other, Some("in safe mode"));

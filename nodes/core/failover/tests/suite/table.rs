@@ -50,10 +50,16 @@ impl Table {
     }
 
     pub fn lease(&mut self, nn: usize, term: u64, epoch: u64) -> Result<(), Refusal> {
-        self.lease_of(nn, term, epoch, 0)
+        self.lease_with_last_epoch(nn, term, epoch, 0)
     }
 
-    pub fn lease_of(&mut self, nn: usize, term: u64, epoch: u64, last: u64) -> Result<(), Refusal> {
+    pub fn lease_with_last_epoch(
+        &mut self,
+        nn: usize,
+        term: u64,
+        epoch: u64,
+        last: u64,
+    ) -> Result<(), Refusal> {
         self.seq += 1;
         let lease = LeaseRequest {
             term,
@@ -113,17 +119,29 @@ fn lease_is_exclusive_until_it_expires() {
 fn a_restarted_journalnode_grants_nothing_at_first() {
     let mut table = Table::started();
     table.promised = 4;
-    assert_eq!(table.lease_of(0, 1, 0, 4), Err(Refusal::Silence));
+    assert_eq!(
+        table.lease_with_last_epoch(0, 1, 0, 4),
+        Err(Refusal::Silence)
+    );
     table.now = u64::from(TTL) - 1;
-    assert_eq!(table.lease_of(0, 1, 0, 4), Err(Refusal::Silence));
+    assert_eq!(
+        table.lease_with_last_epoch(0, 1, 0, 4),
+        Err(Refusal::Silence)
+    );
     table.now += 1;
-    assert_eq!(table.lease_of(1, 1, 0, 3), Err(Refusal::OwnerFirst));
-    assert_eq!(table.lease_of(0, 1, 0, 4), Ok(()));
+    assert_eq!(
+        table.lease_with_last_epoch(1, 1, 0, 3),
+        Err(Refusal::OwnerFirst)
+    );
+    assert_eq!(table.lease_with_last_epoch(0, 1, 0, 4), Ok(()));
     table.release(0, 1);
     table.now = 2 * u64::from(TTL) - 1;
-    assert_eq!(table.lease_of(1, 1, 0, 3), Err(Refusal::OwnerFirst));
+    assert_eq!(
+        table.lease_with_last_epoch(1, 1, 0, 3),
+        Err(Refusal::OwnerFirst)
+    );
     table.now += 1;
-    assert_eq!(table.lease_of(1, 1, 0, 3), Ok(()));
+    assert_eq!(table.lease_with_last_epoch(1, 1, 0, 3), Ok(()));
     // A renewal in the promised epoch also identifies its sender as the last epoch's owner. If no
     // epoch was promised, any NameNode qualifies.
     let mut table = Table::started();
@@ -136,7 +154,7 @@ fn a_restarted_journalnode_grants_nothing_at_first() {
 }
 
 #[test]
-fn renewal_below_promised_epoch_is_rejected_but_candidate_is_not() {
+fn promised_epoch_rejects_old_renewals_but_not_candidates() {
     let mut table = Table::new();
     table.promised = 5;
     assert_eq!(table.lease(0, 1, 4), Err(Refusal::BelowPromise));
@@ -146,7 +164,7 @@ fn renewal_below_promised_epoch_is_rejected_but_candidate_is_not() {
 }
 
 #[test]
-fn a_reservation_keeps_others_out_for_one_ttl() {
+fn reservation_excludes_other_namenodes_for_one_ttl() {
     let mut table = Table::new();
     assert_eq!(table.lease(0, 1, 3), Ok(()));
     let view = table.reserve(0, 1, 1);
@@ -233,7 +251,7 @@ fn only_namenodes_of_the_namespace_get_the_lease() {
             role,
             name: "nn1".into(),
         };
-        let mut ask = |call: &Call, voter| {
+        let mut send_call = |call: &Call, voter| {
             let request = Request {
                 namespace_id: 7,
                 call: call.clone(),
@@ -243,7 +261,7 @@ fn only_namenodes_of_the_namespace_get_the_lease() {
         };
         // Any role can ask which NameNode is active, even on a node that is not voting.
         assert!(matches!(
-            ask(&Call::Ask, voter(false, None)),
+            send_call(&Call::Ask, voter(false, None)),
             Ok(Response::View { .. })
         ));
         for call in [&lease, &release] {
@@ -251,14 +269,18 @@ fn only_namenodes_of_the_namespace_get_the_lease() {
                 Role::Namenode => FaultClass::Learner,
                 _ => FaultClass::Forbidden,
             };
-            assert_eq!(ask(call, voter(false, Some(7))), Err(expected), "{from}");
-            assert_eq!(ask(call, voter(true, None)), Err(expected), "{from}");
+            assert_eq!(
+                send_call(call, voter(false, Some(7))),
+                Err(expected),
+                "{from}"
+            );
+            assert_eq!(send_call(call, voter(true, None)), Err(expected), "{from}");
         }
         if role == Role::Namenode {
-            let foreign = ask(&lease, voter(true, Some(8)));
+            let foreign = send_call(&lease, voter(true, Some(8)));
             assert_eq!(foreign, Err(FaultClass::IdentityMismatch));
             assert!(matches!(
-                ask(&lease, voter(true, Some(7))),
+                send_call(&lease, voter(true, Some(7))),
                 Ok(Response::Granted { .. })
             ));
         }

@@ -22,27 +22,27 @@ fn upload(txid: u64, targets: &[usize]) -> Option<CheckpointCommand> {
 }
 
 /// Simulates the interval from `from` to `to` at one edit per second. Saves are instantaneous, and
-/// `answer` supplies the outcome of each upload. Returns the time of each save, and the time and
+/// `outcome_for` supplies the outcome of each upload. Returns the time of each save, and the time and
 /// target of each upload attempt.
 fn simulate(
     policy: &mut Checkpointer,
     from: u64,
     to: u64,
-    answer: impl Fn(usize) -> UploadOutcome,
+    outcome_for: impl Fn(usize) -> UploadOutcome,
 ) -> (Vec<u64>, Vec<(u64, usize)>) {
-    let (mut saved, mut tried) = (Vec::new(), Vec::new());
+    let (mut saved, mut attempts) = (Vec::new(), Vec::new());
     let mut now = from;
     loop {
-        while let Some(order) = policy.poll_command(at(now), TxId(now / 1_000)) {
-            match order {
+        while let Some(command) = policy.poll_command(at(now), TxId(now / 1_000)) {
+            match command {
                 CheckpointCommand::Save => {
                     saved.push(now);
                     policy.handle_saved(at(now), TxId(now / 1_000));
                 }
                 CheckpointCommand::Upload { txid, targets } => {
                     for target in targets {
-                        tried.push((now, target));
-                        policy.handle_uploaded(at(now), target, txid, answer(target));
+                        attempts.push((now, target));
+                        policy.handle_uploaded(at(now), target, txid, outcome_for(target));
                     }
                 }
             }
@@ -53,7 +53,7 @@ fn simulate(
         assert!(next > at(now), "the policy is busy-looping at {now}");
         now = next.as_ms();
         if now > to {
-            return (saved, tried);
+            return (saved, attempts);
         }
     }
 }
@@ -102,8 +102,8 @@ fn nothing_is_saved_without_new_edits() {
     for second in 0..100 {
         let applied = TxId(if second < 50 { 0 } else { 2 });
         let now = at(second * 1_000);
-        while let Some(order) = policy.poll_command(now, applied) {
-            match order {
+        while let Some(command) = policy.poll_command(now, applied) {
+            match command {
                 CheckpointCommand::Save => {
                     assert!(second >= 50);
                     saved += 1;
@@ -146,56 +146,62 @@ fn a_namenode_that_is_down_causes_no_extra_images() {
         0 => UploadOutcome::Published,
         _ => UploadOutcome::Failed,
     };
-    let (saved, tried) = simulate(&mut policy, 0, 10 * HOUR, down);
+    let (saved, attempts) = simulate(&mut policy, 0, 10 * HOUR, down);
     assert!((9..=10).contains(&saved.len()), "{saved:?}");
-    let to = |number| tried.iter().filter(|(_, target)| *target == number).count();
+    let to = |number| {
+        attempts
+            .iter()
+            .filter(|(_, target)| *target == number)
+            .count()
+    };
     // The standby is not primary until the quiet period ends, so it does not upload the first
     // image.
     assert_eq!(to(0), saved.len() - usize::from(to(0) < saved.len()));
     assert!(to(1) <= 2 * saved.len() + 8, "{} attempts", to(1));
-    let (saved, tried) = simulate(&mut policy, 10 * HOUR, 12 * HOUR, |_| {
+    let (saved, attempts) = simulate(&mut policy, 10 * HOUR, 12 * HOUR, |_| {
         UploadOutcome::Published
     });
     assert!(saved.len() <= 2);
-    assert!(tried.iter().any(|(_, target)| *target == 1));
+    assert!(attempts.iter().any(|(_, target)| *target == 1));
 }
 
 #[test]
 fn one_image_per_period_when_all_others_are_down() {
     let mut policy = policy(2);
-    let (saved, tried) = simulate(&mut policy, 0, 10 * HOUR, |_| UploadOutcome::Failed);
+    let (saved, attempts) = simulate(&mut policy, 0, 10 * HOUR, |_| UploadOutcome::Failed);
     assert!((9..=10).contains(&saved.len()), "{saved:?}");
-    assert!(tried.len() <= 60, "{} attempts", tried.len());
+    assert!(attempts.len() <= 60, "{} attempts", attempts.len());
 }
 
 /// Only one of two standbys uploads. The second takes over once the first has been silent for the
 /// quiet period.
 #[test]
-fn one_standby_uploads_until_it_falls_silent() {
+fn second_standby_uploads_only_after_the_quiet_period() {
     let mut first = policy(2);
-    let (_, tried) = simulate(&mut first, 0, 89 * MINUTE, |_| UploadOutcome::Published);
+    let (_, attempts) = simulate(&mut first, 0, 89 * MINUTE, |_| UploadOutcome::Published);
     assert!(
-        tried.is_empty(),
+        attempts.is_empty(),
         "no uploads expected during the 90-minute quiet period"
     );
-    let (_, tried) = simulate(&mut first, 89 * MINUTE, 2 * HOUR, |_| {
+    let (_, attempts) = simulate(&mut first, 89 * MINUTE, 2 * HOUR, |_| {
         UploadOutcome::Published
     });
-    assert!(tried.len() >= 2 && first.is_primary());
+    assert!(attempts.len() >= 2 && first.is_primary());
     // The second standby receives those images and uploads nothing.
     let mut second = policy(2);
     for hour in 1..20 {
-        let (saved, tried) = simulate(&mut second, (hour - 1) * HOUR + 1, hour * HOUR - 1, |_| {
-            UploadOutcome::Published
-        });
-        assert_eq!((saved.len(), tried.len()), (0, 0), "hour {hour}");
+        let (saved, attempts) =
+            simulate(&mut second, (hour - 1) * HOUR + 1, hour * HOUR - 1, |_| {
+                UploadOutcome::Published
+            });
+        assert_eq!((saved.len(), attempts.len()), (0, 0), "hour {hour}");
         second.handle_received(at(hour * HOUR), TxId(hour * 3_600));
     }
     assert!(!second.is_primary());
-    let (saved, tried) = simulate(&mut second, 19 * HOUR, 22 * HOUR, |_| {
+    let (saved, attempts) = simulate(&mut second, 19 * HOUR, 22 * HOUR, |_| {
         UploadOutcome::Published
     });
-    assert!(!saved.is_empty() && !tried.is_empty() && second.is_primary());
+    assert!(!saved.is_empty() && !attempts.is_empty() && second.is_primary());
     // A rejected upload makes the primary step down.
     second.handle_uploaded(
         at(23 * HOUR),
@@ -208,7 +214,7 @@ fn one_standby_uploads_until_it_falls_silent() {
 
 /// Offered images are rejected if they are not newer or arrive too soon.
 #[test]
-fn unwanted_images_are_rejected() {
+fn old_or_premature_images_are_rejected() {
     let mut policy = policy(1);
     assert_eq!(
         policy.check_offer(at(0), TxId(0)),
@@ -224,8 +230,8 @@ fn unwanted_images_are_rejected() {
         policy.check_offer(at(2 * HOUR), TxId(12)),
         Err(Unwanted::HasOne(TxId(12)))
     );
-    let too_fresh = policy.check_offer(at(HOUR + MINUTE), TxId(13));
-    assert_eq!(too_fresh, Err(Unwanted::TooFresh(44 * MINUTE)));
+    let too_soon = policy.check_offer(at(HOUR + MINUTE), TxId(13));
+    assert_eq!(too_soon, Err(Unwanted::TooFresh(44 * MINUTE)));
     assert_eq!(
         policy.check_offer(at(HOUR + MINUTE), TxId(1_000_012)),
         Ok(())

@@ -86,7 +86,7 @@ pub struct ImageLoader {
     leases: Leases,
     open: u64,
     retry: RetryCache,
-    retried: u64,
+    retry_entries: u64,
     storages: Vec<(DatanodeUuid, StorageUuid)>,
     /// The first ID of each inode chunk, and the number of blocks that precede the chunk.
     chunk_starts: Vec<(u64, u64)>,
@@ -121,7 +121,7 @@ impl ImageLoader {
             leases: Leases::default(),
             open: 0,
             retry: RetryCache::new(config.retry_cache_ms, config.retry_cache_max),
-            retried: 0,
+            retry_entries: 0,
             storages: Vec::new(),
             chunk_starts: Vec::new(),
             next_file: 0,
@@ -190,7 +190,7 @@ impl ImageLoader {
             Section::Locations => self.locations(chunk),
             _ => {
                 while !input.is_empty() {
-                    self.short_record(section, &mut input)?;
+                    self.read_inline_record(section, &mut input)?;
                 }
                 Ok(None)
             }
@@ -209,14 +209,14 @@ impl ImageLoader {
     ///
     /// # Panics
     /// Panics if no work item is outstanding.
-    pub fn take(&mut self, done: ChunkDone) -> Result<(), ImageError> {
+    pub fn take(&mut self, output: ChunkDone) -> Result<(), ImageError> {
         self.outstanding = self
             .outstanding
             .checked_sub(1)
             .expect("a work item is outstanding");
-        match done.0? {
-            Done::Inodes(done) => self.take_inodes(done),
-            Done::Directories(done) => self.take_directories(done),
+        match output.0? {
+            Done::Inodes(output) => self.merge_inodes(output),
+            Done::Directories(output) => self.merge_directories(output),
             Done::Blocks(staged) => {
                 self.blocks.push(staged);
                 Ok(())
@@ -226,7 +226,11 @@ impl ImageLoader {
 
     /// Reads one record from a section that is usually small enough to decode on the current
     /// thread.
-    fn short_record(&mut self, section: Section, input: &mut Reader<'_>) -> Result<(), ImageError> {
+    fn read_inline_record(
+        &mut self,
+        section: Section,
+        input: &mut Reader<'_>,
+    ) -> Result<(), ImageError> {
         match section {
             Section::Header | Section::Inodes | Section::Directories | Section::Locations => {
                 unreachable!("not a short section")
@@ -253,7 +257,7 @@ impl ImageLoader {
             }
             Section::RetryCache => {
                 self.retry.push(input.retry()?);
-                self.retried += 1;
+                self.retry_entries += 1;
             }
             Section::Storages => {
                 let storage = locations::read_storage(input)?;
@@ -281,29 +285,29 @@ impl ImageLoader {
         Ok(())
     }
 
-    fn take_inodes(&mut self, done: Inodes) -> Result<(), ImageError> {
-        if done.pages.is_empty() {
+    fn merge_inodes(&mut self, output: Inodes) -> Result<(), ImageError> {
+        if output.pages.is_empty() {
             return Ok(());
         }
-        if done.first <= self.last_inode {
+        if output.first <= self.last_inode {
             return Err(ImageError::Malformed {
                 section: Section::Inodes,
                 what: "inode ID",
             });
         }
-        self.last_inode = done.last;
-        self.marked_open += done.marked_open;
+        self.last_inode = output.last;
+        self.marked_open += output.marked_open;
         self.chunk_starts
-            .push((done.first, self.tree.counts.blocks));
-        for (id, page) in done.pages {
-            self.tree.place_page(id, page);
+            .push((output.first, self.tree.counts.blocks));
+        for (id, page) in output.pages {
+            self.tree.insert_page(id, page);
         }
-        self.tree.counts.add(done.counts);
+        self.tree.counts.add(output.counts);
         Ok(())
     }
 
-    fn take_directories(&mut self, done: Directories) -> Result<(), ImageError> {
-        for run in done.runs {
+    fn merge_directories(&mut self, output: Directories) -> Result<(), ImageError> {
+        for run in output.runs {
             if run.directory == self.directory {
                 self.continue_directory(&run.entries)?;
                 continue;
@@ -317,7 +321,7 @@ impl ImageLoader {
             self.end_directory();
             (self.directory, self.entries) = (run.directory, run.entries);
         }
-        self.subdirectories.extend(done.subdirectories);
+        self.subdirectories.extend(output.subdirectories);
         Ok(())
     }
 
@@ -373,12 +377,12 @@ impl ImageLoader {
     /// Returns a work item that stages the blocks of all remaining files with IDs below `to`.
     fn stage_files_below(&mut self, to: u64) -> ChunkWork {
         let from = core::mem::replace(&mut self.next_file, to);
-        let before = |id: u64| {
-            let at = self.chunk_starts.partition_point(|(first, _)| *first < id);
-            let blocks = self.chunk_starts.get(at).map(|(_, blocks)| *blocks);
+        let blocks_before = |id: u64| {
+            let index = self.chunk_starts.partition_point(|(first, _)| *first < id);
+            let blocks = self.chunk_starts.get(index).map(|(_, blocks)| *blocks);
             blocks.unwrap_or(self.tree.counts.blocks)
         };
-        let estimated_blocks = before(to).saturating_sub(before(from));
+        let estimated_blocks = blocks_before(to).saturating_sub(blocks_before(from));
         self.pending_bytes = 0;
         let range = FileRange {
             tree: self.tree.clone(),
@@ -435,8 +439,9 @@ impl ImageLoader {
         let counts = self.tree.counts;
         let root = self.tree.get(InodeId::ROOT);
         // The root and detached directories are not listed in any directory.
-        let tops = header.detached.len() as u64;
-        let linked = self.linked + u64::from(root.is_some_and(|root| root.inode.is_dir())) + tops;
+        let detached_count = header.detached.len() as u64;
+        let linked =
+            self.linked + u64::from(root.is_some_and(|root| root.inode.is_dir())) + detached_count;
         let reachable = reachable(&self.subdirectories, &header.detached);
         let open = self.marked_open;
         for (what, expected, found) in [
@@ -455,7 +460,7 @@ impl ImageLoader {
             ),
             ("open files", header.open, self.open),
             ("leases", open, self.open),
-            ("retry entries", header.retry, self.retried),
+            ("retry entries", header.retry, self.retry_entries),
             (
                 "directory entries and the root",
                 counts.directories + counts.files,

@@ -27,7 +27,10 @@ const CHUNK_VISITS: usize = 8_192;
 pub(crate) fn read_storage(
     input: &mut Reader<'_>,
 ) -> Result<(DatanodeUuid, StorageUuid), ImageError> {
-    Ok((DatanodeUuid(input.wide()?), StorageUuid(input.wide()?)))
+    Ok((
+        DatanodeUuid(input.fixed_u128()?),
+        StorageUuid(input.fixed_u128()?),
+    ))
 }
 
 /// Returns the ID of the first file in a chunk. The chunk must not be empty.
@@ -44,45 +47,45 @@ pub(crate) struct LocationCursor<'a> {
     /// The ID of the file that the current record describes, or `None` at the end of the section.
     file: Option<u64>,
     /// The last file ID read from this chunk. The next ID is a delta from it.
-    before: u64,
+    previous_id: u64,
 }
 
 impl<'a> LocationCursor<'a> {
     pub(crate) fn new(chunks: &'a [Bytes], storages: usize) -> Result<Self, ImageError> {
-        let mut at = Self {
+        let mut cursor = Self {
             chunks: chunks.iter(),
             input: Reader::new(Section::Locations, &[]),
             storages,
             file: None,
-            before: 0,
+            previous_id: 0,
         };
-        at.advance()?;
-        Ok(at)
+        cursor.advance()?;
+        Ok(cursor)
     }
 
     /// Returns whether the next record belongs to `file`. Call this for every file in ID order. If
     /// the next record has a lower ID, it refers to a file that is not in the tree, so the image is
     /// rejected.
-    pub(crate) fn reach(&self, file: u64) -> Result<bool, ImageError> {
+    pub(crate) fn is_at_file(&self, file: u64) -> Result<bool, ImageError> {
         match self.file {
-            Some(at) if at < file => Err(self.input.malformed("file")),
-            at => Ok(at == Some(file)),
+            Some(cursor) if cursor < file => Err(self.input.malformed("file")),
+            cursor => Ok(cursor == Some(file)),
         }
     }
 
-    /// Replaces the contents of `places` with the storage indices of the file's next block.
-    pub(crate) fn next_block(&mut self, places: &mut Vec<u32>) -> Result<(), ImageError> {
+    /// Replaces the contents of `storage_indices` with the storage indices of the file's next block.
+    pub(crate) fn next_block(&mut self, storage_indices: &mut Vec<u32>) -> Result<(), ImageError> {
         let count = self.input.number()?;
         if count > LOCATIONS_MAX {
             return Err(self.input.malformed("location count"));
         }
-        places.clear();
+        storage_indices.clear();
         for _ in 0..count {
-            let place = self.input.number()?;
-            if place >= self.storages as u64 {
+            let index = self.input.number()?;
+            if index >= self.storages as u64 {
                 return Err(self.input.malformed("storage"));
             }
-            places.push(place as u32);
+            storage_indices.push(index as u32);
         }
         Ok(())
     }
@@ -95,13 +98,13 @@ impl<'a> LocationCursor<'a> {
                 return Ok(());
             };
             self.input = Reader::new(Section::Locations, chunk);
-            self.before = 0;
+            self.previous_id = 0;
         }
-        let file = self.before.saturating_add(self.input.number()?);
+        let file = self.previous_id.saturating_add(self.input.number()?);
         if self.file.is_some_and(|last| file <= last) {
             return Err(self.input.malformed("file"));
         }
-        (self.file, self.before) = (Some(file), file);
+        (self.file, self.previous_id) = (Some(file), file);
         Ok(())
     }
 
@@ -120,7 +123,7 @@ pub struct LocationSource {
     view: View,
     storages: Vec<(DatanodeUuid, StorageUuid)>,
     /// Maps each storage in the block map to its index in `storages`.
-    places: Vec<Option<u32>>,
+    storage_indices: Vec<Option<u32>>,
     storages_done: bool,
     next: u64,
 }
@@ -130,10 +133,10 @@ impl LocationSource {
     /// `namesystem`.
     #[must_use]
     pub fn new(view: View, namesystem: &Namesystem) -> Self {
-        let (mut storages, mut places) = (Vec::new(), Vec::new());
+        let (mut storages, mut storage_indices) = (Vec::new(), Vec::new());
         for storage in namesystem.blocks().storages() {
-            let place = storage.filter(|_| storages.len() < STORAGES_MAX);
-            places.push(place.map(|storage| {
+            let index = storage.filter(|_| storages.len() < STORAGES_MAX);
+            storage_indices.push(index.map(|storage| {
                 storages.push(storage);
                 storages.len() as u32 - 1
             }));
@@ -141,7 +144,7 @@ impl LocationSource {
         Self {
             view,
             storages,
-            places,
+            storage_indices,
             storages_done: false,
             next: 0,
         }
@@ -159,7 +162,7 @@ impl LocationSource {
             }
             return Some((Section::Storages, out.into()));
         }
-        let (mut before, mut budget, mut ended) = (0, CHUNK_VISITS, true);
+        let (mut previous_id, mut budget, mut ended) = (0, CHUNK_VISITS, true);
         let mut record = Vec::new();
         'pages: while let Some((base, page)) = self.view.tree.next_page(self.next) {
             for (slot, inode) in page.inodes() {
@@ -177,23 +180,27 @@ impl LocationSource {
                     continue;
                 };
                 record.clear();
-                let mut known = 0;
+                let mut location_count = 0;
                 for block in file.blocks.iter() {
                     budget = budget.saturating_sub(1);
                     let mut block_locations: SmallVec<[u32; 4]> = SmallVec::new();
                     namesystem.blocks().each_replica(block.id, |storage| {
-                        let place = self.places.get(storage as usize).copied().flatten();
-                        block_locations.extend(place);
+                        let index = self
+                            .storage_indices
+                            .get(storage as usize)
+                            .copied()
+                            .flatten();
+                        block_locations.extend(index);
                     });
-                    known += block_locations.len();
+                    location_count += block_locations.len();
                     records::put(&mut record, block_locations.len() as u64);
-                    for place in block_locations {
-                        records::put(&mut record, u64::from(place));
+                    for index in block_locations {
+                        records::put(&mut record, u64::from(index));
                     }
                 }
-                if known > 0 {
-                    records::put(&mut out, id - before);
-                    before = id;
+                if location_count > 0 {
+                    records::put(&mut out, id - previous_id);
+                    previous_id = id;
                     out.extend_from_slice(&record);
                 }
             }

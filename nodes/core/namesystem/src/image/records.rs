@@ -43,9 +43,9 @@ pub(crate) fn put_text(out: &mut Vec<u8>, text: &str) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Appends an inode. `step` is the difference between its ID and the previous inode's.
-pub(crate) fn put_inode(out: &mut Vec<u8>, step: u64, inode: InodeRef<'_>, name: &str) {
-    put(out, step);
+/// Appends an inode. `id_delta` is the difference between its ID and the previous inode's.
+pub(crate) fn put_inode(out: &mut Vec<u8>, id_delta: u64, inode: InodeRef<'_>, name: &str) {
+    put(out, id_delta);
     put(out, kind_of(inode));
     put(out, inode.parent());
     put_text(out, name);
@@ -127,16 +127,16 @@ pub(crate) fn put_history(out: &mut Vec<u8>, history: &History) {
             put(out, value);
         }
     }
-    put(out, history.given_up.len() as u64);
-    for given_up in &history.given_up {
+    put(out, history.discarded.len() as u64);
+    for discarded in &history.discarded {
         for value in [
-            given_up.epoch.0,
-            given_up.after_block.0,
-            given_up.last_block.0,
-            given_up.after_stamp.0,
-            given_up.last_stamp.0,
-            given_up.since_ms,
-            given_up.upgrade.map_or(0, |upgrade| upgrade.0),
+            discarded.epoch.0,
+            discarded.after_block.0,
+            discarded.last_block.0,
+            discarded.after_stamp.0,
+            discarded.last_stamp.0,
+            discarded.since_ms,
+            discarded.upgrade.map_or(0, |upgrade| upgrade.0),
         ] {
             put(out, value);
         }
@@ -187,11 +187,11 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], ImageError> {
-        let (taken, left) = self
+        let (taken, remaining) = self
             .bytes
             .split_at_checked(length)
             .ok_or_else(|| self.malformed("chunk end"))?;
-        self.bytes = left;
+        self.bytes = remaining;
         Ok(taken)
     }
 
@@ -220,13 +220,13 @@ impl<'a> Reader<'a> {
 
     fn long_number(&mut self) -> Result<u64, ImageError> {
         let mut value = 0u64;
-        for (at, byte) in self.bytes.iter().enumerate().take(10) {
-            value |= u64::from(byte & 0x7f) << (7 * at);
-            if at == 9 && *byte > 1 {
+        for (index, byte) in self.bytes.iter().enumerate().take(10) {
+            value |= u64::from(byte & 0x7f) << (7 * index);
+            if index == 9 && *byte > 1 {
                 return Err(self.malformed("number"));
             }
             if byte & 0x80 == 0 {
-                self.bytes = &self.bytes[at + 1..];
+                self.bytes = &self.bytes[index + 1..];
                 return Ok(value);
             }
         }
@@ -254,7 +254,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a 16-byte little-endian integer.
-    pub(crate) fn wide(&mut self) -> Result<u128, ImageError> {
+    pub(crate) fn fixed_u128(&mut self) -> Result<u128, ImageError> {
         let bytes = self.take(16)?;
         Ok(u128::from_le_bytes(
             bytes.try_into().expect("the slice is 16 bytes long"),
@@ -338,9 +338,9 @@ impl<'a> Reader<'a> {
             }),
             _ => return Err(self.malformed("history")),
         };
-        let mut given_up = Vec::new();
+        let mut discarded = Vec::new();
         for _ in 0..self.number()? {
-            given_up.push(DiscardedMetadata {
+            discarded.push(DiscardedMetadata {
                 epoch: Epoch(self.number()?),
                 after_block: BlockId(self.number()?),
                 last_block: BlockId(self.number()?),
@@ -353,7 +353,7 @@ impl<'a> Reader<'a> {
         Ok(History {
             epoch,
             stale_metadata,
-            given_up,
+            discarded,
         })
     }
 
@@ -372,7 +372,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the lease of an open file. The caller has already read the inode ID.
     pub(crate) fn lease(&mut self) -> Result<Lease, ImageError> {
-        let holder = ClientId(self.wide()?);
+        let holder = ClientId(self.fixed_u128()?);
         let kept_stamp = Some(GenerationStamp(self.number()?)).filter(|stamp| stamp.0 != 0);
         let count = self.number()?;
         if count > PIPELINE_MAX as u64 {
@@ -380,8 +380,8 @@ impl<'a> Reader<'a> {
         }
         let members = (0..count).map(|_| {
             Ok(PipelineMember {
-                datanode: DatanodeUuid(self.wide()?),
-                storage: StorageUuid(self.wide()?),
+                datanode: DatanodeUuid(self.fixed_u128()?),
+                storage: StorageUuid(self.fixed_u128()?),
                 name: String::from(self.text()?),
             })
         });
@@ -395,7 +395,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a retry cache entry.
     pub(crate) fn retry(&mut self) -> Result<RetryEntry, ImageError> {
-        let client = ClientId(self.wide()?);
+        let client = ClientId(self.fixed_u128()?);
         let call = CallId(self.number()?);
         let txid = TxId(self.number()?);
         let time_ms = self.number()?;

@@ -71,36 +71,36 @@ pub(super) struct Inodes {
 
 fn inodes(chunk: &Bytes, owners: usize, last_inode: u64) -> Result<Inodes, ImageError> {
     let mut input = Reader::new(Section::Inodes, chunk);
-    let mut done = Inodes::default();
+    let mut output = Inodes::default();
     let mut page = PageBuilder::default();
     let mut id = 0u64;
     while !input.is_empty() {
-        let step = input.number()?;
-        let before = id;
-        id = id.saturating_add(step);
-        if step == 0 || id > last_inode {
+        let id_delta = input.number()?;
+        let previous = id;
+        id = id.saturating_add(id_delta);
+        if id_delta == 0 || id > last_inode {
             return Err(input.malformed("inode ID"));
         }
-        if id / PAGE_IDS != before / PAGE_IDS {
-            done.end_page(before, &mut page);
+        if id / PAGE_IDS != previous / PAGE_IDS {
+            output.end_page(previous, &mut page);
         }
-        if done.first == 0 {
-            done.first = id;
+        if output.first == 0 {
+            output.first = id;
         }
         let (inode, name) = input.inode(owners)?;
         match &inode.body {
-            Body::Directory => done.counts.directories += 1,
+            Body::Directory => output.counts.directories += 1,
             Body::File(file) => {
-                done.counts.files += 1;
-                done.counts.blocks += file.blocks.as_slice().len() as u64;
-                done.marked_open += u64::from(file.is_open);
+                output.counts.files += 1;
+                output.counts.blocks += file.blocks.as_slice().len() as u64;
+                output.marked_open += u64::from(file.is_open);
             }
         }
         page.push(slot(id), inode, name.as_bytes());
     }
-    done.end_page(id, &mut page);
-    done.last = id;
-    Ok(done)
+    output.end_page(id, &mut page);
+    output.last = id;
+    Ok(output)
 }
 
 impl Inodes {
@@ -136,8 +136,8 @@ pub(super) fn invalid_entry(directory: u64, inode: u64) -> ImageError {
 
 fn directories(chunk: &Bytes, tree: &Tree) -> Result<Directories, ImageError> {
     let mut input = Reader::new(Section::Directories, chunk);
-    let mut done = Directories::default();
-    let mut at = Run {
+    let mut output = Directories::default();
+    let mut current = Run {
         directory: 0,
         entries: Vec::new(),
     };
@@ -147,21 +147,21 @@ fn directories(chunk: &Bytes, tree: &Tree) -> Result<Directories, ImageError> {
         if count > ENTRIES_PER_RECORD as u64 {
             return Err(input.malformed("directory size"));
         }
-        if directory != at.directory {
-            done.end_run(&mut at, tree)?;
-            if directory < at.directory {
+        if directory != current.directory {
+            output.end_run(&mut current, tree)?;
+            if directory < current.directory {
                 return Err(input.malformed("directory order"));
             }
-            at.directory = directory;
+            current.directory = directory;
         }
-        let mut before = directory;
+        let mut previous = directory;
         for _ in 0..count {
-            before = input.difference(before)?;
-            at.entries.push(before);
+            previous = input.difference(previous)?;
+            current.entries.push(previous);
         }
     }
-    done.end_run(&mut at, tree)?;
-    Ok(done)
+    output.end_run(&mut current, tree)?;
+    Ok(output)
 }
 
 impl Directories {
@@ -176,24 +176,24 @@ impl Directories {
         if !directory_entry.is_some_and(|entry| entry.inode.is_dir()) {
             return Err(invalid_entry(directory, *first));
         }
-        let mut before: &[u8] = &[];
+        let mut previous: &[u8] = &[];
         let mut page = None;
-        let mut page_at = u64::MAX;
+        let mut page_index = u64::MAX;
         for id in &mut run.entries {
-            if *id / PAGE_IDS != page_at {
-                page_at = *id / PAGE_IDS;
+            if *id / PAGE_IDS != page_index {
+                page_index = *id / PAGE_IDS;
                 page = tree.page(*id);
             }
             let (inode, name) = page
                 .and_then(|page| page.raw(slot(*id)))
                 .ok_or_else(|| invalid_entry(directory, *id))?;
-            // Names must be strictly ascending. `before` starts out empty, so this also rejects an
+            // Names must be strictly ascending. `previous` starts out empty, so this also rejects an
             // empty name.
-            let is_ascending = children::name_order(before, name).is_lt();
+            let is_ascending = children::name_order(previous, name).is_lt();
             if !is_ascending || *id == InodeId::ROOT.0 || inode.parent() != directory {
                 return Err(invalid_entry(directory, *id));
             }
-            before = name;
+            previous = name;
             if inode.is_dir() {
                 self.subdirectories.push((directory, *id));
             }
@@ -224,8 +224,8 @@ pub(super) struct FileRange {
 impl FileRange {
     fn blocks(self) -> Result<Staged, ImageError> {
         let mut staged = Staged::with_room(self.estimated_blocks);
-        let mut known = LocationCursor::new(&self.chunks, self.storages)?;
-        let (mut next, mut places) = (self.from, Vec::new());
+        let mut locations = LocationCursor::new(&self.chunks, self.storages)?;
+        let (mut next, mut storage_indices) = (self.from, Vec::new());
         'pages: while let Some((base, page)) = self.tree.next_page(next) {
             for (slot, inode) in page.inodes() {
                 let id = base + u64::from(slot);
@@ -238,22 +238,28 @@ impl FileRange {
                 let Some(file) = inode.file() else {
                     continue;
                 };
-                let is_known = known.reach(id)?;
-                places.clear();
-                for (at, block) in file.blocks.iter().enumerate() {
-                    if is_known {
-                        known.next_block(&mut places)?;
+                let has_locations = locations.is_at_file(id)?;
+                storage_indices.clear();
+                for (current, block) in file.blocks.iter().enumerate() {
+                    if has_locations {
+                        locations.next_block(&mut storage_indices)?;
                     }
-                    let is_open = file.is_open && at + 1 == file.blocks.len();
-                    staged.push(block, InodeId(id), file.replication, is_open, &places);
+                    let is_open = file.is_open && current + 1 == file.blocks.len();
+                    staged.push(
+                        block,
+                        InodeId(id),
+                        file.replication,
+                        is_open,
+                        &storage_indices,
+                    );
                 }
-                if is_known {
-                    known.advance()?;
+                if has_locations {
+                    locations.advance()?;
                 }
             }
             next = base + PAGE_IDS;
         }
-        known.end()?;
+        locations.end()?;
         Ok(staged)
     }
 }

@@ -1,6 +1,6 @@
 //! In-place inode updates.
 
-use super::{Common, InodePage, Kind, NOTHING, Overflow, Record, flags};
+use super::{Common, InodePage, Kind, NO_CONTENT, Overflow, Record, flags};
 use crate::children::Children;
 use crate::inode::{BlockList, FileRef, PERMISSION_MASK};
 use crate::packed::PackedBlock;
@@ -28,13 +28,13 @@ impl<'a> InodeMut<'a> {
         // If no other inode uses the old attributes, replace them in place. This ensures that a
         // page never has more attribute sets than inodes.
         let mut others = self.page.records.iter().enumerate();
-        let alone = others.all(|(at, other)| at == self.at || other.common != old);
-        if alone && !self.page.common.contains(&new) {
+        let is_sole_user = others.all(|(at, other)| at == self.at || other.common != old);
+        if is_sole_user && !self.page.common.contains(&new) {
             self.page.common[usize::from(old)] = new;
             return;
         }
         self.record().common = self.page.intern(new);
-        if alone {
+        if is_sole_user {
             self.page.release(old);
         }
     }
@@ -84,7 +84,7 @@ impl<'a> InodeMut<'a> {
             "only directories have children"
         );
         self.page
-            .take_overflow(self.at, Kind::EmptyDirectory, NOTHING);
+            .take_overflow(self.at, Kind::EmptyDirectory, NO_CONTENT);
         if let Some(children) = children {
             let content = self.page.add_overflow(Overflow::Children(children));
             let record = self.record();
@@ -129,9 +129,12 @@ impl FileMut<'_> {
         let (kind, content) = match record.kind {
             Kind::File => {
                 let blocks = alloc::vec![record.content.get(), block];
-                (Kind::LongFile, page.add_overflow(Overflow::Blocks(blocks)))
+                (
+                    Kind::MultiBlockFile,
+                    page.add_overflow(Overflow::Blocks(blocks)),
+                )
             }
-            Kind::LongFile => {
+            Kind::MultiBlockFile => {
                 let overflow = record
                     .overflow()
                     .map(|overflow| &mut page.overflow[overflow]);
@@ -154,7 +157,7 @@ impl FileMut<'_> {
         match page.records[*at].overflow() {
             None => {
                 let record = &mut page.records[*at];
-                (record.kind, record.content) = (Kind::EmptyFile, NOTHING);
+                (record.kind, record.content) = (Kind::EmptyFile, NO_CONTENT);
             }
             Some(overflow) => {
                 let Overflow::Blocks(blocks) = &mut page.overflow[overflow] else {
@@ -190,7 +193,7 @@ impl FileMut<'_> {
     pub(crate) fn take_blocks(&mut self) -> BlockList {
         let InodeMut { page, at } = &mut self.0;
         let record = page.records[*at];
-        match page.take_overflow(*at, Kind::EmptyFile, NOTHING) {
+        match page.take_overflow(*at, Kind::EmptyFile, NO_CONTENT) {
             Some(Overflow::Blocks(blocks)) => BlockList::Many(blocks),
             _ if record.kind == Kind::File => BlockList::One(record.content.get()),
             _ => BlockList::Empty,

@@ -45,7 +45,7 @@ enum Content {
     },
 }
 
-fn seen(inode: InodeRef<'_>, name: &str) -> Model {
+fn to_model(inode: InodeRef<'_>, name: &str) -> Model {
     let content = match inode.file() {
         None => {
             assert!(inode.is_dir());
@@ -77,21 +77,27 @@ fn check(page: &InodePage, model: &BTreeMap<u32, Model>) {
     for slot in 0..PAGE_IDS as u32 {
         let found = page
             .raw(slot)
-            .map(|(inode, name)| seen(inode, super::text(name)));
+            .map(|(inode, name)| to_model(inode, super::text(name)));
         assert_eq!(found.as_ref(), model.get(&slot));
         let name = model.get(&slot).map(|it| it.name.as_bytes());
         assert_eq!(page.name(slot), name);
     }
     let all: BTreeMap<u32, Model> = page
         .iter()
-        .map(|(slot, inode, name)| (slot, seen(inode, name)))
+        .map(|(slot, inode, name)| (slot, to_model(inode, name)))
         .collect();
     assert_eq!(&all, model);
     assert_eq!(page.is_empty(), model.is_empty());
     // The page stores no unused or duplicate entries.
-    let is_used = |at: usize| page.records.iter().any(|it| usize::from(it.common) == at);
+    let is_used = |index: usize| {
+        page.records
+            .iter()
+            .any(|it| usize::from(it.common) == index)
+    };
     assert!((0..page.common.len()).all(is_used));
-    assert!((0..page.common.len()).all(|at| !page.common[..at].contains(&page.common[at])));
+    assert!(
+        (0..page.common.len()).all(|index| !page.common[..index].contains(&page.common[index]))
+    );
     let mut overflow: Vec<usize> = page.records.iter().filter_map(Record::overflow).collect();
     overflow.sort_unstable();
     assert!(overflow.into_iter().eq(0..page.overflow.len()));
@@ -102,36 +108,36 @@ fn page_matches_model_under_random_operations() {
     let mut page = InodePage::default();
     let mut model: BTreeMap<u32, Model> = BTreeMap::new();
     let mut seed = 3u64;
-    let mut draw = |below: u64| {
+    let mut random_below = |bound: u64| {
         seed = seed
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
-        (seed >> 33) % below
+        (seed >> 33) % bound
     };
     let mut views: Vec<(InodePage, BTreeMap<u32, Model>)> = Vec::new();
     for round in 0..20_000u64 {
-        let slot = draw(64) as u32;
-        let value = draw(1 << 20);
-        let name = alloc::format!("n{round:0width$}", width = draw(200) as usize);
-        let what = draw(16);
-        let Some(known) = model.get_mut(&slot) else {
-            let is_dir = what % 3 == 0;
+        let slot = random_below(64) as u32;
+        let value = random_below(1 << 20);
+        let name = alloc::format!("n{round:0width$}", width = random_below(200) as usize);
+        let choice = random_below(16);
+        let Some(modeled) = model.get_mut(&slot) else {
+            let is_dir = choice % 3 == 0;
             let mut inode = Inode::new(0o755, value as u32 % 9, value, Body::Directory);
             inode.parent = value % 7;
             let mut content = Content::Directory(Vec::new());
             if !is_dir {
                 let mut blocks = BlockList::Empty;
-                (0..what % 4).for_each(|at| blocks.push(block(value + at)));
+                (0..choice % 4).for_each(|index| blocks.push(block(value + index)));
                 content = Content::File {
                     block_size: value % 3,
                     replication: 2,
-                    is_open: what % 2 == 0,
+                    is_open: choice % 2 == 0,
                     blocks: blocks.as_slice().to_vec(),
                 };
                 inode.body = Body::File(FileBody {
                     block_size: value % 3,
                     replication: 2,
-                    is_open: what % 2 == 0,
+                    is_open: choice % 2 == 0,
                     blocks,
                 });
             }
@@ -148,34 +154,34 @@ fn page_matches_model_under_random_operations() {
             continue;
         };
         let mut inode = page.get_mut(slot).expect("the inode exists in the model");
-        match (what, &mut known.content) {
+        match (choice, &mut modeled.content) {
             (0, _) => {
                 assert!(page.remove(slot) && !page.remove(slot));
                 model.remove(&slot);
             }
             (1 | 2, _) => {
                 page.rename(slot, &name);
-                known.name = name;
+                modeled.name = name;
             }
             (3, _) => {
                 inode.set_parent(value % 7);
-                known.parent = value % 7;
+                modeled.parent = value % 7;
             }
             (4, _) => {
                 inode.set_modified_ms(value);
                 inode.set_accessed_ms(round);
-                known.times = (value, round);
+                modeled.times = (value, round);
             }
             (5, _) => {
                 inode.set_permission(value as u16);
-                known.permission = value as u16 & 0o1777;
+                modeled.permission = value as u16 & 0o1777;
             }
             (6, _) => {
                 inode.set_owner(value as u32);
-                known.owner = value as u32;
+                modeled.owner = value as u32;
             }
             (7..=10, Content::Directory(ids)) => {
-                *ids = (0..value % 5).map(|at| value + at).collect();
+                *ids = (0..value % 5).map(|index| value + index).collect();
                 let entries = ids.iter().map(|id| crate::children::entry(*id, b"x"));
                 let children = (!ids.is_empty()).then(|| Children::from_sorted(entries.collect()));
                 inode.set_children(children);
@@ -188,7 +194,7 @@ fn page_matches_model_under_random_operations() {
             }
             (_, Content::Directory(_)) => assert!(inode.file().is_none()),
             (
-                what,
+                choice,
                 Content::File {
                     replication,
                     is_open,
@@ -197,7 +203,7 @@ fn page_matches_model_under_random_operations() {
                 },
             ) => {
                 let mut file = inode.file().expect("the inode is a file in the model");
-                match what {
+                match choice {
                     7..=10 => {
                         file.push_block(block(value));
                         blocks.push(block(value));
@@ -245,7 +251,7 @@ fn builder_and_insert_produce_the_same_page() {
     for round in 0..2u32 {
         for slot in (round..64).step_by(3) {
             let mut blocks = BlockList::Empty;
-            (0..u64::from(slot % 4)).for_each(|at| blocks.push(block(at)));
+            (0..u64::from(slot % 4)).for_each(|index| blocks.push(block(index)));
             let mut inode = file(blocks);
             inode.parent = InodeId::ROOT.0 + u64::from(slot) / 20;
             let name = alloc::format!("n{slot}");
@@ -259,7 +265,7 @@ fn builder_and_insert_produce_the_same_page() {
         if round == 0 {
             let all = |page: &InodePage| -> Vec<(u32, Model)> {
                 page.iter()
-                    .map(|(slot, inode, name)| (slot, seen(inode, name)))
+                    .map(|(slot, inode, name)| (slot, to_model(inode, name)))
                     .collect()
             };
             assert_eq!(all(&built), all(&inserted));
@@ -305,14 +311,14 @@ fn mostly_empty_page_releases_memory() {
 #[test]
 fn page_holds_maximum_length_names() {
     let mut page = InodePage::default();
-    let long = |slot: u32| alloc::format!("{slot:0255}");
+    let long_name = |slot: u32| alloc::format!("{slot:0255}");
     for slot in (0..64).rev() {
-        page.insert(slot, file(BlockList::Empty), &long(slot));
+        page.insert(slot, file(BlockList::Empty), &long_name(slot));
     }
     page.rename(31, "");
-    page.rename(31, &long(131));
+    page.rename(31, &long_name(131));
     for slot in 0..64 {
-        let name = long(if slot == 31 { 131 } else { slot });
+        let name = long_name(if slot == 31 { 131 } else { slot });
         assert_eq!(page.name(slot), Some(name.as_bytes()));
     }
 }

@@ -5,7 +5,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::lease::is_namenode;
 use crate::output::{Answer, Event};
-use crate::walks::{CheckedSubtree, PendingCall, Unanswered};
+use crate::walks::{CallError, CheckedSubtree, PendingCall};
 use alloc::format;
 use core::cell::OnceCell;
 use core::net::SocketAddr;
@@ -28,12 +28,12 @@ impl Namesystem {
         ticket: u64,
         call: ClientCall,
     ) {
-        self.answer_client(now, wall_ms, caller, ticket, call, None);
+        self.process_client_call(now, wall_ms, caller, ticket, call, None);
     }
 
     /// Like [`Self::handle_client`]. `checked` is set for a mutation that is resuming after a tree
     /// walk has checked its subtree.
-    pub(crate) fn answer_client(
+    pub(crate) fn process_client_call(
         &mut self,
         now: Tick,
         wall_ms: u64,
@@ -51,7 +51,7 @@ impl Namesystem {
             };
             return self.barrier.send(ticket, Answer::Client(Ok(reply)));
         }
-        if self.may_read_here(&call) {
+        if self.can_serve_as_standby(&call) {
             return self.standby_read(now, caller, ticket, call);
         }
         if let Err(fault) = self.require_active() {
@@ -62,11 +62,11 @@ impl Namesystem {
         }
         self.state.leases.set_now(now);
         // Plain reads do not need the holder ID.
-        let known = match call.request.is_standby_read() {
+        let cached_holder = match call.request.is_standby_read() {
             true => None,
             false => self.holders.get(&caller.user, call.client),
         };
-        let holder = known.map_or_else(OnceCell::new, OnceCell::from);
+        let holder = cached_holder.map_or_else(OnceCell::new, OnceCell::from);
         let context = Context::new(now, wall_ms, caller, call.client, call.call, &holder);
         let skip_barrier = Planted::SkipCommitBarrier.is_on()
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
@@ -74,7 +74,7 @@ impl Namesystem {
         let opens = matches!(call.request, Request::GetBlockLocations { opens: true, .. });
         let unwritten = self.unwritten_block(caller, &call.request);
         let outcome = self.client_call(context, call.request, checked);
-        if known.is_none()
+        if cached_holder.is_none()
             && let Some(holder) = holder.get()
         {
             self.holders.keep(&caller.user, call.client, *holder);
@@ -84,8 +84,8 @@ impl Namesystem {
                 return;
             }
             Ok(reply) => Ok(reply),
-            Err(Unanswered::Fault(fault)) => Err(fault),
-            Err(Unanswered::Unfinished(unfinished)) => {
+            Err(CallError::Fault(fault)) => Err(fault),
+            Err(CallError::Unfinished(unfinished)) => {
                 let request = unfinished.request;
                 let pending = PendingCall {
                     ticket,
@@ -98,7 +98,7 @@ impl Namesystem {
         if skip_barrier {
             return self.barrier.send(ticket, Answer::Client(outcome));
         }
-        let seen = self.applied();
+        let observed_txid = self.applied();
         // Update the access time only after reading the applied txid, so that the reply does not
         // wait for the access time edit to commit.
         if opens
@@ -107,7 +107,8 @@ impl Namesystem {
         {
             self.record_access(wall_ms, locations.inode);
         }
-        self.barrier.answer(seen, ticket, Answer::Client(outcome));
+        self.barrier
+            .answer(observed_txid, ticket, Answer::Client(outcome));
     }
 
     /// Serves a read as of the last committed edit, even if newer edits have been applied. The
@@ -135,7 +136,7 @@ impl Namesystem {
             // Apply renewals to the live leases, since renewal times are not journaled.
             Request::RenewLease { files } => {
                 let renewed = self.renew_leases(context, files);
-                renewed.map_err(Unanswered::from)
+                renewed.map_err(CallError::from)
             }
             Request::RenewAllLeases => Ok(self.renew_all_leases(context)),
             request => {
@@ -154,8 +155,8 @@ impl Namesystem {
         self.committed_view = Some(committed_view);
         match response {
             Ok(response) => Some(Ok(Reply { txid, response })),
-            Err(Unanswered::Fault(fault)) => Some(Err(fault)),
-            Err(Unanswered::Unfinished(_)) => None,
+            Err(CallError::Fault(fault)) => Some(Err(fault)),
+            Err(CallError::Unfinished(_)) => None,
         }
     }
 
@@ -177,11 +178,11 @@ impl Namesystem {
         context: Context<'_>,
         request: Request,
         checked: Option<CheckedSubtree>,
-    ) -> Result<Reply, Unanswered> {
+    ) -> Result<Reply, CallError> {
         let (kind, applied_before) = (request.kind(), self.applied());
         if let Kind::Mutation { refusal, retry } = kind {
             if context.client() == ClientId::default() || is_namenode(context.client()) {
-                return Err(Unanswered::Fault(Fault::new(
+                return Err(CallError::Fault(Fault::new(
                     FaultClass::BadRequest,
                     format!(
                         "{} requires a unique client ID, but {} is reserved",
@@ -195,7 +196,8 @@ impl Namesystem {
             {
                 let (txid, outcome) = (entry.txid, entry.outcome.clone());
                 let time_ms = entry.time_ms;
-                let response = self.repeat(context, time_ms, (retry, outcome), &request)?;
+                let response =
+                    self.respond_to_retry(context, time_ms, (retry, outcome), &request)?;
                 let txid = match response {
                     // The call wrote two edits, one to create the file and one to add its first
                     // block. The cache recorded the first edit, and the second has the next txid.
@@ -217,7 +219,7 @@ impl Namesystem {
             && entry.txid > applied_before
         {
             assert!(
-                entry.outcome.repeats(retry, &response),
+                entry.outcome.can_reproduce(retry, &response),
                 "the call table specifies {retry:?}, but the response is {response:?}"
             );
         }
@@ -227,9 +229,9 @@ impl Namesystem {
         })
     }
 
-    /// Builds the HDFS error for an operation that safe mode blocks. `what` is the first sentence
+    /// Builds the HDFS error for an operation that safe mode blocks. `summary` is the first sentence
     /// of the message.
-    pub(crate) fn safe_mode_fault(&self, what: &str) -> Fault {
+    pub(crate) fn safe_mode_fault(&self, summary: &str) -> Fault {
         // Shells print only the first line of an error. If the metadata is stale, keep the
         // explanation on the first line so that the operator sees it.
         let separator = if self.blocks.has_stale_metadata() {
@@ -238,7 +240,7 @@ impl Namesystem {
             '\n'
         };
         let message = format!(
-            "{what}. Name node is in safe mode.{separator}{}",
+            "{summary}. Name node is in safe mode.{separator}{}",
             self.blocks.safe_mode_summary()
         );
         let ends_by_itself = u64::from(self.blocks.safe_mode_ends_by_itself());
@@ -268,8 +270,9 @@ impl Namesystem {
                 return self.barrier.send(ticket, Answer::Datanode(Err(fault)));
             }
             let answer = self.edit_for_datanode(wall_ms, request);
-            let seen = self.applied();
-            self.barrier.answer(seen, ticket, Answer::Datanode(answer));
+            let observed_txid = self.applied();
+            self.barrier
+                .answer(observed_txid, ticket, Answer::Datanode(answer));
         } else {
             if let datanode::Request::ErrorReport { message } = &request {
                 self.event(Event::DatanodeError {

@@ -33,7 +33,7 @@ impl Namesystem {
         self.lease_monitor.start(now, first_check, recovering);
         self.blocks.become_active(now, epoch);
         self.committed_view = self.config.alone.then(|| CommittedView::new(&self.state));
-        self.own_edit(wall_ms, EditOp::StartSegment { epoch });
+        self.internal_edit(wall_ms, EditOp::StartSegment { epoch });
         self.has_caught_up = true;
         self.blocks.start_counting(now);
         // DataNodes may have reported newer state while this NameNode was a standby and could not
@@ -65,11 +65,12 @@ impl Namesystem {
             );
         }
         let message = format!("{} is no longer active; try again", self.config.name);
-        let lost = Fault::new(FaultClass::Retry, message);
+        let retry_fault = Fault::new(FaultClass::Retry, message);
         for ticket in self.held_recoveries.take_all() {
-            self.barrier.send(ticket, Answer::Client(Err(lost.clone())));
+            self.barrier
+                .send(ticket, Answer::Client(Err(retry_fault.clone())));
         }
-        for (ticket, answer) in self.walks.abandon(&lost) {
+        for (ticket, answer) in self.walks.abandon(&retry_fault) {
             count += 1;
             self.barrier.send(ticket, answer);
         }
@@ -120,9 +121,9 @@ impl Namesystem {
     /// Panics if this NameNode is active or has not started, or if `state` is neither standby nor
     /// observer.
     pub fn follow_as(&mut self, now: Tick, state: HaState) {
-        let follows = |state| matches!(state, HaState::Standby | HaState::Observer);
+        let is_follower = |state| matches!(state, HaState::Standby | HaState::Observer);
         assert!(
-            follows(self.ha) && follows(state),
+            is_follower(self.ha) && is_follower(state),
             "cannot switch from {} to {state}: both must be standby or observer",
             self.ha
         );
@@ -153,7 +154,7 @@ impl Namesystem {
                     self.config.name,
                     if self.active_hint.is_empty() { "" } else { ", " },
                     self.active_hint,
-                    self.why_no_active()
+                    self.no_active_explanation()
                 ),
             )
             .with_hint(self.active_hint.clone())),
@@ -162,12 +163,12 @@ impl Namesystem {
 
     /// Returns a message suffix that explains what safe mode is waiting for. The suffix is empty
     /// unless this NameNode is in safe mode and knows of no active NameNode.
-    fn why_no_active(&self) -> String {
+    fn no_active_explanation(&self) -> String {
         if !self.active_hint.is_empty() || !self.in_safe_mode() {
             return String::new();
         }
-        let waits_for = self.blocks.safe_mode_summary();
-        format!(". No NameNode is active, and this one is in safe mode. {waits_for}")
+        let summary = self.blocks.safe_mode_summary();
+        format!(". No NameNode is active, and this one is in safe mode. {summary}")
     }
 
     pub(super) fn service_state(&self) -> Response {

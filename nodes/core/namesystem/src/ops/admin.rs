@@ -139,8 +139,8 @@ impl Namesystem {
     fn datanode_report(&self, now: Tick) -> Vec<DatanodeStatus> {
         let mut nodes = self.blocks.datanode_report(now);
         for node in &mut nodes {
-            for held in self.blocks.held_up(node.uuid) {
-                let stored = held.stored;
+            for blocker in self.blocks.held_up(node.uuid) {
+                let stored = blocker.stored;
                 let path = self.state.tree.path_of(stored.inode);
                 let open = match stored.state {
                     BlockState::Complete => "",
@@ -148,7 +148,7 @@ impl Namesystem {
                 };
                 node.held_up.push(format!(
                     "{path} ({}: {} of {} replicas on remaining DataNodes{open})",
-                    stored.block, held.staying, held.needed
+                    stored.block, blocker.in_service, blocker.needed
                 ));
             }
         }
@@ -180,11 +180,11 @@ impl Namesystem {
     /// # Panics
     /// Panics if this NameNode is not active.
     pub fn roll_edits(&mut self, wall_ms: u64) -> TxId {
-        self.own_edit(wall_ms, EditOp::EndSegment);
+        self.internal_edit(wall_ms, EditOp::EndSegment);
         let next = self.applied().next();
         self.barrier.roll(next);
         let epoch = self.epoch;
-        self.own_edit(wall_ms, EditOp::StartSegment { epoch });
+        self.internal_edit(wall_ms, EditOp::StartSegment { epoch });
         next
     }
 

@@ -1,6 +1,6 @@
 //! The `append` operation, which reopens a closed file.
 
-use super::recovery::Opening;
+use super::recovery::RecoverLeaseOp;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::permission::{Access, Intent, WRITE};
@@ -22,7 +22,7 @@ impl Namesystem {
         writer_host: Option<IpAddr>,
     ) -> Result<Response, Fault> {
         let inode = self.check_append(context, path)?;
-        self.recover_for(context, path, inode, Opening::Append)?;
+        self.recover_for(context, path, inode, RecoverLeaseOp::Append)?;
         let entry = self
             .state
             .tree
@@ -34,13 +34,13 @@ impl Namesystem {
             .expect("the inode was checked to be a file");
         let (last, block_size) = (file.blocks.last(), file.block_size);
         if let Some(last) = last {
-            self.check_append_to(path, last)?;
+            self.check_last_block_replication(path, last)?;
         }
         // A rollback restores blocks to their state at the start of the upgrade, so blocks that
         // existed then must not be reopened.
-        let is_open_ended =
+        let can_reopen =
             |last: &Block| last.length < block_size && !self.blocks.is_needed_for_rollback(last.id);
-        let reopened = last.filter(|last| !new_block && is_open_ended(last));
+        let reopened = last.filter(|last| !new_block && can_reopen(last));
         let located = reopened.and_then(|block| self.blocks.locate(block.id, writer_host));
         let mut replicas = located.map(|block| block.locations).unwrap_or_default();
         // A file can close as soon as the first replicas are reported, and the next append may
@@ -59,7 +59,7 @@ impl Namesystem {
             },
         );
         let reopened = reopened.map_or(BlockId(0), |block| block.id);
-        Ok(self.appended(inode, reopened, writer_host))
+        Ok(self.append_response(inode, reopened, writer_host))
     }
 
     /// Resolves the file to append to, running the checks in the same order as HDFS.
@@ -88,17 +88,17 @@ impl Namesystem {
 
     /// Checks that the last block has enough live replicas, so that the writer does not start with
     /// an empty pipeline.
-    fn check_append_to(&self, path: &str, last: Block) -> Result<(), Fault> {
+    fn check_last_block_replication(&self, path: &str, last: Block) -> Result<(), Fault> {
         let live = self.blocks.stored(last.id).map_or(0, |stored| stored.live);
-        let wanted = u64::from(self.config.min_replication)
+        let required = u64::from(self.config.min_replication)
             .min(self.blocks.live_datanodes())
             .max(1);
-        if u64::from(live) < wanted {
+        if u64::from(live) < required {
             return Err(Fault::new(
                 FaultClass::NotReplicatedYet,
                 format!(
                     "append: lastBlock={last} of src={path} is not sufficiently replicated yet: \
-                     {live} of {wanted} replicas have been reported; try again once its \
+                     {live} of {required} replicas have been reported; try again once its \
                      DataNodes are available"
                 ),
             ));
@@ -108,7 +108,12 @@ impl Namesystem {
 
     /// Builds the response to an append after the file has been opened. `reopened` is 0 if the last
     /// block stayed closed.
-    fn appended(&self, inode: InodeId, reopened: BlockId, writer_host: Option<IpAddr>) -> Response {
+    fn append_response(
+        &self,
+        inode: InodeId,
+        reopened: BlockId,
+        writer_host: Option<IpAddr>,
+    ) -> Response {
         let entry = self
             .state
             .tree
@@ -134,7 +139,7 @@ impl Namesystem {
     }
 
     /// Builds the response to a retried append, provided the caller still has the file open.
-    pub(super) fn repeat_append(
+    pub(super) fn respond_to_append_retry(
         &self,
         context: Context<'_>,
         inode: InodeId,
@@ -143,9 +148,9 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         let entry = self.state.tree.get(inode);
         let file = entry.and_then(|entry| entry.inode.file());
-        let is_held = self.state.leases.holder(inode) == Some(context.client());
-        if is_held && file.is_some_and(|file| file.is_open) {
-            return Ok(self.appended(inode, reopened, writer_host));
+        let holds_lease = self.state.leases.holder(inode) == Some(context.client());
+        if holds_lease && file.is_some_and(|file| file.is_open) {
+            return Ok(self.append_response(inode, reopened, writer_host));
         }
         Err(Fault::new(
             FaultClass::LeaseExpired,

@@ -14,7 +14,7 @@ use hadal_types::{InodeId, U48};
 
 impl Namesystem {
     /// Resolves a path to an inode and checks that the caller owns it.
-    fn owned(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
+    fn resolve_owned(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
         let checker = self.checker(context.caller);
         let resolved = checker.resolve(path, Intent::Write)?;
         resolved.reject_reserved()?;
@@ -28,7 +28,7 @@ impl Namesystem {
         path: &str,
         permission: u16,
     ) -> Result<Response, Fault> {
-        let inode = self.owned(context, path)?;
+        let inode = self.resolve_owned(context, path)?;
         self.edit(
             context,
             EditOp::SetPermission {
@@ -54,16 +54,16 @@ impl Namesystem {
                 )));
             }
         }
-        let inode = self.owned(context, path)?;
+        let inode = self.resolve_owned(context, path)?;
         self.checker(context.caller).chown(owner, group)?;
         let tree = &self.state.tree;
         let entry = tree.get(inode).expect("the path was just resolved");
         let (old_owner, old_group) = tree.owner(entry.inode);
-        let now = |new: &str, old: &str| if new.is_empty() { old } else { new }.to_string();
+        let new_or_old = |new: &str, old: &str| if new.is_empty() { old } else { new }.to_string();
         let op = EditOp::SetOwner {
             inode,
-            owner: now(owner, old_owner),
-            group: now(group, old_group),
+            owner: new_or_old(owner, old_owner),
+            group: new_or_old(group, old_group),
         };
         self.edit(context, op);
         Ok(Response::Done)
@@ -109,14 +109,15 @@ impl Namesystem {
             .get(inode)
             .expect("the file was just opened")
             .inode;
-        let is_due = precision_ms > 0 && wall_ms.saturating_sub(file.accessed_ms()) > precision_ms;
-        if is_due && !self.blocks.in_safe_mode() {
+        let needs_update =
+            precision_ms > 0 && wall_ms.saturating_sub(file.accessed_ms()) > precision_ms;
+        if needs_update && !self.blocks.in_safe_mode() {
             let op = EditOp::SetTimes {
                 inode,
                 modified_ms: file.modified_ms(),
                 accessed_ms: wall_ms.min(U48::MAX),
             };
-            self.own_edit(wall_ms, op);
+            self.internal_edit(wall_ms, op);
         }
     }
 

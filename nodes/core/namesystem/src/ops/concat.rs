@@ -58,17 +58,17 @@ impl Namesystem {
         }
         let checker = self.checker(context.caller);
         let resolved = checker.resolve_for(target, Intent::Write, Access::target(WRITE))?;
-        let joined = resolved.require_file()?;
-        let into = joined
+        let target_entry = resolved.require_file()?;
+        let target_file = target_entry
             .inode
             .file()
             .expect("the inode was checked to be a file");
-        if into.is_open {
+        if target_file.is_open {
             return Err(illegal(format!(
                 "concat: target file {target} is under construction"
             )));
         }
-        let mut blocks = into.blocks.len();
+        let mut blocks = target_file.blocks.len();
         let mut inodes = Vec::with_capacity(sources.len());
         for source in sources {
             let (inode, count) = self.check_source(context, source, &resolved)?;
@@ -88,7 +88,7 @@ impl Namesystem {
             )));
         }
         Ok(EditOp::Concat {
-            target: joined.id,
+            target: target_entry.id,
             sources: inodes,
         })
     }
@@ -102,16 +102,17 @@ impl Namesystem {
         resolved: &Resolved<'_>,
     ) -> Result<(InodeId, usize), Fault> {
         let (tree, checker) = (&self.state.tree, self.checker(context.caller));
-        let joined = resolved.last();
+        let target_entry = resolved.last();
         let directory = resolved
             .parent()
             .expect("a file always has a parent directory");
         let Some(entry) = sibling_file(tree, resolved, source) else {
             // The source is not a file in the target's directory, so the call will fail. Do a full
             // lookup to find out which error to return.
-            let elsewhere = checker.resolve_for(source, Intent::Write, Access::target(READ))?;
-            checker.check(&elsewhere, Access::REMOVE)?;
-            elsewhere.require_file()?;
+            let resolved_source =
+                checker.resolve_for(source, Intent::Write, Access::target(READ))?;
+            checker.check(&resolved_source, Access::REMOVE)?;
+            resolved_source.require_file()?;
             return Err(illegal(format!(
                 "Source file {source} is not in the same directory with the target {resolved}"
             )));
@@ -119,16 +120,16 @@ impl Namesystem {
         // Concat makes the source's data readable through the target and then deletes the source,
         // so the caller needs permission to both read and delete it. Access to the directory was
         // already checked for the target.
-        if !checker.exempt() {
-            checker.need(entry, READ)?;
+        if !checker.is_exempt() {
+            checker.require_access(entry, READ)?;
             checker.sticky(directory, entry)?;
-            checker.need(directory, WRITE)?;
+            checker.require_access(directory, WRITE)?;
         }
         let file = entry
             .inode
             .file()
             .expect("the inode was checked to be a file");
-        if entry.id == joined.id {
+        if entry.id == target_entry.id {
             return Err(illegal(format!(
                 "concat: the src file {source} is the same with the target file {resolved}"
             )));
@@ -138,15 +139,15 @@ impl Namesystem {
                 "concat: source file {source} is invalid or empty or underConstruction"
             )));
         }
-        let into = joined
+        let target_file = target_entry
             .inode
             .file()
             .expect("the inode was checked to be a file");
-        let (theirs, ours) = (file.block_size, into.block_size);
-        if theirs > ours {
+        let (source_block_size, target_block_size) = (file.block_size, target_file.block_size);
+        if source_block_size > target_block_size {
             return Err(illegal(format!(
-                "concat: source file {source} has preferred block size {theirs} which is greater than the target \
-                 file's preferred block size {ours}"
+                "concat: source file {source} has preferred block size {source_block_size} which is greater than the target \
+                 file's preferred block size {target_block_size}"
             )));
         }
         Ok((entry.id, file.blocks.len()))

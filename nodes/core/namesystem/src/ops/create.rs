@@ -1,7 +1,7 @@
 //! The `create` operation.
 
-use super::namespace::{Missing, implicit_permission, parent_missing};
-use super::recovery::Opening;
+use super::namespace::{MissingDirectories, implicit_permission, parent_missing};
+use super::recovery::RecoverLeaseOp;
 use super::{created_status, refused};
 use crate::context::Context;
 use crate::inode::{PERMISSION_MASK, REPLICATION_MAX};
@@ -37,10 +37,10 @@ impl Namesystem {
         path: &str,
         new: NewFile,
     ) -> Result<Response, Fault> {
-        let (missing, above, name, replaced) = {
+        let (missing, parent_permission, name, replaced) = {
             let resolved = self.check_create(context, path, new)?;
             (
-                Missing::of(self, &resolved, resolved.components.len() - 1),
+                MissingDirectories::of(self, &resolved, resolved.components.len() - 1),
                 // Implicitly created directories inherit their parent's mode.
                 implicit_permission(resolved.last().inode.permission()),
                 resolved.name().to_string(),
@@ -52,14 +52,19 @@ impl Namesystem {
         {
             // This call is going to fail, but first recover the existing file's lease if its writer
             // has died. Otherwise, a dead writer could block the name forever.
-            self.recover_for(context, path, existing, Opening::Create)?;
+            self.recover_for(context, path, existing, RecoverLeaseOp::Create)?;
             return Err(Fault::new(
                 FaultClass::AlreadyExists,
                 format!("{path} for client {} already exists", context.client()),
             ));
         }
         let group = missing.group.clone();
-        let parent = self.make_directories(context.without_call(), missing, above, above)?;
+        let parent = self.make_directories(
+            context.without_call(),
+            missing,
+            parent_permission,
+            parent_permission,
+        )?;
         let op = EditOp::Create {
             parent,
             inode: self.next_inode(),

@@ -27,12 +27,20 @@ const OTHER_STORAGE_POLICIES: [&str; 7] = [
 ];
 
 impl Namesystem {
-    fn readable<'a>(&'a self, caller: &'a Caller, path: &'a str) -> Result<Resolved<'a>, Fault> {
+    fn resolve_readable<'a>(
+        &'a self,
+        caller: &'a Caller,
+        path: &'a str,
+    ) -> Result<Resolved<'a>, Fault> {
         let checker = self.checker(caller);
         checker.resolve_for(path, Intent::Read, Access::target(READ))
     }
 
-    fn writable<'a>(&'a self, caller: &'a Caller, path: &'a str) -> Result<Resolved<'a>, Fault> {
+    fn resolve_writable<'a>(
+        &'a self,
+        caller: &'a Caller,
+        path: &'a str,
+    ) -> Result<Resolved<'a>, Fault> {
         let checker = self.checker(caller);
         checker.resolve_for(path, Intent::Write, Access::target(WRITE))
     }
@@ -43,18 +51,19 @@ impl Namesystem {
         path: &str,
         names: &[String],
     ) -> Result<Response, Fault> {
-        let may_ask = |name: &str| match name.split_once('.') {
+        let may_read = |name: &str| match name.split_once('.') {
             Some(("user", _) | ("security", "hdfs.unreadable.by.superuser")) => true,
             Some(("trusted", _)) => caller.superuser,
             Some(("raw", _)) => path.starts_with("/.reserved/raw"),
             _ => false,
         };
-        if let Some(name) = names.iter().find(|name| !may_ask(name)) {
+        if let Some(name) = names.iter().find(|name| !may_read(name)) {
             return Err(denied(format!(
                 "User doesn't have permission for xattr: {name}"
             )));
         }
-        self.readable(caller, path)?.require_or("cannot find ")?;
+        self.resolve_readable(caller, path)?
+            .require_or("cannot find ")?;
         if !names.is_empty() {
             let fault = invalid("At least one of the attributes provided was not found.".into());
             return Err(fault.thrown_as(JavaException::XAttrNotFound));
@@ -85,7 +94,7 @@ impl Namesystem {
         caller: &Caller,
         path: &str,
     ) -> Result<Response, Fault> {
-        self.readable(caller, path)?
+        self.resolve_readable(caller, path)?
             .require_or("File/Directory does not exist: ")?;
         Ok(Response::Done)
     }
@@ -107,7 +116,7 @@ impl Namesystem {
                 "Cannot find a block policy with the name {name}"
             )));
         }
-        self.writable(caller, path)?
+        self.resolve_writable(caller, path)?
             .require_or("File/Directory does not exist: ")?;
         match other {
             Some(name) => Err(unsupported(&format!("The storage policy {name}"))),
@@ -120,7 +129,7 @@ impl Namesystem {
         caller: &Caller,
         path: &str,
     ) -> Result<Response, Fault> {
-        let resolved = self.readable(caller, path)?;
+        let resolved = self.resolve_readable(caller, path)?;
         if !resolved.is_reserved() && resolved.name() != SNAPSHOTS {
             resolved.require_or("Path not found: ")?;
         }
@@ -134,7 +143,7 @@ impl Namesystem {
         path: &str,
         policy: Option<&str>,
     ) -> Result<Response, Fault> {
-        let resolved = self.writable(caller, path)?;
+        let resolved = self.resolve_writable(caller, path)?;
         if !resolved.require_or("Path not found: ")?.inode.is_dir() {
             return Err(refused(match policy {
                 Some(_) => format!("Attempt to set an erasure coding policy for a file {resolved}"),
@@ -153,7 +162,7 @@ impl Namesystem {
         caller: &Caller,
         path: &str,
     ) -> Result<Response, Fault> {
-        self.readable(caller, path)?;
+        self.resolve_readable(caller, path)?;
         Ok(Response::Done)
     }
 

@@ -50,16 +50,16 @@ impl Namesystem {
         let Some(file) = entry.inode.file() else {
             return false;
         };
-        let now = file.blocks.last();
+        let current = file.blocks.last();
         if !file.is_open {
-            return now == last;
+            return current == last;
         }
-        let is_same_block = match (now, last) {
+        let is_same_block = match (current, last) {
             (None, None) => true,
             // The writer may have obtained a newer generation stamp for a pipeline update that it
             // has not reported yet.
-            (Some(now), Some(last)) => {
-                now.id == last.id && now.generation_stamp <= last.generation_stamp
+            (Some(current), Some(last)) => {
+                current.id == last.id && current.generation_stamp <= last.generation_stamp
             }
             _ => false,
         };

@@ -28,7 +28,7 @@ impl Namesystem {
             inode,
             generation_stamp,
         };
-        self.own_edit(wall_ms, edit);
+        self.internal_edit(wall_ms, edit);
         Ok(Response::NewStamp {
             block: block.id,
             generation_stamp,
@@ -45,19 +45,19 @@ impl Namesystem {
         generation_stamp: GenerationStamp,
         pipeline: &[DatanodeUuid],
     ) -> Result<Response, Fault> {
-        let issued = self.state.counters.generation_stamp;
-        if generation_stamp <= block.generation_stamp || generation_stamp > issued {
+        let latest_stamp = self.state.counters.generation_stamp;
+        if generation_stamp <= block.generation_stamp || generation_stamp > latest_stamp {
             return Err(invalid(format!(
-                "cannot append to {block} with generation stamp {generation_stamp}: it must be newer than the block's and at most {issued}"
+                "cannot append to {block} with generation stamp {generation_stamp}: it must be newer than the block's and at most {latest_stamp}"
             )));
         }
-        let renewed = Block {
+        let restamped = Block {
             generation_stamp,
             ..block
         };
         // This may be a retry after a lost response, in which case the block already has the new
         // stamp.
-        if self.check_reopened(renewed).is_ok() {
+        if self.check_reopened(restamped).is_ok() {
             return Ok(Response::Done);
         }
         let inode = self.check_reopened(block)?;
@@ -70,10 +70,10 @@ impl Namesystem {
         members.retain(|member| pipeline.contains(&member.datanode));
         let edit = EditOp::UpdatePipeline {
             inode,
-            block: renewed,
+            block: restamped,
             pipeline: members,
         };
-        self.own_edit(wall_ms, edit);
+        self.internal_edit(wall_ms, edit);
         Ok(Response::Done)
     }
 

@@ -18,7 +18,7 @@ use hadal_proto::{Fault, FaultClass, JavaException};
 const BATCH_PATHS_MAX: usize = 100;
 /// The maximum number of blocks in one listing page, as a multiple of the maximum blocks per file.
 /// Blocks are limited because computing a file's length requires summing its blocks.
-const LARGEST_FILES_PAGE: usize = 25;
+const PAGE_BLOCKS_FACTOR: usize = 25;
 
 /// The remaining budget for a page. The page ends as soon as any of the three limits is reached.
 struct PageBudget {
@@ -59,10 +59,10 @@ impl Namesystem {
         from: &ListingCursor,
         locations: bool,
     ) -> Result<Response, Fault> {
-        let most = BATCH_PATHS_MAX.min(self.config.listing_limit as usize);
-        if paths.len() > most {
+        let max_count = BATCH_PATHS_MAX.min(self.config.listing_limit as usize);
+        if paths.len() > max_count {
             return Err(invalid(format!(
-                "Too many source paths ({} > {most})",
+                "Too many source paths ({} > {max_count})",
                 paths.len()
             )));
         }
@@ -101,13 +101,17 @@ impl Namesystem {
     /// Returns the budget for a new page of at most `limit` entries. A `limit` of 0 means the
     /// configured maximum.
     fn budget(&self, limit: u32, locations: bool) -> PageBudget {
-        let most = self.config.listing_limit.max(1);
+        let max_count = self.config.listing_limit.max(1);
         let blocks = self.config.max_blocks_per_file;
         PageBudget {
-            entries: if limit == 0 { most } else { limit.min(most) } as usize,
-            blocks: blocks.saturating_mul(LARGEST_FILES_PAGE),
+            entries: if limit == 0 {
+                max_count
+            } else {
+                limit.min(max_count)
+            } as usize,
+            blocks: blocks.saturating_mul(PAGE_BLOCKS_FACTOR),
             // HDFS applies the entry limit to replicas as well.
-            replicas: locations.then_some(most as usize),
+            replicas: locations.then_some(max_count as usize),
         }
     }
 
@@ -122,8 +126,8 @@ impl Namesystem {
         let tree = &self.state.tree;
         let checker = self.checker(caller);
         let mut resolved = checker.resolve(path, Intent::Read)?;
-        let start_after = self.name_to_start_after(start_after)?;
-        let whole = |entries, is_file| {
+        let start_after = self.resolve_start_after(start_after)?;
+        let single_page = |entries, is_file| {
             Ok(Some(Listing {
                 entries,
                 remaining: 0,
@@ -132,12 +136,12 @@ impl Namesystem {
         };
         if resolved.is_reserved() {
             let status = |name| reserved_status(name, 0o770, &self.config.supergroup);
-            return whole(vec![status(INODES), status(RAW)], false);
+            return single_page(vec![status(INODES), status(RAW)], false);
         }
         if resolved.name() == SNAPSHOTS {
             resolved.components.pop();
             if resolved.is_root() {
-                return whole(Vec::new(), false);
+                return single_page(Vec::new(), false);
             }
             resolved.require_directory()?;
             let message = format!("Directory is not a snapshottable directory: {resolved}");
@@ -149,11 +153,11 @@ impl Namesystem {
             return Ok(None);
         };
         if !entry.inode.is_dir() {
-            return whole(vec![self.list_entry(entry, budget)], true);
+            return single_page(vec![self.list_entry(entry, budget)], true);
         }
         checker.check(&resolved, Access::target(READ | EXECUTE))?;
-        let (left, children) = tree.children_after(entry.inode, start_after);
-        let mut entries = Vec::with_capacity(budget.entries.min(left));
+        let (available, children) = tree.children_after(entry.inode, start_after);
+        let mut entries = Vec::with_capacity(budget.entries.min(available));
         for child in children {
             entries.push(self.list_entry(child, budget));
             if budget.is_exhausted() {
@@ -161,7 +165,7 @@ impl Namesystem {
             }
         }
         Ok(Some(Listing {
-            remaining: (left - entries.len()) as u64,
+            remaining: (available - entries.len()) as u64,
             entries,
             is_file: false,
         }))
@@ -169,7 +173,7 @@ impl Namesystem {
 
     /// Converts `start_after` to an entry name. It may be an inode path, because that is how NFS
     /// gateways identify the last entry of the previous page.
-    fn name_to_start_after<'a>(&'a self, start_after: &'a str) -> Result<&'a str, Fault> {
+    fn resolve_start_after<'a>(&'a self, start_after: &'a str) -> Result<&'a str, Fault> {
         if !start_after.starts_with('/') || !has_reserved_prefix(start_after) {
             return Ok(start_after);
         }
@@ -188,8 +192,8 @@ impl Namesystem {
         if let Some(file) = entry.inode.file() {
             budget.blocks = budget.blocks.saturating_sub(file.blocks.len());
             if let Some(replicas) = &mut budget.replicas {
-                let wanted = file.blocks.len() * usize::from(file.replication);
-                *replicas = replicas.saturating_sub(wanted);
+                let expected_replicas = file.blocks.len() * usize::from(file.replication);
+                *replicas = replicas.saturating_sub(expected_replicas);
                 status.locations = Some(Box::new(self.locate_file(entry.id, file, None)));
             }
         }

@@ -96,8 +96,8 @@ impl Namesystem {
         };
         let range_end = range.end.max(range.start.saturating_add(1));
         let (mut blocks, mut tail, mut start) = (Vec::new(), None, 0);
-        for (at, block) in file.blocks.iter().enumerate() {
-            let is_last = at + 1 == file.blocks.len();
+        for (index, block) in file.blocks.iter().enumerate() {
+            let is_last = index + 1 == file.blocks.len();
             let is_open = is_last && file.is_open && !self.is_finished(block);
             let end = start + block.length;
             if start < range_end && (is_open || end > range.start) && blocks.len() < limit.max(1) {

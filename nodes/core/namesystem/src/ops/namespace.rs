@@ -17,7 +17,7 @@ use hadal_types::InodeId;
 use smallvec::SmallVec;
 
 /// The directories in a path that do not exist yet.
-pub(super) struct Missing {
+pub(super) struct MissingDirectories {
     /// The deepest existing directory.
     pub(super) parent: InodeId,
     /// The group that new inodes inherit.
@@ -26,27 +26,27 @@ pub(super) struct Missing {
     pub(super) names: SmallVec<[String; 1]>,
     /// The error for the first invalid path component, if any. As in HDFS, the directories above
     /// that component are still created.
-    pub(super) refusal: Option<Fault>,
+    pub(super) name_error: Option<Fault>,
 }
 
-impl Missing {
+impl MissingDirectories {
     /// Finds the missing directories among the first `depth` components.
     pub(super) fn of(namesystem: &Namesystem, resolved: &Resolved<'_>, depth: usize) -> Self {
         let existing = (resolved.entries.len() - 1).min(depth);
         let parent = resolved.entries[existing];
-        let (mut names, mut refusal) = (SmallVec::new(), None);
-        for at in existing..resolved.components.len() {
-            refusal = resolved.check_new_name(at).err();
-            if refusal.is_some() || at == depth {
+        let (mut names, mut name_error) = (SmallVec::new(), None);
+        for index in existing..resolved.components.len() {
+            name_error = resolved.check_new_name(index).err();
+            if name_error.is_some() || index == depth {
                 break;
             }
-            names.push(String::from(resolved.components[at]));
+            names.push(String::from(resolved.components[index]));
         }
         Self {
             parent: parent.id,
             group: namesystem.state.tree.owner(parent.inode).1.to_string(),
             names,
-            refusal,
+            name_error,
         }
     }
 }
@@ -92,7 +92,7 @@ impl Namesystem {
             if !create_parent && resolved.parent().is_none() {
                 return Err(parent_missing(&resolved));
             }
-            Missing::of(self, &resolved, resolved.components.len())
+            MissingDirectories::of(self, &resolved, resolved.components.len())
         };
         self.make_directories(
             context,
@@ -108,19 +108,19 @@ impl Namesystem {
     /// directories.
     ///
     /// # Errors
-    /// Returns [`Missing::refusal`] after creating the ancestors of the rejected component.
+    /// Returns [`MissingDirectories::name_error`] after creating the ancestors of the rejected component.
     pub(super) fn make_directories(
         &mut self,
         context: Context<'_>,
-        missing: Missing,
+        missing: MissingDirectories,
         permission: u16,
         above: u16,
     ) -> Result<InodeId, Fault> {
         let count = missing.names.len();
         let mut parent = missing.parent;
         let groups = core::iter::repeat_n(missing.group, count);
-        for (at, (name, group)) in missing.names.into_iter().zip(groups).enumerate() {
-            let is_last = at + 1 == count && missing.refusal.is_none();
+        for (index, (name, group)) in missing.names.into_iter().zip(groups).enumerate() {
+            let is_last = index + 1 == count && missing.name_error.is_none();
             let inode = self.next_inode();
             let context = if is_last {
                 context
@@ -140,7 +140,7 @@ impl Namesystem {
             );
             parent = inode;
         }
-        missing.refusal.map_or(Ok(parent), Err)
+        missing.name_error.map_or(Ok(parent), Err)
     }
 
     /// Deletes a file or directory. A large directory is unlinked immediately, which hides its
@@ -156,14 +156,14 @@ impl Namesystem {
         recursive: bool,
         checked: Option<CheckedSubtree>,
     ) -> Result<Progress, Fault> {
-        let nothing = Ok(Progress::Done(Response::Flag { value: false }));
+        let not_deleted = Ok(Progress::Done(Response::Flag { value: false }));
         let op = {
             let checker = self.checker(context.caller);
             let resolved = checker.resolve(path, Intent::Write)?;
             resolved.reject_reserved()?;
             checker.check(&resolved, Access::REMOVE)?;
             let Some(target) = resolved.target() else {
-                return nothing;
+                return not_deleted;
             };
             let inode = target.id;
             let op = match self.inspect_subtree(&checker, target, checked)? {
@@ -180,7 +180,7 @@ impl Namesystem {
             }
             self.check_unprotected(&resolved)?;
             if resolved.is_root() {
-                return nothing;
+                return not_deleted;
             }
             op
         };
@@ -205,15 +205,15 @@ impl Namesystem {
             access: ALL,
             ignore_empty: true,
         };
-        let rights = (!checker.exempt()).then_some(rights);
+        let rights = (!checker.is_exempt()).then_some(rights);
         let checked = checked.filter(|checked| checked.top == target.id);
         let is_large = checked.is_some();
         let mut walker = match checked {
-            Some(checked) => Walker::again(target.id, rights, checked.changed),
+            Some(checked) => Walker::with_visits(target.id, rights, checked.changed),
             None => Walker::new(target.id, rights),
         };
-        let seen_all = walker.run(checker, &mut { self.config.inodes_at_once })?;
-        Ok(match (seen_all, rights) {
+        let is_complete = walker.run(checker, &mut { self.config.inodes_at_once })?;
+        Ok(match (is_complete, rights) {
             (true, _) if !is_large => Subtree::Small,
             (false, Some(_)) => Subtree::Unchecked(walker),
             _ => Subtree::Large,
@@ -231,23 +231,24 @@ impl Namesystem {
         if protected.is_empty() || !has_entries(resolved) {
             return Ok(());
         }
-        let refuse =
-            |what: &str, path: &str| Err(denied(format!("Cannot delete/rename {what} {path}")));
+        let reject = |description: &str, path: &str| {
+            Err(denied(format!("Cannot delete/rename {description} {path}")))
+        };
         let path = resolved.to_string();
         if protected.contains(&path) {
-            return refuse("non-empty protected directory", &path);
+            return reject("non-empty protected directory", &path);
         }
         let prefix = format!("{path}/");
-        let below = protected.range(prefix.clone()..);
-        for below in below.take_while(|below| below.starts_with(&prefix)) {
-            if has_entries(&Resolved::unchecked(&self.state.tree, below)?) {
-                return refuse("non-empty protected subdirectory", below);
+        let descendant = protected.range(prefix.clone()..);
+        for descendant in descendant.take_while(|descendant| descendant.starts_with(&prefix)) {
+            if has_entries(&Resolved::unchecked(&self.state.tree, descendant)?) {
+                return reject("non-empty protected subdirectory", descendant);
             }
         }
         if self.config.protect_subdirectories {
             let mut ancestors = path.rmatch_indices('/').map(|(end, _)| &path[..end]);
             if let Some(above) = ancestors.find(|above| protected.contains(*above)) {
-                return refuse("subdirectory under protected subdirectory", above);
+                return reject("subdirectory under protected subdirectory", above);
             }
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Read operations on single inodes and on the cluster as a whole.
 
-use crate::ancestors::Whereabouts;
+use crate::ancestors::Ancestry;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
@@ -128,7 +128,7 @@ impl Namesystem {
             access: READ | EXECUTE,
             ignore_empty: false,
         };
-        let rights = (!checker.exempt()).then_some(rights);
+        let rights = (!checker.is_exempt()).then_some(rights);
         let mut walker = Walker::new(resolved.require_or(missing)?.id, rights);
         if !walker.run(&checker, &mut { self.config.inodes_at_once })? {
             return Ok(Progress::Unfinished(walker));
@@ -153,7 +153,7 @@ impl Namesystem {
         which: OpenFiles,
     ) -> Result<Response, Fault> {
         self.checker(caller).superuser()?;
-        let Some(top) = self.filter(path)? else {
+        let Some(subtree_root) = self.filter(path)? else {
             let (files, next) = (Vec::new(), None);
             return Ok(Response::OpenFiles { files, next });
         };
@@ -170,7 +170,7 @@ impl Namesystem {
                 budget = budget.saturating_sub(blocks.map_or(0, |file| file.blocks.len() as u64));
             }
             budget = budget.saturating_sub(tree.cost_with_ancestors(inode));
-            if self.may_be_within(inode, top)
+            if self.may_be_within(inode, subtree_root)
                 && (which == OpenFiles::All || self.blocks_decommission(inode))
             {
                 let path = tree.path_of(inode);
@@ -211,7 +211,7 @@ impl Namesystem {
         cookie: u64,
     ) -> Result<Response, Fault> {
         self.checker(caller).superuser()?;
-        let Some(top) = self.filter(path)? else {
+        let Some(subtree_root) = self.filter(path)? else {
             let paths = Vec::new();
             return Ok(Response::CorruptFiles { paths, cookie });
         };
@@ -223,7 +223,7 @@ impl Namesystem {
         let cookie = next.map_or(cookie, |next| next.0);
         let paths: Vec<String> = missing
             .iter()
-            .filter(|stored| self.may_be_within(stored.inode, top))
+            .filter(|stored| self.may_be_within(stored.inode, subtree_root))
             .map(|stored| tree.path_of(stored.inode))
             .collect();
         Ok(Response::CorruptFiles { paths, cookie })
@@ -251,10 +251,10 @@ impl Namesystem {
         Response::Done
     }
 
-    /// Returns whether a file should appear in a listing of the files under `top`. A file that is
+    /// Returns whether a file should appear in a listing of the files under `subtree_root`. A file that is
     /// too deep to check is included, so that the operator does not miss it.
-    fn may_be_within(&self, file: InodeId, top: InodeId) -> bool {
-        self.state.tree.whereabouts(file, top) != Whereabouts::Outside
+    fn may_be_within(&self, file: InodeId, subtree_root: InodeId) -> bool {
+        self.state.tree.ancestry(file, subtree_root) != Ancestry::Outside
     }
 
     /// Resolves the path filter of a listing. Returns `None` if the path does not exist, in which

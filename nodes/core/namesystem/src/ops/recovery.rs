@@ -24,13 +24,13 @@ const BUSY_PAUSE_MS: u64 = 2;
 
 /// An operation that found the file open and may take over its lease (`RecoverLeaseOp` in HDFS).
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Opening {
+pub(super) enum RecoverLeaseOp {
     Create,
     Append,
     Truncate,
 }
 
-impl Opening {
+impl RecoverLeaseOp {
     fn name(self) -> &'static str {
         match self {
             Self::Create => "CREATE_FILE",
@@ -61,7 +61,7 @@ impl Namesystem {
 
     pub(crate) fn renew_all_leases(&mut self, context: Context<'_>) -> Response {
         let leases = &mut self.state.leases;
-        leases.renew_all_of(context.client(), context.now);
+        leases.renew_for_holder(context.client(), context.now);
         Response::Done
     }
 
@@ -114,28 +114,32 @@ impl Namesystem {
         context: Context<'_>,
         path: &str,
         inode: InodeId,
-        opening: Opening,
+        operation: RecoverLeaseOp,
     ) -> Result<(), Fault> {
         let Some(holder) = self.state.leases.holder(inode) else {
             return Ok(());
         };
-        let is_own = holder == context.client();
-        let refuse = |class, reason: &str| {
+        let caller_is_holder = holder == context.client();
+        let reject = |class, reason: &str| {
             let message = format!(
                 "Failed to {} {path} for {} because {reason}",
-                opening.name(),
+                operation.name(),
                 context.client()
             );
             // If the caller holds the lease, report the client's own ID rather than the derived
             // holder ID, so that the client can recognize itself as the holder.
-            let named = if is_own { context.own_id } else { holder };
+            let reported_holder = if caller_is_holder {
+                context.raw_client_id
+            } else {
+                holder
+            };
             let fault = Fault::new(class, message).with_value(inode.0);
-            Err(fault.with_hint(format!("{named}")))
+            Err(fault.with_hint(format!("{reported_holder}")))
         };
         // The caller holds the lease, but may have lost the stream that acquired it. Only the
         // client can know that, so leave it to the client to request lease recovery.
-        if is_own {
-            return refuse(
+        if caller_is_holder {
+            return reject(
                 FaultClass::AlreadyBeingCreated,
                 &format!(
                     "{holder} is already the current lease holder. Close the existing stream, or call recoverLease if the stream was lost."
@@ -144,7 +148,7 @@ impl Namesystem {
         }
         let limit_ms = self.config.lease_soft_limit_ms;
         if !is_namenode(holder) && !self.state.leases.is_expired(inode, context.now, limit_ms) {
-            return refuse(
+            return reject(
                 FaultClass::AlreadyBeingCreated,
                 &format!(
                     "this file lease is currently owned by {holder}. If that writer has died, call recoverLease or wait for the lease to expire."
@@ -153,15 +157,15 @@ impl Namesystem {
         }
         match self.release_lease(context.now, context.wall_ms, inode) {
             Ok(true) => Ok(()),
-            Ok(false) if holder == TRUNCATE_HOLDER => refuse(
+            Ok(false) if holder == TRUNCATE_HOLDER => reject(
                 FaultClass::RecoveryInProgress,
                 "the file is being truncated; another recovery is in progress. Try again later.",
             ),
-            Ok(false) => refuse(
+            Ok(false) => reject(
                 FaultClass::RecoveryInProgress,
                 "lease recovery is in progress. Try again later.",
             ),
-            Err(fault) => refuse(fault.class, &fault.message),
+            Err(fault) => reject(fault.class, &fault.message),
         }
     }
 
@@ -173,14 +177,14 @@ impl Namesystem {
         if self.blocks.in_safe_mode() {
             return self.config.lease_check_ms;
         }
-        let most = self.config.lease_checks_max.max(1);
+        let max_files = self.config.lease_checks_max.max(1);
         let limit_ms = self.config.lease_hard_limit_ms;
-        let mut due = self.lease_monitor.due(now, most);
-        let (expired, mut more) = self.state.leases.expired(now, limit_ms, LEASES_PER_RUN);
+        let mut due = self.lease_monitor.due(now, max_files);
+        let (expired, mut has_more) = self.state.leases.expired(now, limit_ms, LEASES_PER_RUN);
         let expired = expired.into_iter();
         let is_new = |inode: &InodeId| !self.lease_monitor.contains(*inode);
-        due.extend(expired.filter(is_new).take(most - due.len()));
-        more |= due.len() == most;
+        due.extend(expired.filter(is_new).take(max_files - due.len()));
+        has_more |= due.len() == max_files;
         for inode in due {
             if self.state.leases.holder(inode).is_none() {
                 self.lease_monitor.remove(inode);
@@ -191,7 +195,7 @@ impl Namesystem {
                 self.lease_monitor.back_off(now, inode);
             }
         }
-        if more {
+        if has_more {
             BUSY_PAUSE_MS
         } else {
             self.config.lease_check_ms
@@ -234,7 +238,9 @@ impl Namesystem {
                 self.drop_last(wall_ms, inode, holder, last.id);
                 Ok(true)
             }
-            Some(BlockState::Committed) if ready && self.lease_monitor.has_waited(now, inode) => {
+            Some(BlockState::Committed)
+                if ready && self.lease_monitor.backoff_expired(now, inode) =>
+            {
                 // The writer committed the block, but no finalized replica has been reported. The
                 // DataNodes may have restarted and left their replicas in the RWR state, in which
                 // case block recovery finalizes them.
@@ -285,7 +291,7 @@ impl Namesystem {
         // holder's calls fail from now on.
         self.take_over(wall_ms, inode, holder);
         let recovery_id = self.state.counters.generation_stamp.next();
-        let txid = self.own_edit(
+        let txid = self.internal_edit(
             wall_ms,
             EditOp::AllocateStamp {
                 generation_stamp: recovery_id,
@@ -306,7 +312,7 @@ impl Namesystem {
 
     fn take_over(&mut self, wall_ms: u64, inode: InodeId, holder: ClientId) {
         if !is_namenode(holder) {
-            self.own_edit(
+            self.internal_edit(
                 wall_ms,
                 EditOp::ReassignLease {
                     inode,
@@ -336,7 +342,7 @@ impl Namesystem {
 
     /// Drops an empty last block and closes the file.
     fn drop_last(&mut self, wall_ms: u64, inode: InodeId, holder: ClientId, block: BlockId) {
-        self.own_edit(wall_ms, EditOp::AbandonBlock { inode, block });
+        self.internal_edit(wall_ms, EditOp::AbandonBlock { inode, block });
         self.close(wall_ms, inode, holder, None);
     }
 
@@ -351,7 +357,7 @@ impl Namesystem {
             let entry = self.state.tree.get(inode)?;
             entry.inode.file()?.blocks.last()
         });
-        self.own_edit(wall_ms, EditOp::Close { inode, last });
+        self.internal_edit(wall_ms, EditOp::Close { inode, last });
         if !self.lease_monitor.remove(inode) {
             self.event(Event::LeaseRecoveryStarted {
                 inode,

@@ -68,7 +68,7 @@ impl Namesystem {
         from: &str,
         to: &str,
     ) -> Result<Response, Fault> {
-        let answer = |value| Ok(Response::Flag { value });
+        let respond = |value| Ok(Response::Flag { value });
         let op = {
             let checker = self.checker(context.caller);
             let (source, mut target) = self.resolve_rename(context, from, to)?;
@@ -79,19 +79,19 @@ impl Namesystem {
             }
             checker.check(&target, Access::ADD)?;
             let Ok(moved) = movable(&source) else {
-                return answer(false);
+                return respond(false);
             };
             if source.components == target.components {
-                return answer(true);
+                return respond(true);
             }
             reject_reserved(&target)?;
             let Ok(parent) = new_parent(&source, &target, false) else {
-                return answer(false);
+                return respond(false);
             };
             rename_edit(moved, parent, &target)?
         };
         self.edit(context, op);
-        answer(true)
+        respond(true)
     }
 
     fn resolve_rename<'a>(

@@ -52,7 +52,7 @@ impl Namesystem {
                 )))
             };
         };
-        let Some(known) = file.blocks.last().filter(|last| last.id == block) else {
+        let Some(last_block) = file.blocks.last().filter(|last| last.id == block) else {
             return Err(stale(format!(
                 "{block} is not the last block of its file (inode {inode})"
             )));
@@ -71,15 +71,15 @@ impl Namesystem {
         }
         let holder = self.state.leases.holder(inode).expect("the file is open");
         if delete {
-            self.close_without_replicas(wall_ms, inode, holder, known);
+            self.close_without_replicas(wall_ms, inode, holder, last_block);
             return Ok(());
         }
-        if holder == TRUNCATE_HOLDER && length != known.length {
+        if holder == TRUNCATE_HOLDER && length != last_block.length {
             return Err(Fault::new(
                 FaultClass::InvalidArgument,
                 format!(
                     "recovery {recovery_id} of {block} ended with length {length}, but the block is being truncated to {} bytes",
-                    known.length
+                    last_block.length
                 ),
             ));
         }

@@ -5,7 +5,7 @@
 //! new ID. During a rolling upgrade, DataNodes first save a copy of the replica in the trash.
 
 use super::illegal;
-use super::recovery::Opening;
+use super::recovery::RecoverLeaseOp;
 use crate::context::Context;
 use crate::inode::BlocksRef;
 use crate::lease::TRUNCATE_HOLDER;
@@ -26,7 +26,7 @@ impl Namesystem {
         length: u64,
     ) -> Result<Response, Fault> {
         let inode = self.check_truncate(context, path)?;
-        let length_now = |namesystem: &Self| {
+        let current_length = |namesystem: &Self| {
             let entry = namesystem
                 .state
                 .tree
@@ -39,11 +39,13 @@ impl Namesystem {
             file.blocks.length()
         };
         // Repeating the same truncate while its recovery is running is not an error.
-        if self.state.leases.holder(inode) == Some(TRUNCATE_HOLDER) && length_now(self) == length {
+        if self.state.leases.holder(inode) == Some(TRUNCATE_HOLDER)
+            && current_length(self) == length
+        {
             return Ok(Response::Flag { value: false });
         }
-        self.recover_for(context, path, inode, Opening::Truncate)?;
-        let old = length_now(self);
+        self.recover_for(context, path, inode, RecoverLeaseOp::Truncate)?;
+        let old = current_length(self);
         if length == old {
             return Ok(Response::Flag { value: true });
         }

@@ -61,7 +61,12 @@ impl OpenFile {
 impl Namesystem {
     /// Identifies the file that a writer's call refers to. Uses the inode ID, so that a concurrent
     /// rename has no effect, and falls back to the path if the ID is 0.
-    fn file_of(&self, context: Context<'_>, path: &str, inode: InodeId) -> Result<InodeId, Fault> {
+    fn resolve_file(
+        &self,
+        context: Context<'_>,
+        path: &str,
+        inode: InodeId,
+    ) -> Result<InodeId, Fault> {
         if inode != InodeId::default() {
             return Ok(inode);
         }
@@ -97,11 +102,14 @@ impl Namesystem {
         path: &str,
         inode: InodeId,
     ) -> Result<OpenFile, Fault> {
-        let inode = self.file_of(context, path, inode)?;
-        let expired = |what: &str| {
+        let inode = self.resolve_file(context, path, inode)?;
+        let expired = |reason: &str| {
             Fault::new(
                 FaultClass::LeaseExpired,
-                format!("{what}: {path} (inode {inode}) Holder {}", context.client()),
+                format!(
+                    "{reason}: {path} (inode {inode}) Holder {}",
+                    context.client()
+                ),
             )
         };
         let tree = &self.state.tree;
@@ -158,27 +166,27 @@ impl Namesystem {
 
     /// Validates the length and generation stamp that a client reports for its last block against
     /// the recorded values.
-    fn check_final(
+    fn check_reported_block(
         &self,
         path: &str,
         open: &OpenFile,
         reported: Block,
-        known: Block,
+        recorded: Block,
     ) -> Result<(), Fault> {
-        if reported.generation_stamp != known.generation_stamp {
+        if reported.generation_stamp != recorded.generation_stamp {
             return Err(refused(format!(
-                "Commit block with mismatching GS. NN has {known}, client submits {reported} for {path}"
+                "Commit block with mismatching GS. NN has {recorded}, client submits {reported} for {path}"
             )));
         }
         // A COMPLETE block cannot grow, even if the tree has not recorded its length yet.
-        let most = match self.blocks.stored(known.id) {
+        let max_length = match self.blocks.stored(recorded.id) {
             Some(stored) if stored.state == BlockState::Complete => stored.block.length,
             _ => open.block_size,
         };
-        if reported.length < known.length || reported.length > most {
+        if reported.length < recorded.length || reported.length > max_length {
             return Err(refused(format!(
-                "Commit or complete block {reported} of {path}: its length must be between the recorded {} and {most}",
-                known.length
+                "Commit or complete block {reported} of {path}: its length must be between the recorded {} and {max_length}",
+                recorded.length
             )));
         }
         Ok(())
@@ -199,13 +207,13 @@ impl Namesystem {
         // their next AddBlock call.
         let is_closed = |last: &Block| self.blocks.is_complete(last.id);
         let previous = previous.or_else(|| open.last.filter(is_closed));
-        let same = |a: Option<Block>, b: Option<Block>| a.map(|a| a.id) == b.map(|b| b.id);
-        if !same(previous, open.last) {
+        let same_block = |a: Option<Block>, b: Option<Block>| a.map(|a| a.id) == b.map(|b| b.id);
+        if !same_block(previous, open.last) {
             // The client may be repeating its last request with a new call ID. In that case, the
             // block already exists and is still empty.
             if let Some(last) = open.last
                 && last.length == 0
-                && same(previous, open.penultimate)
+                && same_block(previous, open.penultimate)
             {
                 let block = self.locate_last(context, open, last, preferences)?;
                 return Ok(Response::LocatedBlock { block: Some(block) });
@@ -217,7 +225,7 @@ impl Namesystem {
             )));
         }
         if let (Some(previous), Some(last)) = (previous, open.last) {
-            self.check_final(path, &open, previous, last)?;
+            self.check_reported_block(path, &open, previous, last)?;
         }
         if !self.is_complete(open.penultimate) {
             return Err(Fault::new(
@@ -260,9 +268,13 @@ impl Namesystem {
                 pipeline: self.blocks.pipeline_members(&targets),
             },
         );
-        let before = open.last.map_or(0, |last| last.length);
+        let recorded_length = open.last.map_or(0, |last| last.length);
         let added = previous.map_or(0, |previous| previous.length);
-        Ok(located(block, open.length - before + added, targets))
+        Ok(located(
+            block,
+            open.length - recorded_length + added,
+            targets,
+        ))
     }
 
     /// Adds the first block of a file that this call just created. The edit carries no call ID,
@@ -277,9 +289,15 @@ impl Namesystem {
         writer_host: Option<IpAddr>,
     ) -> Option<LocatedBlock> {
         let open = self.open_file(inode)?;
-        let own = context.without_call();
-        self.allocate(own, path, &open, None, Preferences::near(writer_host))
-            .ok()
+        let uncached_context = context.without_call();
+        self.allocate(
+            uncached_context,
+            path,
+            &open,
+            None,
+            Preferences::near(writer_host),
+        )
+        .ok()
     }
 
     /// Returns the first block for the response to a retried create. A client that never got the
@@ -288,7 +306,7 @@ impl Namesystem {
     ///
     /// If no DataNode is available, the block is returned without locations, because the writer
     /// needs to know the block in order to abandon it.
-    pub(super) fn repeat_first_block(
+    pub(super) fn first_block_for_retry(
         &mut self,
         context: Context<'_>,
         inode: InodeId,
@@ -306,11 +324,11 @@ impl Namesystem {
             return None;
         }
         let open = self.open_file(inode)?;
-        let only = open
+        let first = open
             .last
             .filter(|last| open.blocks == 1 && last.length == 0)?;
-        let placed = self.locate_last(context, open, only, Preferences::near(*writer_host));
-        Some(placed.unwrap_or_else(|_| located(only, open.length - only.length, Vec::new())))
+        let placed = self.locate_last(context, open, first, Preferences::near(*writer_host));
+        Some(placed.unwrap_or_else(|_| located(first, open.length - first.length, Vec::new())))
     }
 
     /// Looks up a file without checking its lease.
@@ -366,13 +384,13 @@ impl Namesystem {
                 block: last,
                 pipeline,
             };
-            self.own_edit(context.wall_ms, op);
+            self.internal_edit(context.wall_ms, op);
         }
         Ok(located(last, open.length - last.length, targets))
     }
 
     /// Builds the response to a retried AddBlock.
-    pub(super) fn repeat_add_block(
+    pub(super) fn respond_to_add_block_retry(
         &mut self,
         context: Context<'_>,
         inode: InodeId,
@@ -452,24 +470,24 @@ impl Namesystem {
         let last = last.map(|block| self.translate_kept_stamp(context, open.inode, block));
         let mut last = last.transpose()?;
         match (last, open.last) {
-            (Some(reported), Some(known)) if reported.id == known.id => {
-                self.check_final(path, &open, reported, known)?;
+            (Some(reported), Some(recorded)) if reported.id == recorded.id => {
+                self.check_reported_block(path, &open, reported, recorded)?;
                 let txid = self.applied();
                 self.blocks.committed(txid, reported);
             }
             (None, _) => {}
             // The writer abandoned the reported block, and the previous block is complete.
-            (Some(reported), known)
+            (Some(reported), recorded)
                 if self.blocks.stored(reported.id).is_none()
-                    && known.is_some()
-                    && self.is_complete(known) =>
+                    && recorded.is_some()
+                    && self.is_complete(recorded) =>
             {
                 last = None;
             }
-            (Some(reported), known) => {
+            (Some(reported), recorded) => {
                 return Err(refused(format!(
                     "Cannot complete {path}: the client reported {reported}, but the last block is {}",
-                    display_block(known)
+                    display_block(recorded)
                 )));
             }
         }
@@ -500,7 +518,7 @@ impl Namesystem {
         inode: InodeId,
         last: Option<Block>,
     ) -> bool {
-        let Ok(inode) = self.file_of(context, path, inode) else {
+        let Ok(inode) = self.resolve_file(context, path, inode) else {
             return false;
         };
         let file = self
@@ -512,10 +530,10 @@ impl Namesystem {
             return false;
         };
         match (last, file.blocks.last()) {
-            (Some(reported), Some(known)) if reported.id == known.id => {
-                reported.generation_stamp == known.generation_stamp
+            (Some(reported), Some(recorded)) if reported.id == recorded.id => {
+                reported.generation_stamp == recorded.generation_stamp
             }
-            (reported, known) => reported.is_none() && known.is_none(),
+            (reported, recorded) => reported.is_none() && recorded.is_none(),
         }
     }
 
@@ -532,7 +550,7 @@ impl Namesystem {
             && length > last.length
         {
             let block = Block { length, ..last };
-            self.check_final(path, &open, block, last)?;
+            self.check_reported_block(path, &open, block, last)?;
             self.edit(
                 context,
                 EditOp::UpdateLength {
@@ -587,7 +605,7 @@ impl Namesystem {
     }
 
     /// Builds the response to a retried request for a new generation stamp.
-    pub(super) fn repeat_new_stamp(
+    pub(super) fn respond_to_new_stamp_retry(
         &self,
         context: Context<'_>,
         generation_stamp: GenerationStamp,
@@ -613,15 +631,15 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         let open = self.check_block_lease(context, path, inode, old)?;
         let last = self.check_open_block(path, &open, old)?;
-        let issued = self.state.counters.generation_stamp;
+        let latest_stamp = self.state.counters.generation_stamp;
         if new.id != old.id
             || new.generation_stamp <= last.generation_stamp
-            || new.generation_stamp > issued
+            || new.generation_stamp > latest_stamp
             || new.length < last.length
             || new.length > open.block_size
         {
             return Err(refused(format!(
-                "Update {last} of {path} to {new}: the generation stamp must be newer and already issued (at most {issued}), and the length must be between {} and the block size {}",
+                "Update {last} of {path} to {new}: the generation stamp must be newer and already issued (at most {latest_stamp}), and the length must be between {} and the block size {}",
                 last.length, open.block_size
             )));
         }
@@ -649,8 +667,8 @@ impl Namesystem {
         let last = self.check_open_block(path, &open, block)?;
         let offset = open.length - last.length;
         if count == 0 {
-            let known: Vec<_> = existing.iter().map(|n| (n.datanode, n.storage)).collect();
-            let block = located(last, offset, self.blocks.targets_of(&known));
+            let recorded: Vec<_> = existing.iter().map(|n| (n.datanode, n.storage)).collect();
+            let block = located(last, offset, self.blocks.targets_of(&recorded));
             return Ok(Response::LocatedBlock { block: Some(block) });
         }
         let existing_ids: Vec<_> = existing.iter().map(|target| target.datanode).collect();

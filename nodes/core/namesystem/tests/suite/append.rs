@@ -1,8 +1,8 @@
 //! Tests for `append` and its lease handling.
 
 use crate::datanode::{
-    BLOCK, Node, YES, add, added, append, assert_replays, cluster, complete, locate, of_length,
-    received, recoveries, synchronized, update_pipeline, written,
+    BLOCK, Node, YES, add, append, assert_replays, cluster, complete, expect_block, locate,
+    recoveries, recovery_result, report_received, update_pipeline, with_length, written,
 };
 use crate::support::{World, root};
 use hadal_namesystem::Caller;
@@ -15,7 +15,7 @@ use hadal_proto::datanode::ChangeKind;
 use hadal_proto::edit::EditOp;
 use hadal_types::{Block, Epoch};
 
-fn appended(response: Response) -> (Option<LocatedBlock>, Option<Block>, FileStatus) {
+fn expect_appended(response: Response) -> (Option<LocatedBlock>, Option<Block>, FileStatus) {
     match response {
         Response::Appended {
             reopened,
@@ -32,7 +32,7 @@ fn appended(response: Response) -> (Option<LocatedBlock>, Option<Block>, FileSta
 fn append_reopens_a_partial_block_under_a_new_stamp() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK, 100]);
-    let (reopened, last, status) = appended(world.ok(append("/f", false)));
+    let (reopened, last, status) = expect_appended(world.ok(append("/f", false)));
     let reopened = reopened.expect("the last block is partial");
     assert_eq!((reopened.block, last), (blocks[1], Some(blocks[1])));
     assert_eq!((reopened.offset, reopened.locations.len()), (BLOCK, 3));
@@ -45,11 +45,11 @@ fn append_reopens_a_partial_block_under_a_new_stamp() {
 
     let pipeline = reopened.locations.clone();
     let new = update_pipeline(&mut world, "/f", inode, blocks[1], pipeline);
-    let done = of_length(new, 300);
+    let done = with_length(new, 300);
     // A replica with the old generation stamp is not enough to close the file.
     nodes[0].reports(&mut world, ChangeKind::Received, blocks[1]);
     assert_ne!(world.ok(complete("/f", inode, Some(done))), YES);
-    received(&mut world, &mut nodes, done);
+    report_received(&mut world, &mut nodes, done);
     assert_eq!(world.ok(complete("/f", inode, Some(done))), YES);
     let located = locate(&mut world, "/f", 0, u64::MAX);
     assert_eq!(located.file_length, BLOCK + 300);
@@ -60,33 +60,33 @@ fn append_reopens_a_partial_block_under_a_new_stamp() {
 
 /// A full last block stays COMPLETE. The writer starts a new block and must not modify the old one.
 #[test]
-fn append_to_a_full_block_starts_a_new_one() {
+fn append_after_a_full_block_starts_a_new_block() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK]);
-    let (reopened, last, _) = appended(world.ok(append("/f", false)));
+    let (reopened, last, _) = expect_appended(world.ok(append("/f", false)));
     assert_eq!((reopened, last), (None, Some(blocks[0])));
-    let refused = Request::UpdateBlockForPipeline {
+    let invalid_request = Request::UpdateBlockForPipeline {
         path: "/f".into(),
         inode,
         block: blocks[0],
     };
-    assert_eq!(world.fails(refused).0, InvalidArgument);
-    let refused = Request::AbandonBlock {
+    assert_eq!(world.fails(invalid_request).0, InvalidArgument);
+    let invalid_request = Request::AbandonBlock {
         path: "/f".into(),
         inode,
         block: blocks[0],
     };
-    assert_eq!(world.fails(refused).0, InvalidArgument);
-    let refused = Request::Fsync {
+    assert_eq!(world.fails(invalid_request).0, InvalidArgument);
+    let invalid_request = Request::Fsync {
         path: "/f".into(),
         inode,
         last_block_length: Some(BLOCK + 1),
     };
-    assert_eq!(world.fails(refused).0, InvalidArgument);
-    let next = added(world.ok(add("/f", inode, last)));
+    assert_eq!(world.fails(invalid_request).0, InvalidArgument);
+    let next = expect_block(world.ok(add("/f", inode, last)));
     assert_eq!(next.offset, BLOCK);
-    let done = of_length(next.block, 7);
-    received(&mut world, &mut nodes, done);
+    let done = with_length(next.block, 7);
+    report_received(&mut world, &mut nodes, done);
     assert_eq!(world.ok(complete("/f", inode, Some(done))), YES);
     assert_eq!(world.stat("/f").unwrap().length, BLOCK + 7);
     assert_replays(&world);
@@ -98,14 +98,14 @@ fn append_to_a_full_block_starts_a_new_one() {
 fn new_block_append_leaves_the_partial_block_closed() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
-    let (reopened, last, _) = appended(world.ok(append("/f", true)));
+    let (reopened, last, _) = expect_appended(world.ok(append("/f", true)));
     assert_eq!((reopened, last), (None, Some(blocks[0])));
-    let longer = Some(of_length(blocks[0], 101));
+    let longer = Some(with_length(blocks[0], 101));
     assert_eq!(world.fails(add("/f", inode, longer)).0, InvalidArgument);
-    let next = added(world.ok(add("/f", inode, last)));
+    let next = expect_block(world.ok(add("/f", inode, last)));
     assert_eq!(next.offset, 100);
-    let done = of_length(next.block, 50);
-    received(&mut world, &mut nodes, done);
+    let done = with_length(next.block, 50);
+    report_received(&mut world, &mut nodes, done);
     assert_eq!(world.ok(complete("/f", inode, Some(done))), YES);
     let located = locate(&mut world, "/f", 120, 1);
     assert_eq!((located.file_length, located.blocks[0].offset), (150, 100));
@@ -115,17 +115,17 @@ fn new_block_append_leaves_the_partial_block_closed() {
 /// An append that writes nothing leaves the file unchanged, and the old replicas become valid
 /// again.
 #[test]
-fn an_append_that_writes_nothing_changes_nothing() {
+fn empty_append_leaves_the_file_unchanged() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
-    appended(world.ok(append("/f", false)));
+    expect_appended(world.ok(append("/f", false)));
     assert_eq!(world.ok(complete("/f", inode, Some(blocks[0]))), YES);
     let located = locate(&mut world, "/f", 0, 1);
     assert_eq!(located.blocks[0].block, blocks[0]);
     assert_eq!(located.blocks[0].locations.len(), 3);
     // An empty file has no block to reopen.
     world.touch("/empty");
-    let (reopened, last, status) = appended(world.ok(append("/empty", false)));
+    let (reopened, last, status) = expect_appended(world.ok(append("/empty", false)));
     assert_eq!((reopened, last, status.length), (None, None, 0));
     assert_replays(&world);
 }
@@ -150,7 +150,7 @@ fn append_rejects_invalid_targets() {
     assert_eq!(denied.class, AccessDenied);
     assert!(denied.message.contains("access=WRITE"), "{denied}");
     // Let every DataNode that holds a replica time out.
-    world.pass(700_000);
+    world.advance(700_000);
     assert_eq!(world.fails(append("/f", false)).0, NotReplicatedYet);
     assert!(!world.stat("/f").unwrap().under_construction);
 }
@@ -161,7 +161,7 @@ fn append_rejects_invalid_targets() {
 fn append_to_a_file_leased_by_another_waits_for_recovery() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
-    appended(world.ok(append("/f", false)));
+    expect_appended(world.ok(append("/f", false)));
     let (class, message) = world.fails(append("/f", false));
     assert_eq!(class, AlreadyBeingCreated);
     assert!(
@@ -169,8 +169,8 @@ fn append_to_a_file_leased_by_another_waits_for_recovery() {
             && message.contains("is already the current lease holder."),
         "{message}"
     );
-    let theirs = |world: &mut World| world.call_as(&root(), 2, append("/f", false));
-    let fault = theirs(&mut world).unwrap_err();
+    let append_as_other_client = |world: &mut World| world.call_as(&root(), 2, append("/f", false));
+    let fault = append_as_other_client(&mut world).unwrap_err();
     assert_eq!(fault.class, AlreadyBeingCreated);
     assert!(
         fault
@@ -178,30 +178,30 @@ fn append_to_a_file_leased_by_another_waits_for_recovery() {
             .contains("this file lease is currently owned by"),
         "{fault}"
     );
-    world.pass(59_000);
+    world.advance(59_000);
     for node in &nodes {
-        node.beat(&mut world);
+        node.send_heartbeat(&mut world);
     }
-    world.pass(2_000);
-    let fault = theirs(&mut world).unwrap_err();
+    world.advance(2_000);
+    let fault = append_as_other_client(&mut world).unwrap_err();
     assert_eq!(fault.class, RecoveryInProgress);
     // Recovery keeps the old length and gives all replicas a new generation stamp.
     let work = recoveries(&mut world, &nodes);
     assert_eq!(work.len(), 1);
-    let (by, work) = &work[0];
+    let (primary, work) = &work[0];
     assert_eq!((work.block, work.truncate_to), (blocks[0], None));
     assert_eq!(work.locations.len(), 3);
     assert!(work.recovery_id > blocks[0].generation_stamp);
-    let done = nodes[*by].ask(&mut world, synchronized(work, 100));
+    let done = nodes[*primary].ask(&mut world, recovery_result(work, 100));
     assert!(done.is_ok(), "{done:?}");
-    let late = world.call(add("/f", inode, Some(blocks[0]))).unwrap_err();
-    assert_eq!(late.class, LeaseExpired);
+    let fenced = world.call(add("/f", inode, Some(blocks[0]))).unwrap_err();
+    assert_eq!(fenced.class, LeaseExpired);
     let recovered = Block {
         generation_stamp: work.recovery_id,
         ..blocks[0]
     };
-    received(&mut world, &mut nodes, recovered);
-    let (reopened, ..) = appended(theirs(&mut world).unwrap());
+    report_received(&mut world, &mut nodes, recovered);
+    let (reopened, ..) = expect_appended(append_as_other_client(&mut world).unwrap());
     assert_eq!(reopened.unwrap().block, recovered);
     assert_replays(&world);
 }
@@ -219,16 +219,19 @@ fn a_retried_append_runs_once() {
     let retried = world.answer(ticket).unwrap().unwrap();
     assert_eq!(retried.txid, first.txid);
     assert_eq!(world.ns.applied(), edits);
-    let (one, two) = (appended(first.response), appended(retried.response));
+    let (one, two) = (
+        expect_appended(first.response),
+        expect_appended(retried.response),
+    );
     assert_eq!((one.1, one.2), (two.1, two.2));
     assert_eq!(one.0.unwrap().block, two.0.unwrap().block);
 
     let mut next = World::standby(world.replayed());
     next.activate(2);
     let mut next_nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
-    received(&mut next, &mut next_nodes, blocks[0]);
+    report_received(&mut next, &mut next_nodes, blocks[0]);
     let ticket = next.send(&root(), 9, 70, append("/f", false));
-    let (reopened, ..) = appended(next.answer(ticket).unwrap().unwrap().response);
+    let (reopened, ..) = expect_appended(next.answer(ticket).unwrap().unwrap().response);
     let reopened = reopened.unwrap();
     assert_eq!((reopened.block, reopened.locations.len()), (blocks[0], 3));
     // Once the file is closed, a retry of the original append fails.

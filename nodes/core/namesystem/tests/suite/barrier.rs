@@ -1,7 +1,7 @@
 //! Tests for the commit barrier, which holds a reply until every edit it could have observed is on
 //! a majority of JournalNodes.
 
-use crate::support::{Rng, World, create, delete, info, mkdirs, root, some_call};
+use crate::support::{Rng, World, create, delete, info, mkdirs, random_call, root};
 use hadal_namesystem::{Answer, Event, Output};
 use hadal_proto::client::{ClientCall, Request, Response};
 use hadal_proto::{FaultClass, admin};
@@ -64,7 +64,7 @@ fn replies_never_overtake_the_journal_under_random_load() {
             let request = if rng.chance(40) {
                 info("/a/b")
             } else {
-                some_call(&mut rng)
+                random_call(&mut rng)
             };
             world.send(&root(), 1 + u128::from(rng.below(3)), call, request);
             sent += 1;
@@ -145,18 +145,21 @@ fn burst_of_edits_forms_one_batch() {
             .ns
             .handle_client(world.now, 5, &root(), 1_000 + call, request);
     }
-    let Some(hadal_namesystem::Output::Edits { first: at, records }) = world.ns.poll_output()
+    let Some(hadal_namesystem::Output::Edits {
+        first: batch_first,
+        records,
+    }) = world.ns.poll_output()
     else {
         panic!("expected edits as the first output");
     };
-    assert_eq!((at, records.len()), (first, 50));
+    assert_eq!((batch_first, records.len()), (first, 50));
     assert_eq!(world.ns.poll_output(), None);
 }
 
 /// A NameNode that steps down with uncommitted edits fails the waiting calls and must be reloaded.
 /// If all edits are committed, its state remains valid.
 #[test]
-fn stepping_down_fails_waiting_calls_and_says_whether_to_reload() {
+fn step_down_fails_pending_calls_and_reports_if_reload_is_needed() {
     let mut world = World::new();
     world.mkdirs("/a");
     assert!(
@@ -272,8 +275,8 @@ fn reply_queue_is_bounded() {
 #[test]
 fn safe_mode_rejects_changes() {
     let mut world = World::new();
-    let ran = world.send(&root(), 5, 1, mkdirs("/a"));
-    let first = world.answer(ran).unwrap().unwrap();
+    let first_ticket = world.send(&root(), 5, 1, mkdirs("/a"));
+    let first = world.answer(first_ticket).unwrap().unwrap();
     let safe_mode = |world: &mut World, action| {
         let request = admin::Request::SafeMode { action };
         world.ns.handle_admin(world.now, 0, 70, request);

@@ -21,7 +21,7 @@ fn chain(top: &str) -> String {
 
 /// Builds `/deep`, which is owned by Ann and has 3,600 levels. The superuser has a file open at the
 /// bottom.
-fn too_deep() -> (World, InodeId) {
+fn overly_deep_tree() -> (World, InodeId) {
     let mut world = World::new();
     world.ok(Request::SetPermission {
         path: "/".into(),
@@ -44,7 +44,7 @@ fn too_deep() -> (World, InodeId) {
 
 #[test]
 fn overly_deep_file_is_listed_by_inode_id_until_moved_back() {
-    let (mut world, file) = too_deep();
+    let (mut world, file) = overly_deep_tree();
     let listed = world.ok(Request::ListOpenFiles {
         after: InodeId(0),
         path: "/deep".into(),
@@ -73,23 +73,23 @@ fn overly_deep_file_is_listed_by_inode_id_until_moved_back() {
 
 #[test]
 fn owner_can_delete_an_overly_deep_tree() {
-    let (mut world, _) = too_deep();
+    let (mut world, _) = overly_deep_tree();
     assert_eq!(world.call_as(&ann(), 2, delete("/deep", true)), Ok(YES));
     // The first reclaim batch ends before it reaches the bottom of the tree, so it removes nothing.
     let before = (world.journal.len(), world.ns.namenode_stats().inodes);
     while world.journal.len() == before.0 {
-        world.pass(1);
+        world.advance(1);
     }
     assert_eq!(world.ns.namenode_stats().inodes, before.1);
     assert_eq!(world.ns.view().inodes().count(), 1);
 
-    world.pass(100);
+    world.advance(100);
     let digest = world.ns.view().digest();
     assert_eq!(world.replayed().view().digest(), digest);
     let mut other = World::standby(reload(&world.ns));
     assert_eq!(other.ns.view().digest(), digest);
     other.activate(2);
-    other.pass(60_000);
+    other.advance(60_000);
     let stats = other.ns.namenode_stats();
     assert_eq!((stats.inodes, stats.open_files), (1, 0));
 }
@@ -106,10 +106,10 @@ fn bad_block_report_for_deep_files_is_truncated() {
     };
     let mut report = vec![bad(blocks[0], 1); 999];
     report.push(bad(blocks[0], 2));
-    let answer = world.call_as(&ann(), 2, Request::ReportBadBlocks { blocks: report });
-    assert_eq!(answer, Ok(Response::Done));
+    let response = world.call_as(&ann(), 2, Request::ReportBadBlocks { blocks: report });
+    assert_eq!(response, Ok(Response::Done));
     let checks = [0, 1].map(|node| {
-        let mut commands = nodes[node].beat(&mut world).into_iter();
+        let mut commands = nodes[node].send_heartbeat(&mut world).into_iter();
         commands.any(|command| matches!(command.action, Action::Verify { .. }))
     });
     assert_eq!(checks, [true, false]);
@@ -144,8 +144,11 @@ fn concat_sources_must_be_plain_paths_in_the_target_directory() {
         target: "/d/e/0".into(),
         sources: sources.iter().map(|path| (*path).into()).collect(),
     };
-    for wrong in ["/e/1", "d/e/1", "/.reserved/raw/d/e/1", &inode_path(second)] {
-        assert!(world.call(concat(&[wrong])).is_err(), "{wrong}");
+    for invalid_source in ["/e/1", "d/e/1", "/.reserved/raw/d/e/1", &inode_path(second)] {
+        assert!(
+            world.call(concat(&[invalid_source])).is_err(),
+            "{invalid_source}"
+        );
     }
     world.ok(concat(&["/d/e/1", "/d//e/2/"]));
     assert_eq!(world.names("/d/e"), ["0"]);

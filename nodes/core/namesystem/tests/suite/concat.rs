@@ -53,7 +53,7 @@ fn concat_moves_the_blocks() {
     assert_eq!(world.ok(truncate("/d/a", BLOCK + 10 + BLOCK + 1)), NO);
     assert_replays(&world);
     world.ok(delete("/d", true));
-    world.pass(100);
+    world.advance(100);
     assert_eq!(world.ns.blocks().stats().blocks, 0);
 }
 
@@ -78,9 +78,10 @@ fn concat_rejects_invalid_requests() {
         must_exist: false,
     });
     let inode = world.stat("/d/large").unwrap().inode;
-    let block = crate::datanode::added(world.ok(crate::datanode::add("/d/large", inode, None)));
-    let block = crate::datanode::of_length(block.block, 5);
-    crate::datanode::received(&mut world, &mut nodes, block);
+    let block =
+        crate::datanode::expect_block(world.ok(crate::datanode::add("/d/large", inode, None)));
+    let block = crate::datanode::with_length(block.block, 5);
+    crate::datanode::report_received(&mut world, &mut nodes, block);
     world.ok(crate::datanode::complete("/d/large", inode, Some(block)));
     let edits = world.ns.applied();
     for (target, sources, class, expected_message) in [
@@ -143,11 +144,11 @@ fn concat_rejects_invalid_requests() {
         assert!(message.contains(expected_message), "{message}");
     }
     let alice = Caller::user("alice", &["staff"]);
-    let refused = |world: &mut crate::support::World| {
+    let assert_denied = |world: &mut crate::support::World| {
         let fault = world.call_as(&alice, 5, concat("/d/a", &["/d/b"]));
         assert_eq!(fault.unwrap_err().class, AccessDenied);
     };
-    refused(&mut world);
+    assert_denied(&mut world);
     let chmod = |path: &str, permission| Request::SetPermission {
         path: path.into(),
         permission,
@@ -155,10 +156,10 @@ fn concat_rejects_invalid_requests() {
     // Write permission on the target is not enough, because the sources are read and removed from
     // their directory.
     world.ok(chmod("/d/a", 0o666));
-    refused(&mut world);
+    assert_denied(&mut world);
     world.ok(chmod("/d", 0o777));
     world.ok(chmod("/d/b", 0o600));
-    refused(&mut world);
+    assert_denied(&mut world);
     assert_eq!(world.names("/d"), ["a", "b", "empty", "large", "open"]);
     assert!(world.ns.applied().0 > edits.0);
     world.ok(chmod("/d/b", 0o644));

@@ -47,7 +47,7 @@ impl Node {
             .handle_datanode(world.now, world.wall_ms, &peer, origin, ticket, request);
         world.pump();
         match world.answers.remove(&ticket) {
-            Some(Answer::Datanode(answer)) => answer,
+            Some(Answer::Datanode(response)) => response,
             other => panic!("expected a DataNode reply, got {other:?}"),
         }
     }
@@ -73,18 +73,18 @@ impl Node {
     }
 
     pub(crate) fn register(id: u128, world: &mut World) -> Self {
-        let node = Self::register_silent(id, world);
+        let node = Self::register_without_report(id, world);
         node.report_empty(world);
         node
     }
 
     /// Registers a DataNode without sending a block report.
-    pub(crate) fn register_silent(id: u128, world: &mut World) -> Self {
-        Self::register_knowing(id, world, Newest::default())
+    pub(crate) fn register_without_report(id: u128, world: &mut World) -> Self {
+        Self::register_with_newest(id, world, Newest::default())
     }
 
     /// Registers a DataNode that claims to have seen `newest`, without sending a block report.
-    pub(crate) fn register_knowing(id: u128, world: &mut World, newest: Newest) -> Self {
+    pub(crate) fn register_with_newest(id: u128, world: &mut World, newest: Newest) -> Self {
         let node = Self::silent(id);
         node.newest.set(newest);
         let registration = Registration {
@@ -101,15 +101,15 @@ impl Node {
             newest: node.newest.get(),
             served_in: Epoch(0),
         };
-        let answer = node.ask(world, FromNode::Register { registration });
+        let response = node.ask(world, FromNode::Register { registration });
         assert!(
-            matches!(answer, Ok(ToNode::Registered { .. })),
-            "{answer:?}"
+            matches!(response, Ok(ToNode::Registered { .. })),
+            "{response:?}"
         );
         node
     }
 
-    pub(crate) fn beat(&self, world: &mut World) -> Vec<Command> {
+    pub(crate) fn send_heartbeat(&self, world: &mut World) -> Vec<Command> {
         let heartbeat = Heartbeat {
             uuid: DatanodeUuid(self.id),
             storages: self.storages(),
@@ -148,7 +148,7 @@ impl Node {
     /// Sends an empty full block report. `report_id` must not have been used for this storage
     /// before.
     pub(crate) fn report_empty_as(&self, report_id: u64, world: &mut World) {
-        self.beat(world);
+        self.send_heartbeat(world);
         let report = hadal_proto::datanode::BlockReport {
             uuid: DatanodeUuid(self.id),
             storage: StorageUuid(self.id),
@@ -160,8 +160,8 @@ impl Node {
             finalized: bytes::Bytes::new(),
             open: Vec::new(),
         };
-        let answer = self.ask(world, FromNode::BlockReport { report });
-        assert!(answer.is_ok(), "{answer:?}");
+        let response = self.ask(world, FromNode::BlockReport { report });
+        assert!(response.is_ok(), "{response:?}");
     }
 
     pub(crate) fn reports(&mut self, world: &mut World, kind: ChangeKind, block: Block) {
@@ -176,8 +176,11 @@ impl Node {
                 delete_hint: DatanodeUuid(0),
             }],
         };
-        let answer = self.ask(world, FromNode::IncrementalReport { report });
-        assert!(matches!(answer, Ok(ToNode::Reported { .. })), "{answer:?}");
+        let response = self.ask(world, FromNode::IncrementalReport { report });
+        assert!(
+            matches!(response, Ok(ToNode::Reported { .. })),
+            "{response:?}"
+        );
     }
 }
 
@@ -207,7 +210,7 @@ pub(crate) fn complete(path: &str, inode: InodeId, last: Option<Block>) -> Reque
     }
 }
 
-pub(crate) fn added(response: Response) -> LocatedBlock {
+pub(crate) fn expect_block(response: Response) -> LocatedBlock {
     match response {
         Response::LocatedBlock { block: Some(block) } => block,
         other => panic!("expected a block, got {other:?}"),
@@ -272,7 +275,7 @@ pub(crate) fn locate(world: &mut World, path: &str, offset: u64, length: u64) ->
     }
 }
 
-pub(crate) fn of_length(block: Block, length: u64) -> Block {
+pub(crate) fn with_length(block: Block, length: u64) -> Block {
     Block { length, ..block }
 }
 
@@ -308,9 +311,9 @@ pub(crate) fn written(
     let inode = open_replicated(world, path);
     let mut blocks: Vec<Block> = Vec::new();
     for length in lengths {
-        let block = added(world.ok(add(path, inode, blocks.last().copied()))).block;
-        let block = of_length(block, *length);
-        received(world, nodes, block);
+        let block = expect_block(world.ok(add(path, inode, blocks.last().copied()))).block;
+        let block = with_length(block, *length);
+        report_received(world, nodes, block);
         blocks.push(block);
     }
     let last = blocks.last().copied();
@@ -319,7 +322,7 @@ pub(crate) fn written(
 }
 
 /// Makes every DataNode report a finalized replica of `block`.
-pub(crate) fn received(world: &mut World, nodes: &mut [Node], block: Block) {
+pub(crate) fn report_received(world: &mut World, nodes: &mut [Node], block: Block) {
     for node in nodes {
         node.reports(world, ChangeKind::Received, block);
     }
@@ -329,10 +332,10 @@ pub(crate) fn received(world: &mut World, nodes: &mut [Node], block: Block) {
 /// index.
 pub(crate) fn recoveries(world: &mut World, nodes: &[Node]) -> Vec<(usize, RecoveryWork)> {
     let mut all = Vec::new();
-    for (at, node) in nodes.iter().enumerate() {
-        for command in node.beat(world) {
+    for (index, node) in nodes.iter().enumerate() {
+        for command in node.send_heartbeat(world) {
             if let Action::RecoverBlock { work } = command.action {
-                all.extend(work.into_iter().map(|work| (at, work)));
+                all.extend(work.into_iter().map(|work| (index, work)));
             }
         }
     }
@@ -340,7 +343,7 @@ pub(crate) fn recoveries(world: &mut World, nodes: &[Node]) -> Vec<(usize, Recov
 }
 
 /// Builds the result of a block recovery in which every location took part.
-pub(crate) fn synchronized(work: &RecoveryWork, length: u64) -> FromNode {
+pub(crate) fn recovery_result(work: &RecoveryWork, length: u64) -> FromNode {
     FromNode::CommitBlockSynchronization {
         block: work.block.id,
         recovery_id: work.recovery_id,

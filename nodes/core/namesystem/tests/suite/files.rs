@@ -1,6 +1,8 @@
 //! Tests for writing files: block allocation, pipelines and closing.
 
-use crate::datanode::{NO, Node, YES, add, added, cluster, complete, locate, new_stamp, of_length};
+use crate::datanode::{
+    NO, Node, YES, add, cluster, complete, expect_block, locate, new_stamp, with_length,
+};
 use crate::support::{World, config, create, delete, overwrite, reload, rename, root};
 use hadal_namesystem::Caller;
 use hadal_proto::FaultClass::{
@@ -16,9 +18,9 @@ use hadal_types::{Block, DatanodeUuid, Epoch, GenerationStamp, InodeId, StorageU
 fn complete_waits_for_minimal_replication() {
     let (mut world, mut nodes) = cluster();
     let inode = world.open("/f");
-    let found = added(world.ok(add("/f", inode, None)));
+    let found = expect_block(world.ok(add("/f", inode, None)));
     assert_eq!((found.offset, found.locations.len()), (0, 1));
-    let block = of_length(found.block, 700);
+    let block = with_length(found.block, 700);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), NO);
     let node_index = found.locations[0].datanode.0 as usize - 1;
     nodes[node_index].reports(&mut world, ChangeKind::Receiving, found.block);
@@ -45,7 +47,7 @@ fn complete_waits_for_minimal_replication() {
 #[test]
 fn generation_stamps_always_increase() {
     let (mut world, _nodes) = cluster();
-    let hand_out = |world: &mut World, client, path: &str, last: GenerationStamp| {
+    let issue_stamps = |world: &mut World, client, path: &str, last: GenerationStamp| {
         let mut call_ok = |request| {
             world
                 .call_as(&root(), client, request)
@@ -54,7 +56,7 @@ fn generation_stamps_always_increase() {
         let Response::Created { status, .. } = call_ok(create(path)) else {
             panic!("expected a create response");
         };
-        let block = added(call_ok(add(path, status.inode, None))).block;
+        let block = expect_block(call_ok(add(path, status.inode, None))).block;
         assert!(block.generation_stamp > last, "{path}");
         let answer = call_ok(Request::UpdateBlockForPipeline {
             path: path.into(),
@@ -70,8 +72,8 @@ fn generation_stamps_always_increase() {
         assert!(generation_stamp > block.generation_stamp, "{path}");
         generation_stamp
     };
-    let first = hand_out(&mut world, 1, "/a", GenerationStamp(0));
-    let last = hand_out(&mut world, 1, "/b", first);
+    let first = issue_stamps(&mut world, 1, "/a", GenerationStamp(0));
+    let last = issue_stamps(&mut world, 1, "/b", first);
     let sources = [world.replayed(), reload(&world.ns)];
     for (n, ns) in sources.into_iter().enumerate() {
         let mut next = World::standby(ns);
@@ -79,7 +81,7 @@ fn generation_stamps_always_increase() {
         for id in 1..=3 {
             Node::register(id, &mut next);
         }
-        hand_out(&mut next, 2, &format!("/later{n}"), last);
+        issue_stamps(&mut next, 2, &format!("/later{n}"), last);
     }
 }
 
@@ -88,13 +90,13 @@ fn generation_stamps_always_increase() {
 fn adding_a_block_commits_the_previous_one() {
     let (mut world, mut nodes) = cluster();
     let inode = world.open("/f");
-    let first = added(world.ok(add("/f", inode, None)));
-    let first_block = of_length(first.block, 1 << 20);
-    let second = added(world.ok(add("/f", inode, Some(first_block))));
+    let first = expect_block(world.ok(add("/f", inode, None)));
+    let first_block = with_length(first.block, 1 << 20);
+    let second = expect_block(world.ok(add("/f", inode, Some(first_block))));
     assert_eq!(second.offset, 1 << 20);
     assert!(second.block.id > first.block.id);
     assert!(second.block.generation_stamp > first.block.generation_stamp);
-    let second_block = of_length(second.block, 1 << 20);
+    let second_block = with_length(second.block, 1 << 20);
     let third = world.fails(add("/f", inode, Some(second_block)));
     assert_eq!(third.0, NotReplicatedYet);
     nodes[first.locations[0].datanode.0 as usize - 1].reports(
@@ -102,7 +104,7 @@ fn adding_a_block_commits_the_previous_one() {
         ChangeKind::Received,
         first_block,
     );
-    let third = added(world.ok(add("/f", inode, Some(second_block))));
+    let third = expect_block(world.ok(add("/f", inode, Some(second_block))));
     assert_eq!(third.offset, 2 << 20);
     let located = locate(&mut world, "/f", (1 << 20) + 5, 1);
     let found = located.blocks.iter().chain(&located.tail);
@@ -116,7 +118,7 @@ fn adding_a_block_commits_the_previous_one() {
 fn add_block_validates_its_arguments() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
-    let found = added(world.ok(add("/f", inode, None)));
+    let found = expect_block(world.ok(add("/f", inode, None)));
     let wrong_stamp = Block {
         generation_stamp: GenerationStamp(1),
         ..found.block
@@ -125,7 +127,7 @@ fn add_block_validates_its_arguments() {
         id: hadal_types::BlockId(7),
         ..found.block
     };
-    for previous in [wrong_stamp, other, of_length(found.block, (1 << 20) + 1)] {
+    for previous in [wrong_stamp, other, with_length(found.block, (1 << 20) + 1)] {
         let (class, message) = world.fails(add("/f", inode, Some(previous)));
         assert_eq!(class, InvalidArgument, "{message}");
     }
@@ -146,19 +148,19 @@ fn a_repeated_add_block_gets_the_same_block() {
     let inode = world.open("/f");
     let ticket = world.send(&root(), 1, 500, add("/f", inode, None));
     let first = world.answer(ticket).unwrap().unwrap();
-    let block = added(first.response.clone());
+    let block = expect_block(first.response.clone());
     let ticket = world.send(&root(), 1, 500, add("/f", inode, None));
     assert_eq!(world.answer(ticket).unwrap().unwrap(), first);
-    let other = added(world.ok(add("/f", inode, None)));
+    let other = expect_block(world.ok(add("/f", inode, None)));
     assert_eq!(other, block);
 
     let mut next = World::standby(world.replayed());
     next.activate(2);
     Node::register(9, &mut next);
     let ticket = next.send(&root(), 1, 500, add("/f", inode, None));
-    let again = added(next.answer(ticket).unwrap().unwrap().response);
-    assert_eq!(again.block, block.block);
-    assert_eq!(again.locations[0].datanode, DatanodeUuid(9));
+    let retried = expect_block(next.answer(ticket).unwrap().unwrap().response);
+    assert_eq!(retried.block, block.block);
+    assert_eq!(retried.locations[0].datanode, DatanodeUuid(9));
 }
 
 /// Only the lease holder, identified by both client ID and user, may write. Readers are never
@@ -167,7 +169,7 @@ fn a_repeated_add_block_gets_the_same_block() {
 fn only_the_lease_holder_writes() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
-    let block = added(world.ok(add("/f", inode, None))).block;
+    let block = expect_block(world.ok(add("/f", inode, None))).block;
     let new = Block {
         generation_stamp: block.generation_stamp.next(),
         ..block
@@ -209,8 +211,8 @@ fn only_the_lease_holder_writes() {
         let name = request.name();
         for (user, client) in [("hdfs", 2), ("alice", 1)] {
             let caller = Caller::superuser(user);
-            let refused = world.call_as(&caller, client, request.clone());
-            let fault = refused.unwrap_err();
+            let result = world.call_as(&caller, client, request.clone());
+            let fault = result.unwrap_err();
             assert_eq!(fault.class, LeaseExpired, "{name}");
             let reports = match name {
                 "UpdateBlockForPipeline" | "UpdatePipeline" => "Lease mismatch",
@@ -240,10 +242,10 @@ fn only_the_lease_holder_writes() {
 fn writers_follow_their_file_through_a_rename() {
     let (mut world, mut nodes) = cluster();
     let inode = world.open("/f");
-    let found = added(world.ok(add("/f", inode, None)));
+    let found = expect_block(world.ok(add("/f", inode, None)));
     world.ok(rename("/f", "/g", false));
     world.touch("/f");
-    let block = of_length(found.block, 10);
+    let block = with_length(found.block, 10);
     nodes[found.locations[0].datanode.0 as usize - 1].reports(
         &mut world,
         ChangeKind::Received,
@@ -258,7 +260,7 @@ fn writers_follow_their_file_through_a_rename() {
 fn abandon_fsync_and_pipeline_updates() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
-    let first = added(world.ok(add("/f", inode, None))).block;
+    let first = expect_block(world.ok(add("/f", inode, None))).block;
     let abandon = Request::AbandonBlock {
         path: "/f".into(),
         inode,
@@ -266,7 +268,7 @@ fn abandon_fsync_and_pipeline_updates() {
     };
     assert_eq!(world.ok(abandon.clone()), Response::Done);
     assert_eq!(world.ok(abandon), Response::Done);
-    let block = added(world.ok(add("/f", inode, None))).block;
+    let block = expect_block(world.ok(add("/f", inode, None))).block;
     assert!(block.id > first.id);
     let fsync = |length| Request::Fsync {
         path: "/f".into(),
@@ -309,7 +311,7 @@ fn abandon_fsync_and_pipeline_updates() {
         shards: 1,
         rack: "/default-rack".into(),
     }];
-    let more = added(world.ok(Request::GetAdditionalDatanode {
+    let extended = expect_block(world.ok(Request::GetAdditionalDatanode {
         path: "/f".into(),
         inode,
         block,
@@ -317,7 +319,11 @@ fn abandon_fsync_and_pipeline_updates() {
         exclude: vec![DatanodeUuid(2)],
         count: 1,
     }));
-    let ids: Vec<_> = more.locations.iter().map(|node| node.datanode.0).collect();
+    let ids: Vec<_> = extended
+        .locations
+        .iter()
+        .map(|node| node.datanode.0)
+        .collect();
     assert_eq!(ids, [1, 3]);
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
@@ -328,23 +334,27 @@ fn abandon_fsync_and_pipeline_updates() {
 fn no_replica_is_deleted_before_the_delete_is_committed() {
     let (mut world, mut nodes) = cluster();
     let inode = world.open("/f");
-    let found = added(world.ok(add("/f", inode, None)));
+    let found = expect_block(world.ok(add("/f", inode, None)));
     let node_index = found.locations[0].datanode.0 as usize - 1;
-    let block = of_length(found.block, 9);
+    let block = with_length(found.block, 9);
     nodes[node_index].reports(&mut world, ChangeKind::Received, block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
     world.auto_commit = false;
     world.send(&root(), 1, 900, delete("/f", false));
-    world.pass(10_000);
-    let deletes = |commands: &[Command]| {
+    world.advance(10_000);
+    let has_invalidate = |commands: &[Command]| {
         commands
             .iter()
             .any(|command| matches!(command.action, Action::Invalidate { .. }))
     };
-    assert!(!deletes(&nodes[node_index].beat(&mut world)));
+    assert!(!has_invalidate(
+        &nodes[node_index].send_heartbeat(&mut world)
+    ));
     world.ns.handle_committed(world.ns.applied());
-    world.pass(10_000);
-    assert!(deletes(&nodes[node_index].beat(&mut world)));
+    world.advance(10_000);
+    assert!(has_invalidate(
+        &nodes[node_index].send_heartbeat(&mut world)
+    ));
 }
 
 /// Deleting or overwriting an open file releases its lease.
@@ -352,13 +362,13 @@ fn no_replica_is_deleted_before_the_delete_is_committed() {
 fn deleting_an_open_file_releases_its_lease() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/d/f");
-    let block = added(world.ok(add("/d/f", inode, None))).block;
+    let block = expect_block(world.ok(add("/d/f", inode, None))).block;
     world.ok(delete("/d", true));
     assert_eq!(world.fails(add("/d/f", inode, Some(block))).0, NotFound);
     let other = world.open("/g");
     world.ok(overwrite("/g"));
     assert_eq!(world.fails(add("/g", other, None)).0, NotFound);
-    world.pass(4_000_000);
+    world.advance(4_000_000);
     assert_eq!(world.ns.namenode_stats().open_files, 0);
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
@@ -373,7 +383,10 @@ fn a_file_has_a_bounded_number_of_blocks() {
     let inode = world.open("/f");
     let mut previous = None;
     for _ in 0..2 {
-        let block = of_length(added(world.ok(add("/f", inode, previous))).block, 100);
+        let block = with_length(
+            expect_block(world.ok(add("/f", inode, previous))).block,
+            100,
+        );
         node.reports(&mut world, ChangeKind::Received, block);
         previous = Some(block);
     }

@@ -1,7 +1,8 @@
 //! Tests for returning the first block in the create response.
 
 use crate::datanode::{
-    BLOCK, Node, YES, add, added, assert_replays, cluster, complete, locate, of_length, received,
+    BLOCK, Node, YES, add, assert_replays, cluster, complete, expect_block, locate,
+    report_received, with_length,
 };
 use crate::support::{World, create, create_with_block, root};
 use hadal_namesystem::Output;
@@ -10,7 +11,7 @@ use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response};
 use hadal_proto::edit::EditOp;
 use hadal_types::{Block, BlockState, ClientId, FormatRange, TxId};
 
-fn created(response: Response) -> (FileStatus, Option<LocatedBlock>) {
+fn expect_created(response: Response) -> (FileStatus, Option<LocatedBlock>) {
     match response {
         Response::Created { status, block } => (*status, block),
         other => panic!("expected a create response, got {other:?}"),
@@ -82,7 +83,7 @@ fn create_returns_the_first_block_on_request() {
         .expect("the reply should be sent after the commit")
         .expect("the create should succeed");
     assert_eq!(reply.txid, at);
-    let (status, block) = created(reply.response);
+    let (status, block) = expect_created(reply.response);
     let block = block.expect("the first block was requested");
     assert_eq!((block.offset, block.block.length), (0, 0));
     assert_eq!(
@@ -93,11 +94,11 @@ fn create_returns_the_first_block_on_request() {
 
     // AddBlock with a different call ID returns the same block.
     assert_eq!(
-        added(world.ok(add("/f", status.inode, None))).block,
+        expect_block(world.ok(add("/f", status.inode, None))).block,
         block.block
     );
-    let last = of_length(block.block, BLOCK);
-    received(&mut world, &mut nodes, last);
+    let last = with_length(block.block, BLOCK);
+    report_received(&mut world, &mut nodes, last);
     assert_eq!(
         world.ok(complete("/f", status.inode, Some(last))),
         YES,
@@ -108,7 +109,7 @@ fn create_returns_the_first_block_on_request() {
         BLOCK
     );
 
-    let (_, none) = created(world.ok(create("/not-asked")));
+    let (_, none) = expect_created(world.ok(create("/not-asked")));
     assert_eq!(none, None);
     assert!(locate(&mut world, "/not-asked", 0, 1).blocks.is_empty());
 }
@@ -117,7 +118,7 @@ fn create_returns_the_first_block_on_request() {
 #[test]
 fn without_datanodes_the_file_is_created_without_a_block() {
     let mut world = World::new();
-    let (status, block) = created(world.ok(create_with_block("/f")));
+    let (status, block) = expect_created(world.ok(create_with_block("/f")));
     assert_eq!(block, None);
     assert!(world.stat("/f").is_some());
     let (class, _) = world.fails(add("/f", status.inode, None));
@@ -131,7 +132,7 @@ fn without_datanodes_the_file_is_created_without_a_block() {
 #[test]
 fn empty_file_has_no_blocks_after_close() {
     let (mut world, _nodes) = cluster();
-    let (status, block) = created(world.ok(create_with_block("/f")));
+    let (status, block) = expect_created(world.ok(create_with_block("/f")));
     let block = block.expect("the first block was requested").block;
     assert_eq!(
         world.ok(complete("/f", status.inode, None)),
@@ -149,13 +150,13 @@ fn empty_file_has_no_blocks_after_close() {
 #[test]
 fn overwrite_removes_an_unwritten_block() {
     let (mut world, _nodes) = cluster();
-    let (_, first) = created(world.ok(create_with_block("/f")));
-    let mut again = create_with_block("/f");
-    let Request::Create { overwrite, .. } = &mut again else {
+    let (_, first) = expect_created(world.ok(create_with_block("/f")));
+    let mut repeated = create_with_block("/f");
+    let Request::Create { overwrite, .. } = &mut repeated else {
         unreachable!("create_with_block builds a Create request");
     };
     *overwrite = true;
-    let (_, second) = created(world.ok(again));
+    let (_, second) = expect_created(world.ok(repeated));
     let (first, second) = (
         first.expect("the first create should return a block").block,
         second
@@ -183,20 +184,20 @@ fn retried_create_returns_the_same_block() {
     };
     let first = send_create(&mut world, 1);
     let applied = world.ns.applied();
-    let again = send_create(&mut world, 1);
+    let repeated = send_create(&mut world, 1);
     assert_eq!(
-        again, first,
+        repeated, first,
         "the retry must return the same response, including targets"
     );
     assert_eq!(world.ns.applied(), applied);
-    let (_, block) = created(first.response);
+    let (_, block) = expect_created(first.response);
     let block = block.expect("the first block was requested").block;
     for ns in [world.replayed(), crate::support::reload(&world.ns)] {
         let mut next = World::standby(ns);
         next.activate(2);
         // No DataNode is available yet, but a client with nothing to write still needs to know the
         // block in order to abandon it.
-        let early = created(send_create(&mut next, 1).response)
+        let early = expect_created(send_create(&mut next, 1).response)
             .1
             .expect("the retry returns the file's only block");
         assert_eq!((early.block, early.locations.len()), (block, 0));
@@ -204,13 +205,17 @@ fn retried_create_returns_the_same_block() {
         let applied = next.ns.applied();
         let reply = send_create(&mut next, 1);
         assert_eq!((reply.txid, next.ns.applied()), (first.txid, applied));
-        let (status, again) = created(reply.response);
-        let again = again.expect("the retry returns the file's only block");
-        assert_eq!(again.block, block);
-        assert_eq!(again.locations.len(), 1, "expected the journaled pipeline");
+        let (status, repeated) = expect_created(reply.response);
+        let repeated = repeated.expect("the retry returns the file's only block");
+        assert_eq!(repeated.block, block);
+        assert_eq!(
+            repeated.locations.len(),
+            1,
+            "expected the journaled pipeline"
+        );
         // The write completes after the failover.
-        let last = of_length(block, 10);
-        received(&mut next, &mut nodes, last);
+        let last = with_length(block, 10);
+        report_received(&mut next, &mut nodes, last);
         let ticket = next.send(&root(), 7, 2, complete("/f", status.inode, Some(last)));
         let closed = next
             .answer(ticket)
@@ -220,12 +225,12 @@ fn retried_create_returns_the_same_block() {
     }
 
     let mut empty = World::new();
-    let without = send_create(&mut empty, 1);
+    let blockless_reply = send_create(&mut empty, 1);
     Node::register(1, &mut empty);
     let applied = empty.ns.applied();
     assert_eq!(
         send_create(&mut empty, 1),
-        without,
+        blockless_reply,
         "the retry must return the original response"
     );
     assert_eq!(empty.ns.applied(), applied);
@@ -242,13 +247,15 @@ fn retried_create_returns_no_block_after_a_takeover() {
             .answer(ticket)
             .expect("the call should get a reply")
             .expect("the create should succeed");
-        created(reply.response).1
+        expect_created(reply.response).1
     };
     let block = send_create(&mut world)
         .expect("the first block was requested")
         .block;
-    world.pass(2_000);
-    nodes.iter().for_each(|node| drop(node.beat(&mut world)));
+    world.advance(2_000);
+    nodes
+        .iter()
+        .for_each(|node| drop(node.send_heartbeat(&mut world)));
     world.send(&root(), 8, 1, Request::RecoverLease { path: "/f".into() });
     assert_eq!(send_create(&mut world), None);
     let stored = world

@@ -1,10 +1,11 @@
 //! Tests for HA transitions: what must survive them, and what must not happen in between.
 
 use crate::datanode::{
-    Node, add, added, append, cluster, complete, of_length, received, truncate, written,
+    Node, add, append, cluster, complete, expect_block, report_received, truncate, with_length,
+    written,
 };
 use crate::support::{
-    Rng, World, create, create_with_block, delete, mkdirs, rename, root, some_call,
+    Rng, World, create, create_with_block, delete, mkdirs, random_call, rename, root,
 };
 use hadal_namesystem::{Answer, ImageLoader, ImageSource, Namesystem};
 use hadal_proto::admin;
@@ -18,19 +19,19 @@ use std::collections::{BTreeMap, BTreeSet};
 /// it is standby, it applies the other NameNode's edits to the tree it already has in memory.
 #[test]
 fn namenode_becomes_active_again_without_reloading() {
-    let mut one = World::new();
-    one.mkdirs("/a/b");
-    one.touch("/a/b/closed");
-    one.open("/a/b/open");
-    one.ok(delete("/a", true));
-    one.mkdirs("/kept");
+    let mut first_nn = World::new();
+    first_nn.mkdirs("/a/b");
+    first_nn.touch("/a/b/closed");
+    first_nn.open("/a/b/open");
+    first_nn.ok(delete("/a", true));
+    first_nn.mkdirs("/kept");
     assert!(
-        !one.ns.become_standby(one.now),
+        !first_nn.ns.become_standby(first_nn.now),
         "all edits are committed, so no reload is needed"
     );
-    one.pump();
-    let mut other = World::standby(one.replayed());
-    other.journal = one.journal.clone();
+    first_nn.pump();
+    let mut other = World::standby(first_nn.replayed());
+    other.journal = first_nn.journal.clone();
     other.activate(2);
     for request in [
         mkdirs("/a/b"),
@@ -44,16 +45,19 @@ fn namenode_becomes_active_again_without_reloading() {
     }
     assert!(!other.ns.become_standby(other.now));
     other.pump();
-    for (txid, edit) in &other.journal[one.journal.len()..] {
-        one.ns.replay(one.now, *txid, edit);
+    for (txid, edit) in &other.journal[first_nn.journal.len()..] {
+        first_nn.ns.replay(first_nn.now, *txid, edit);
     }
-    assert_eq!(one.ns.view().digest(), other.ns.view().digest());
-    one.journal = other.journal.clone();
-    one.activate(3);
-    one.mkdirs("/again");
-    assert_eq!(one.names("/"), ["a", "again"]);
-    assert_eq!(one.names("/a"), ["kept"]);
-    assert_eq!(one.replayed().view().digest(), one.ns.view().digest());
+    assert_eq!(first_nn.ns.view().digest(), other.ns.view().digest());
+    first_nn.journal = other.journal.clone();
+    first_nn.activate(3);
+    first_nn.mkdirs("/again");
+    assert_eq!(first_nn.names("/"), ["a", "again"]);
+    assert_eq!(first_nn.names("/a"), ["kept"]);
+    assert_eq!(
+        first_nn.replayed().view().digest(),
+        first_nn.ns.view().digest()
+    );
 }
 
 /// Fifty clients create and delete directories while the NameNode switches between active and
@@ -69,7 +73,7 @@ fn no_write_takes_effect_while_standby() {
         let (mut active, mut epoch) = (true, 1);
         let mut calls = BTreeMap::new();
         let mut acknowledged = Vec::new();
-        let (mut refused, mut dropped, mut reloaded) = (0, 0, 0);
+        let (mut rejected, mut dropped, mut reloaded) = (0, 0, 0);
         for call in 1..3_000 {
             match rng.below(20) {
                 0 if active => {
@@ -111,8 +115,8 @@ fn no_write_takes_effect_while_standby() {
                     };
                     let before = (world.ns.applied(), world.journal.len());
                     let ticket = world.send(&root(), client, call, request);
-                    let changes = world.ns.applied() > before.0;
-                    calls.insert(ticket, (call, changes));
+                    let wrote_edit = world.ns.applied() > before.0;
+                    calls.insert(ticket, (call, wrote_edit));
                     if !active {
                         assert_eq!((world.ns.applied(), world.journal.len()), before);
                         assert!(
@@ -126,13 +130,13 @@ fn no_write_takes_effect_while_standby() {
                 let Answer::Client(outcome) = answer else {
                     continue;
                 };
-                let (call, changes) = calls
+                let (call, wrote_edit) = calls
                     .remove(&ticket)
                     .expect("each call gets exactly one reply");
                 match outcome {
-                    Ok(_) if changes => acknowledged.push(CallId(call)),
+                    Ok(_) if wrote_edit => acknowledged.push(CallId(call)),
                     Ok(_) => {}
-                    Err(fault) if fault.class == FaultClass::Standby => refused += 1,
+                    Err(fault) if fault.class == FaultClass::Standby => rejected += 1,
                     Err(fault) => {
                         assert_eq!(fault.class, FaultClass::Retry, "{fault}");
                         dropped += 1;
@@ -141,8 +145,8 @@ fn no_write_takes_effect_while_standby() {
             }
         }
         assert!(
-            acknowledged.len() > 200 && refused > 100 && dropped > 20 && reloaded > 5,
-            "{} acknowledged, {refused} rejected, {dropped} dropped, {reloaded} reloads",
+            acknowledged.len() > 200 && rejected > 100 && dropped > 20 && reloaded > 5,
+            "{} acknowledged, {rejected} rejected, {dropped} dropped, {reloaded} reloads",
             acknowledged.len()
         );
         let edits = world.journal.iter();
@@ -175,7 +179,7 @@ fn without_locations(response: &Response) -> String {
 }
 
 /// A client that retries every call as if the response had been lost.
-struct Caller {
+struct RetryingClient {
     world: World,
     nodes: Vec<Node>,
     call: u64,
@@ -185,7 +189,7 @@ struct Caller {
     kinds_called: Vec<&'static str>,
 }
 
-impl Caller {
+impl RetryingClient {
     fn retry(world: &mut World, call: u64, request: &Request) -> Result<(TxId, String), Fault> {
         let ticket = world.send(&root(), 7, call, request.clone());
         let outcome = world.answer(ticket).expect("the retry should get a reply");
@@ -194,7 +198,7 @@ impl Caller {
 
     /// Makes a call, retries it, and retries it once more on a NameNode that replayed the edits and
     /// became active.
-    fn once(&mut self, kind: &'static str, request: Request) -> Response {
+    fn assert_runs_once(&mut self, kind: &'static str, request: Request) -> Response {
         assert!(request.is_mutation(), "{kind}");
         self.kinds_called.push(kind);
         self.call += 1;
@@ -216,12 +220,12 @@ impl Caller {
         next.activate(2);
         let mut next_nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
         for block in &self.finished {
-            received(&mut next, &mut next_nodes, *block);
+            report_received(&mut next, &mut next_nodes, *block);
         }
         let applied = next.ns.applied();
-        let again = Self::retry(&mut next, call, &request);
+        let retried = Self::retry(&mut next, call, &request);
         assert_eq!(
-            again,
+            retried,
             Ok(first),
             "{kind}: the new active returned a different response"
         );
@@ -230,7 +234,7 @@ impl Caller {
     }
 
     fn finish(&mut self, block: Block) {
-        received(&mut self.world, &mut self.nodes, block);
+        report_received(&mut self.world, &mut self.nodes, block);
         self.finished.push(block);
     }
 
@@ -246,21 +250,22 @@ impl Caller {
 #[test]
 fn every_mutating_call_runs_once() {
     let (world, nodes) = cluster();
-    let mut client = Caller {
+    let mut client = RetryingClient {
         world,
         nodes,
         call: 0,
         finished: Vec::new(),
         kinds_called: Vec::new(),
     };
-    client.once("mkdirs", mkdirs("/d/e"));
-    let Response::Created { status, .. } = client.once("create", create("/d/f")) else {
+    client.assert_runs_once("mkdirs", mkdirs("/d/e"));
+    let Response::Created { status, .. } = client.assert_runs_once("create", create("/d/f")) else {
         panic!("expected a create response")
     };
-    client.once("create with block", create_with_block("/d/g0"));
+    client.assert_runs_once("create with block", create_with_block("/d/g0"));
     let (path, inode) = ("/d/f", status.inode);
-    let abandoned = added(client.once("add block", add(path, inode, None))).block;
-    client.once(
+    let abandoned =
+        expect_block(client.assert_runs_once("add block", add(path, inode, None))).block;
+    client.assert_runs_once(
         "abandon block",
         Request::AbandonBlock {
             path: path.into(),
@@ -268,10 +273,10 @@ fn every_mutating_call_runs_once() {
             block: abandoned,
         },
     );
-    let block = added(client.once("add block", add(path, inode, None))).block;
+    let block = expect_block(client.assert_runs_once("add block", add(path, inode, None))).block;
     let Response::NewStamp {
         generation_stamp, ..
-    } = client.once(
+    } = client.assert_runs_once(
         "update block for pipeline",
         Request::UpdateBlockForPipeline {
             path: path.into(),
@@ -283,7 +288,7 @@ fn every_mutating_call_runs_once() {
         panic!("expected a generation stamp")
     };
     let new = restamped(block, generation_stamp, 10);
-    client.once(
+    client.assert_runs_once(
         "update pipeline",
         Request::UpdatePipeline {
             path: path.into(),
@@ -293,7 +298,7 @@ fn every_mutating_call_runs_once() {
             nodes: Vec::new(),
         },
     );
-    client.once(
+    client.assert_runs_once(
         "fsync",
         Request::Fsync {
             path: path.into(),
@@ -301,32 +306,32 @@ fn every_mutating_call_runs_once() {
             last_block_length: Some(20),
         },
     );
-    let last = of_length(new, 100);
+    let last = with_length(new, 100);
     client.finish(last);
-    client.once("complete", complete(path, inode, Some(last)));
-    client.once("append", append(path, false));
-    client.once("complete", complete(path, inode, Some(last)));
+    client.assert_runs_once("complete", complete(path, inode, Some(last)));
+    client.assert_runs_once("append", append(path, false));
+    client.assert_runs_once("complete", complete(path, inode, Some(last)));
     client.write("/two-blocks", &[1024, 5]);
-    client.once("truncate", truncate("/two-blocks", 1024));
+    client.assert_runs_once("truncate", truncate("/two-blocks", 1024));
     client.write("/cut-inside", &[100]);
-    client.once("truncate", truncate("/cut-inside", 50));
+    client.assert_runs_once("truncate", truncate("/cut-inside", 50));
     client.write("/c1", &[10]);
     client.write("/c2", &[10]);
-    client.once(
+    client.assert_runs_once(
         "concat",
         Request::Concat {
             target: "/c1".into(),
             sources: vec!["/c2".into()],
         },
     );
-    client.once(
+    client.assert_runs_once(
         "set permission",
         Request::SetPermission {
             path: path.into(),
             permission: 0o600,
         },
     );
-    client.once(
+    client.assert_runs_once(
         "set owner",
         Request::SetOwner {
             path: path.into(),
@@ -334,7 +339,7 @@ fn every_mutating_call_runs_once() {
             group: String::new(),
         },
     );
-    client.once(
+    client.assert_runs_once(
         "set times",
         Request::SetTimes {
             path: path.into(),
@@ -342,16 +347,16 @@ fn every_mutating_call_runs_once() {
             accessed_ms: None,
         },
     );
-    client.once(
+    client.assert_runs_once(
         "set replication",
         Request::SetReplication {
             path: path.into(),
             replication: 2,
         },
     );
-    client.once("rename", rename(path, "/d/g", false));
-    client.once("rename over", rename("/d/g", "/c1", true));
-    client.once("delete", delete("/c1", false));
+    client.assert_runs_once("rename", rename(path, "/d/g", false));
+    client.assert_runs_once("rename over", rename("/d/g", "/c1", true));
+    client.assert_runs_once("delete", delete("/c1", false));
     client.kinds_called.sort_unstable();
     client.kinds_called.dedup();
     // RecoverLease is not covered, because clients repeat it with new call IDs until it returns
@@ -384,7 +389,7 @@ fn loaded(world: &World, chunks: &[(hadal_namesystem::Section, bytes::Bytes)]) -
 /// must start with a `StartSegment` edit. Loading any of the images and replaying the later edits
 /// must produce the same tree.
 #[test]
-fn rolls_and_images_between_writes_lose_nothing() {
+fn log_rolls_and_checkpoints_do_not_lose_edits() {
     for seed in 0..5 {
         let mut rng = Rng::new(60 + seed);
         let mut world = World::new();
@@ -404,8 +409,8 @@ fn rolls_and_images_between_writes_lose_nothing() {
                         .expect("the roll request should get a reply");
                     let next = *world.rolls.last().expect("the roll started a new segment");
                     assert!(next > before && next <= world.ns.applied());
-                    let begins = world.journal.iter().find(|(txid, _)| *txid == next);
-                    let (_, edit) = begins.expect("the segment's first edit is in the journal");
+                    let first_edit = world.journal.iter().find(|(txid, _)| *txid == next);
+                    let (_, edit) = first_edit.expect("the segment's first edit is in the journal");
                     assert!(
                         matches!(edit.op, EditOp::StartSegment { .. }),
                         "{:?}",
@@ -418,16 +423,16 @@ fn rolls_and_images_between_writes_lose_nothing() {
                     images.push((view.txid(), ImageSource::new(view).collect::<Vec<_>>()));
                 }
                 _ => {
-                    let _ = world.call(some_call(&mut rng));
+                    let _ = world.call(random_call(&mut rng));
                 }
             }
         }
         assert!(world.rolls.len() > 10 && images.len() > 10);
         for (txid, chunks) in images {
             let mut ns = loaded(&world, &chunks);
-            for (at, edit) in &world.journal {
-                if *at > txid {
-                    ns.replay(world.now, *at, edit);
+            for (edit_txid, edit) in &world.journal {
+                if *edit_txid > txid {
+                    ns.replay(world.now, *edit_txid, edit);
                 }
             }
             assert_eq!(ns.view().digest(), world.ns.view().digest());

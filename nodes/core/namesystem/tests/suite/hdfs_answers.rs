@@ -1,6 +1,8 @@
 //! Tests for behavior that Hadoop clients depend on. The expected values come from HDFS 3.5.0.
 
-use crate::datanode::{BLOCK, NO, YES, add, added, cluster, locate, open_replicated, written};
+use crate::datanode::{
+    BLOCK, NO, YES, add, cluster, expect_block, locate, open_replicated, written,
+};
 use crate::support::{
     Rng, World, config, create, delete, info, list, locations, mkdirs, reload, rename, root,
 };
@@ -46,7 +48,7 @@ fn trash(from: &str, to: &str) -> Request {
     }
 }
 
-fn class_for_bob(world: &mut World, request: Request) -> Option<FaultClass> {
+fn fault_class_as_bob(world: &mut World, request: Request) -> Option<FaultClass> {
     let outcome = world.call_as(&bob(), 2, request);
     outcome.err().map(|fault| fault.class)
 }
@@ -81,19 +83,21 @@ fn extra_slashes_never_change_the_response() {
     let mut rng = Rng::new(1);
     let mut world = World::new();
     for _ in 0..3_000 {
-        let (mut path, mut spelled) = (String::new(), String::new());
+        let (mut path, mut with_slashes) = (String::new(), String::new());
         for _ in 0..=rng.below(4) {
             let name = *rng.pick(&NAMES);
             path.extend(["/", name]);
-            spelled.extend([*rng.pick(&["/", "/", "//"]), name]);
+            with_slashes.extend([*rng.pick(&["/", "/", "//"]), name]);
         }
-        spelled += *rng.pick(&["", "/", "//"]);
+        with_slashes += *rng.pick(&["", "/", "//"]);
         // Some of these names are invalid, so ignore errors.
         world.call(mkdirs(&path)).ok();
         for request in [info, locations, |path: &str| list(path, "", 10)] {
             let expected = world.call(request(&path)).map_err(|fault| fault.class);
-            let found = world.call(request(&spelled)).map_err(|fault| fault.class);
-            assert_eq!(found, expected, "{spelled}");
+            let found = world
+                .call(request(&with_slashes))
+                .map_err(|fault| fault.class);
+            assert_eq!(found, expected, "{with_slashes}");
         }
     }
 }
@@ -118,13 +122,13 @@ fn an_inode_number_does_not_reveal_names_in_a_private_directory() {
 #[test]
 fn invalid_name_is_rejected_by_create_and_not_found_by_lookups() {
     let mut world = tree();
-    let long = format!("/{}", "x".repeat(256));
+    let long_name = format!("/{}", "x".repeat(256));
     for (path, exception) in [
         ("/a:b", JavaException::InvalidPath),
         ("/d/../g", JavaException::InvalidPath),
         ("/d/./f", JavaException::InvalidPath),
         ("/d/.snapshot", JavaException::HadoopIllegalArgument),
-        (&long, JavaException::PathComponentTooLong),
+        (&long_name, JavaException::PathComponentTooLong),
         (&"/a".repeat(1001), JavaException::Io),
     ] {
         assert_eq!(world.stat(path), None, "{path}");
@@ -169,8 +173,11 @@ fn the_reserved_directory_can_be_listed_but_not_changed() {
         assert_eq!(fault.exception, Some(JavaException::InvalidPath), "{fault}");
     }
     chmod(&mut world, "/d", 0o777);
-    assert_eq!(class_for_bob(&mut world, info("/.reserved/raw/d")), None);
-    let raw = class_for_bob(&mut world, mkdirs("/.reserved/raw/d/x"));
+    assert_eq!(
+        fault_class_as_bob(&mut world, info("/.reserved/raw/d")),
+        None
+    );
+    let raw = fault_class_as_bob(&mut world, mkdirs("/.reserved/raw/d/x"));
     assert_eq!(raw, Some(FaultClass::AccessDenied));
 }
 
@@ -185,7 +192,7 @@ fn root_has_an_empty_read_only_snapshot_directory() {
 
 #[test]
 fn original_rename_moves_into_directories_and_returns_false_on_failure() {
-    for (from, to, ends_at) in [
+    for (from, to, expected_path) in [
         ("/g", "/h", Some("/h")),
         ("/g", "/d", Some("/d/g")),
         ("/d", "/empty", Some("/empty/d")),
@@ -201,8 +208,8 @@ fn original_rename_moves_into_directories_and_returns_false_on_failure() {
         let mut world = tree();
         let (before, moved) = (world.ns.applied(), world.stat(from));
         let answer = world.ok(move_to(from, to));
-        assert_eq!(answer == YES, ends_at.is_some(), "{from} to {to}");
-        let now = world.stat(ends_at.unwrap_or(from));
+        assert_eq!(answer == YES, expected_path.is_some(), "{from} to {to}");
+        let now = world.stat(expected_path.unwrap_or(from));
         assert_eq!(now.map(|it| it.inode), moved.map(|it| it.inode));
         assert!(
             world.ns.applied() <= before.next(),
@@ -216,8 +223,8 @@ fn retried_move_leaves_a_recreated_source_alone() {
     let mut world = tree();
     let first = world.send(&root(), 9, 1, move_to("/g", "/empty"));
     world.touch("/g");
-    let again = world.send(&root(), 9, 1, move_to("/g", "/empty"));
-    assert_eq!(world.answer(first), world.answer(again));
+    let retried = world.send(&root(), 9, 1, move_to("/g", "/empty"));
+    assert_eq!(world.answer(first), world.answer(retried));
     assert!(world.stat("/g").is_some());
 }
 
@@ -233,10 +240,13 @@ fn move_to_trash_requires_delete_permissions() {
         }
         world.call_as(&bob(), 2, mkdirs("/mine")).unwrap();
         world.mkdirs("/mine/theirs/private");
-        let denied = class_for_bob(&mut world, trash("/mine", "/trash"));
+        let denied = fault_class_as_bob(&mut world, trash("/mine", "/trash"));
         assert_eq!(denied, Some(FaultClass::AccessDenied));
         chmod(&mut world, "/mine/theirs", 0o777);
-        assert_eq!(class_for_bob(&mut world, trash("/mine", "/trash")), None);
+        assert_eq!(
+            fault_class_as_bob(&mut world, trash("/mine", "/trash")),
+            None
+        );
         assert!(world.stat("/trash/theirs/private").is_some());
     }
 }
@@ -252,7 +262,7 @@ fn move_to_trash_detects_changes_during_its_walk() {
     world.walks = Some(Vec::new());
     let ticket = world.send(&bob(), 3, 1, trash("/mine", "/trash"));
     world.mkdirs("/mine/7/theirs/private");
-    world.end_walks();
+    world.finish_walks();
     let fault = world.answer(ticket).unwrap().unwrap_err();
     assert_eq!(fault.class, FaultClass::AccessDenied);
 }
@@ -265,7 +275,7 @@ fn checking_access_changes_nothing_and_works_in_safe_mode() {
     let before = world.ns.applied();
     for access in 0..8 {
         let path = "/g".into();
-        let denied = class_for_bob(&mut world, Request::CheckAccess { path, access });
+        let denied = fault_class_as_bob(&mut world, Request::CheckAccess { path, access });
         assert_eq!(denied.is_some(), access & 4 != 0, "access {access}");
     }
     assert_eq!(world.ns.applied(), before);
@@ -308,7 +318,7 @@ fn located_listing_includes_blocks_of_unreadable_files() {
         for_reading: true,
         reader_host: None,
     };
-    let denied = class_for_bob(&mut world, open);
+    let denied = fault_class_as_bob(&mut world, open);
     assert_eq!(denied, Some(FaultClass::AccessDenied));
 }
 
@@ -322,7 +332,7 @@ fn locating_a_range_of_an_open_file_returns_only_overlapping_blocks() {
         !finished.under_construction,
         "the append must not reopen a block"
     );
-    let open = added(world.ok(add("/f", inode, blocks.last().copied()))).block;
+    let open = expect_block(world.ok(add("/f", inode, blocks.last().copied()))).block;
     for (offset, length, expected) in [
         (0, 0, &blocks[..1]),
         (0, BLOCK, &blocks[..1]),
@@ -338,10 +348,10 @@ fn locating_a_range_of_an_open_file_returns_only_overlapping_blocks() {
 }
 
 #[test]
-fn a_pipeline_without_a_replacement_keeps_its_remaining_nodes() {
+fn pipeline_keeps_remaining_nodes_if_no_replacement_exists() {
     let (mut world, _nodes) = cluster();
     let inode = open_replicated(&mut world, "/f");
-    let located = added(world.ok(add("/f", inode, None)));
+    let located = expect_block(world.ok(add("/f", inode, None)));
     let (failed, remaining) = located.locations.split_first().unwrap();
     let answer = world.ok(Request::GetAdditionalDatanode {
         path: "/f".into(),
@@ -351,7 +361,7 @@ fn a_pipeline_without_a_replacement_keeps_its_remaining_nodes() {
         exclude: vec![failed.datanode],
         count: 1,
     });
-    assert_eq!(added(answer).locations, remaining);
+    assert_eq!(expect_block(answer).locations, remaining);
 }
 
 #[test]
@@ -452,7 +462,7 @@ fn acl(entries: &[(AclKind, &str, u8)]) -> Vec<AclEntry> {
 }
 
 #[test]
-fn an_acl_of_base_entries_sets_the_permission_bits() {
+fn acl_with_only_base_entries_sets_permission_bits() {
     use AclKind::{Group, Other, User};
     let mut world = tree();
     chmod(&mut world, "/d", 0o1777);
@@ -511,7 +521,7 @@ fn resetting_an_unsupported_feature_succeeds_after_the_usual_checks() {
         assert_eq!(world.ok(request("/d".into())), Response::Done, "{name}");
         let (missing, _) = world.fails(request("/missing".into()));
         assert_eq!(missing, FaultClass::NotFound, "{name}");
-        let denied = class_for_bob(&mut world, request("/d".into()));
+        let denied = fault_class_as_bob(&mut world, request("/d".into()));
         assert_eq!(denied, Some(FaultClass::AccessDenied), "{name}");
     }
 }
@@ -578,7 +588,7 @@ fn proxy_user_is_limited_to_the_configured_users_and_hosts() {
         ..config()
     };
     let (ann, eve) = (Caller::user("ann", &[]), Caller::user("eve", &["guests"]));
-    for (service, address, user, refusal) in [
+    for (service, address, user, expected_error) in [
         ("hive", "10.1.2.3", &ann, None),
         ("hive", "10.1.2.3", &bob(), None),
         (
@@ -616,7 +626,7 @@ fn proxy_user_is_limited_to_the_configured_users_and_hosts() {
             }),
         };
         let fault = config.effective_caller(user, Some(&proxied)).err();
-        assert_eq!(fault.as_ref().map(|fault| &*fault.message), refusal);
+        assert_eq!(fault.as_ref().map(|fault| &*fault.message), expected_error);
     }
 }
 

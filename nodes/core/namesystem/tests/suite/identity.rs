@@ -2,7 +2,8 @@
 //! since taken its path.
 
 use crate::datanode::{
-    NO, YES, add, added, append, cluster, complete, locate, of_length, received, truncate, written,
+    NO, YES, add, append, cluster, complete, expect_block, locate, report_received, truncate,
+    with_length, written,
 };
 use crate::support::{World, create, delete, info, mkdirs, overwrite, reload, rename, renew, root};
 use hadal_namesystem::{Caller, NAMENODE_HOLDER, TRUNCATE_HOLDER};
@@ -36,8 +37,8 @@ fn inode_path_follows_its_inode_through_renames() {
     let closed = Request::IsFileClosed { path: file.clone() };
     assert_eq!(world.ok(closed), YES);
     let directory = world.stat("/d").unwrap().inode;
-    let below = format!("{}/kept", inode_path(directory));
-    assert_eq!(world.stat(&below).unwrap().inode, inode);
+    let child_path = format!("{}/kept", inode_path(directory));
+    assert_eq!(world.stat(&child_path).unwrap().inode, inode);
     assert_eq!(world.stat(&inode_path(InodeId::ROOT)).unwrap().children, 2);
     world.ok(delete(&file, false));
     assert!(world.stat("/f").is_some() && world.stat("/d/kept").is_none());
@@ -79,9 +80,9 @@ fn writer_cannot_discard_a_replaced_or_modified_file() {
     let (mut world, mut nodes) = cluster();
 
     // Another file has replaced the writer's file.
-    let mine = world.open("/replaced");
+    let own_inode = world.open("/replaced");
     world.call_as(&root(), 2, overwrite("/replaced")).unwrap();
-    assert_eq!(world.ok(discard("/replaced", mine, None)), NO);
+    assert_eq!(world.ok(discard("/replaced", own_inode, None)), NO);
 
     // The file has been renamed.
     let moved = world.open("/moved");
@@ -95,10 +96,10 @@ fn writer_cannot_discard_a_replaced_or_modified_file() {
     assert_eq!(world.ok(discard("/taken", taken, last)), NO);
 
     // Another client has truncated the file.
-    let (cut, blocks) = written(&mut world, &mut nodes, "/cut", &[1024, 100]);
+    let (truncated, blocks) = written(&mut world, &mut nodes, "/cut", &[1024, 100]);
     let last = blocks.last().copied();
     world.call_as(&root(), 2, truncate("/cut", 1024)).unwrap();
-    assert_eq!(world.ok(discard("/cut", cut, last)), NO);
+    assert_eq!(world.ok(discard("/cut", truncated, last)), NO);
 
     for path in ["/replaced", "/precious", "/taken", "/cut"] {
         assert!(world.stat(path).is_some(), "{path}");
@@ -120,39 +121,39 @@ fn discard_requires_delete_permissions() {
         panic!("{response:?}");
     };
     world.ok(chmod(0o755));
-    let refused = world.call_as(&alice, 5, discard("/d/f", status.inode, None));
-    assert_eq!(refused.unwrap_err().class, AccessDenied);
+    let rejection = world.call_as(&alice, 5, discard("/d/f", status.inode, None));
+    assert_eq!(rejection.unwrap_err().class, AccessDenied);
 }
 
 /// If a client abandons a file but keeps writing others, its lease renewals must not keep the
 /// abandoned file open.
 #[test]
-fn only_listed_files_are_renewed() {
+fn renewal_covers_only_the_listed_files() {
     let mut world = World::new();
     let kept = world.open("/kept");
     world.open("/dropped");
     for _ in 0..3 {
-        world.pass(30_000);
+        world.advance(30_000);
         world.ok(renew(&[kept]));
     }
-    let theirs = |world: &mut World, path: &str| world.call_as(&root(), 2, create(path));
-    let refused = theirs(&mut world, "/kept").unwrap_err();
-    assert_eq!(refused.class, AlreadyBeingCreated);
-    let refused = theirs(&mut world, "/dropped").unwrap_err();
+    let other_client = |world: &mut World, path: &str| world.call_as(&root(), 2, create(path));
+    let rejection = other_client(&mut world, "/kept").unwrap_err();
+    assert_eq!(rejection.class, AlreadyBeingCreated);
+    let rejection = other_client(&mut world, "/dropped").unwrap_err();
     assert_eq!(
-        refused.class, AlreadyExists,
+        rejection.class, AlreadyExists,
         "the lease should have expired"
     );
-    let stranger = world.call_as(&root(), 2, renew(&[kept]));
-    assert!(stranger.is_ok());
-    world.pass(61_000);
-    let refused = theirs(&mut world, "/kept").unwrap_err();
+    let foreign_renewal = world.call_as(&root(), 2, renew(&[kept]));
+    assert!(foreign_renewal.is_ok());
+    world.advance(61_000);
+    let rejection = other_client(&mut world, "/kept").unwrap_err();
     assert_eq!(
-        refused.class, AlreadyExists,
+        rejection.class, AlreadyExists,
         "another client must not be able to renew the lease"
     );
-    let many = vec![kept; RENEWED_FILES_MAX + 1];
-    assert!(world.call(renew(&many)).is_err());
+    let too_many = vec![kept; RENEWED_FILES_MAX + 1];
+    assert!(world.call(renew(&too_many)).is_err());
 }
 
 /// The error for a lease conflict includes the holder and the inode ID. The client uses them to
@@ -175,12 +176,12 @@ fn lease_conflict_reports_the_holder_and_inode() {
 fn cached_outcome_is_private_to_its_user() {
     let mut world = World::new();
     let call = 77_000;
-    for (caller, is_answered) in [(root(), true), (Caller::user("alice", &[]), false)] {
+    for (caller, should_succeed) in [(root(), true), (Caller::user("alice", &[]), false)] {
         let ticket = world.send(&caller, 1, call, create("/f"));
         let outcome = world
             .answer(ticket)
             .expect("the edit is committed immediately");
-        assert_eq!(outcome.is_ok(), is_answered, "{outcome:?}");
+        assert_eq!(outcome.is_ok(), should_succeed, "{outcome:?}");
     }
 }
 
@@ -226,32 +227,45 @@ fn retried_call_grants_no_access_to_other_blocks() {
     let Response::Created { status, .. } = response else {
         panic!("{response:?}");
     };
-    let mine = status.inode;
+    let own_inode = status.inode;
     let block =
-        added(call_as_alice(&mut world, 90_001, add("/alice/f", mine, None)).unwrap()).block;
-    let first = call_as_alice(&mut world, 90_002, stamp("/alice/f", mine, block));
+        expect_block(call_as_alice(&mut world, 90_001, add("/alice/f", own_inode, None)).unwrap())
+            .block;
+    let first = call_as_alice(&mut world, 90_002, stamp("/alice/f", own_inode, block));
     assert!(matches!(first, Ok(Response::NewStamp { .. })));
-    let again = call_as_alice(&mut world, 90_002, stamp("/alice/f", mine, block));
-    assert_eq!(again, first);
-    for (path, inode) in [("/alice/f", mine), ("/secret", secret), ("", InodeId(0))] {
+    let retried = call_as_alice(&mut world, 90_002, stamp("/alice/f", own_inode, block));
+    assert_eq!(retried, first);
+    for (path, inode) in [
+        ("/alice/f", own_inode),
+        ("/secret", secret),
+        ("", InodeId(0)),
+    ] {
         let taken = call_as_alice(&mut world, 90_002, stamp(path, inode, blocks[0]));
         assert!(taken.is_err(), "{path}: {taken:?}");
     }
 
     // Alice closes the file, and another user appends to it.
-    let last = of_length(block, 100);
-    received(&mut world, &mut nodes[..1], last);
-    let closed = call_as_alice(&mut world, 90_003, complete("/alice/f", mine, Some(last)));
+    let last = with_length(block, 100);
+    report_received(&mut world, &mut nodes[..1], last);
+    let closed = call_as_alice(
+        &mut world,
+        90_003,
+        complete("/alice/f", own_inode, Some(last)),
+    );
     assert_eq!(closed, Ok(YES));
     let appended = call_as_alice(&mut world, 90_004, append("/alice/f", false));
     assert!(appended.is_ok(), "{appended:?}");
-    let closed = call_as_alice(&mut world, 90_005, complete("/alice/f", mine, Some(last)));
+    let closed = call_as_alice(
+        &mut world,
+        90_005,
+        complete("/alice/f", own_inode, Some(last)),
+    );
     assert_eq!(closed, Ok(YES));
-    let theirs = world.call_as(&root(), 2, append("/alice/f", false));
-    assert!(theirs.is_ok(), "{theirs:?}");
+    let other_client = world.call_as(&root(), 2, append("/alice/f", false));
+    assert!(other_client.is_ok(), "{other_client:?}");
     for (call, request) in [
-        (90_001, add("/alice/f", mine, None)),
-        (90_002, stamp("/alice/f", mine, last)),
+        (90_001, add("/alice/f", own_inode, None)),
+        (90_002, stamp("/alice/f", own_inode, last)),
         (90_004, append("/alice/f", false)),
     ] {
         let taken = call_as_alice(&mut world, call, request);

@@ -2,8 +2,8 @@
 //! stamp on the writer's behalf.
 
 use crate::datanode::{
-    BLOCK, Node, YES, add, added, append, assert_replays, cluster, complete, locate, of_length,
-    open_replicated, received, recoveries, synchronized, written,
+    BLOCK, Node, YES, add, append, assert_replays, cluster, complete, expect_block, locate,
+    open_replicated, recoveries, recovery_result, report_received, with_length, written,
 };
 use crate::support::{World, reload, root};
 use hadal_proto::Fault;
@@ -44,27 +44,27 @@ fn confirm(world: &mut World, pipeline: &[Node], block: Block, new: Block) -> Re
 
 #[test]
 fn writer_can_close_the_file_with_the_old_stamp() {
-    let (mut world, mut nodes, inode, kept) = reopened();
-    let new = begin(&mut world, &nodes[0], kept).unwrap();
+    let (mut world, mut nodes, inode, old_block) = reopened();
+    let new = begin(&mut world, &nodes[0], old_block).unwrap();
     assert_replays(&world);
     for _repeated in 0..2 {
-        confirm(&mut world, &nodes[..2], kept, new).unwrap();
+        confirm(&mut world, &nodes[..2], old_block, new).unwrap();
     }
     assert_replays(&world);
     let open = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
     assert_eq!((open.block, open.locations.len()), (new, 2));
 
-    let close = || complete("/f", inode, Some(of_length(kept, 300)));
-    nodes[2].reports(&mut world, ChangeKind::Received, kept);
+    let close = || complete("/f", inode, Some(with_length(old_block, 300)));
+    nodes[2].reports(&mut world, ChangeKind::Received, old_block);
     assert_ne!(
         world.ok(close()),
         YES,
         "a stale replica must not allow the file to close"
     );
-    received(&mut world, &mut nodes[..2], of_length(new, 300));
+    report_received(&mut world, &mut nodes[..2], with_length(new, 300));
     assert_eq!(world.ok(close()), YES);
     let closed = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
-    assert_eq!(closed.block, of_length(new, 300));
+    assert_eq!(closed.block, with_length(new, 300));
     assert_eq!(closed.locations.len(), 2);
     // Once the file is closed, the old stamp is rejected. Otherwise, a writer that lost its lease
     // to recovery, and therefore also has an old stamp, would see its close succeed.
@@ -73,36 +73,36 @@ fn writer_can_close_the_file_with_the_old_stamp() {
 
 #[test]
 fn old_stamp_stays_valid_after_failover_or_image_load() {
-    let (mut world, nodes, inode, kept) = reopened();
-    let new = begin(&mut world, &nodes[0], kept).unwrap();
+    let (mut world, nodes, inode, old_block) = reopened();
+    let new = begin(&mut world, &nodes[0], old_block).unwrap();
     for ns in [world.replayed(), reload(&world.ns)] {
         let mut next = World::standby(ns);
         next.now = world.now;
         next.activate(2);
         let nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
-        confirm(&mut next, &nodes, kept, new).unwrap();
+        confirm(&mut next, &nodes, old_block, new).unwrap();
         let older = Block {
-            generation_stamp: GenerationStamp(kept.generation_stamp.0 - 1),
-            ..of_length(kept, BLOCK)
+            generation_stamp: GenerationStamp(old_block.generation_stamp.0 - 1),
+            ..with_length(old_block, BLOCK)
         };
         assert_eq!(next.fails(add("/f", inode, Some(older))).0, InvalidArgument);
-        added(next.ok(add("/f", inode, Some(of_length(kept, BLOCK)))));
+        expect_block(next.ok(add("/f", inode, Some(with_length(old_block, BLOCK)))));
         let first = locate(&mut next, "/f", 0, 1).blocks[0].block;
-        assert_eq!(first, of_length(new, BLOCK));
+        assert_eq!(first, with_length(new, BLOCK));
     }
 }
 
 #[test]
 fn a_close_before_the_confirmation_starts_lease_recovery() {
-    let (mut world, nodes, inode, kept) = reopened();
-    let new = begin(&mut world, &nodes[0], kept).unwrap();
-    let close = complete("/f", inode, Some(kept));
+    let (mut world, nodes, inode, old_block) = reopened();
+    let new = begin(&mut world, &nodes[0], old_block).unwrap();
+    let close = complete("/f", inode, Some(old_block));
     assert_eq!(world.fails(close).0, LeaseExpired);
-    let late = confirm(&mut world, &nodes, kept, new);
+    let late = confirm(&mut world, &nodes, old_block, new);
     assert_eq!(late.unwrap_err().class, LeaseExpired);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
-    assert_eq!((work.block, work.locations.len()), (kept, 3));
-    let result = synchronized(&work, 100);
+    assert_eq!((work.block, work.locations.len()), (old_block, 3));
+    let result = recovery_result(&work, 100);
     nodes[primary].ask(&mut world, result).unwrap();
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (100, false));
@@ -112,26 +112,26 @@ fn a_close_before_the_confirmation_starts_lease_recovery() {
 /// must check that the block is open.
 #[test]
 fn new_stamp_is_issued_only_while_the_block_is_open() {
-    let (mut world, nodes, inode, kept) = reopened();
-    let refused = |world: &mut World, block| {
+    let (mut world, nodes, inode, old_block) = reopened();
+    let assert_rejected = |world: &mut World, block| {
         let fault = begin(world, &nodes[0], block).unwrap_err();
         assert_eq!(fault.class, LeaseExpired);
     };
-    refused(&mut world, of_length(kept, 99));
-    assert_eq!(world.ok(complete("/f", inode, Some(kept))), YES);
-    refused(&mut world, kept);
+    assert_rejected(&mut world, with_length(old_block, 99));
+    assert_eq!(world.ok(complete("/f", inode, Some(old_block))), YES);
+    assert_rejected(&mut world, old_block);
 
     world.ok(append("/f", false));
-    let first = begin(&mut world, &nodes[0], kept).unwrap();
-    let second = begin(&mut world, &nodes[1], kept).unwrap();
-    confirm(&mut world, &nodes, kept, first).unwrap();
-    refused(&mut world, kept);
-    let rival = confirm(&mut world, &nodes[1..], kept, second);
-    assert_eq!(rival.unwrap_err().class, LeaseExpired);
+    let first = begin(&mut world, &nodes[0], old_block).unwrap();
+    let second = begin(&mut world, &nodes[1], old_block).unwrap();
+    confirm(&mut world, &nodes, old_block, first).unwrap();
+    assert_rejected(&mut world, old_block);
+    let competing = confirm(&mut world, &nodes[1..], old_block, second);
+    assert_eq!(competing.unwrap_err().class, LeaseExpired);
 
     let recover = Request::RecoverLease { path: "/f".into() };
     world.call_as(&root(), 2, recover).unwrap();
-    refused(&mut world, first);
+    assert_rejected(&mut world, first);
 }
 
 /// Writers that keep their generation stamp never add DataNodes to a short pipeline. The append
@@ -141,8 +141,8 @@ fn new_stamp_is_issued_only_while_the_block_is_open() {
 fn append_includes_datanodes_with_reports_in_flight() {
     let (mut world, mut nodes) = cluster();
     let inode = open_replicated(&mut world, "/f");
-    let block = of_length(added(world.ok(add("/f", inode, None))).block, 100);
-    received(&mut world, &mut nodes[..1], block);
+    let block = with_length(expect_block(world.ok(add("/f", inode, None))).block, 100);
+    report_received(&mut world, &mut nodes[..1], block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
     let Response::Appended { reopened, .. } = world.ok(append("/f", false)) else {
         panic!("expected an append response");

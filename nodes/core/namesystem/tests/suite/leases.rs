@@ -1,7 +1,7 @@
 //! Tests for leases and lease recovery.
 
 use crate::datanode::{
-    NO, Node, YES, add, added, cluster, complete, locate, open_replicated, recoveries,
+    NO, Node, YES, add, cluster, complete, expect_block, locate, open_replicated, recoveries,
 };
 use crate::support::{World, create, overwrite, reload, renew, root};
 use hadal_blocks::HostLists;
@@ -18,7 +18,7 @@ use hadal_types::{Block, BlockState, GenerationStamp, InodeId};
 /// stores the block.
 fn start_writing(world: &mut World, nodes: &mut [Node]) -> (InodeId, LocatedBlock, usize) {
     let inode = world.open("/f");
-    let found = added(world.ok(add("/f", inode, None)));
+    let found = expect_block(world.ok(add("/f", inode, None)));
     let node_index = found.locations[0].datanode.0 as usize - 1;
     nodes[node_index].reports(world, ChangeKind::Receiving, found.block);
     (inode, found, node_index)
@@ -26,7 +26,7 @@ fn start_writing(world: &mut World, nodes: &mut [Node]) -> (InodeId, LocatedBloc
 
 /// Another client can take over a file only after the holder's lease passes the soft limit.
 #[test]
-fn another_client_takes_a_file_over_after_the_soft_limit() {
+fn another_client_can_take_over_after_the_soft_limit() {
     let mut world = World::new();
     let inode = world.open("/f");
     let (class, message) = world.fails(create("/f"));
@@ -35,17 +35,21 @@ fn another_client_takes_a_file_over_after_the_soft_limit() {
         message.contains("already the current lease holder"),
         "{message}"
     );
-    let theirs = |world: &mut World| world.call_as(&root(), 2, create("/f")).unwrap_err();
-    let fault = theirs(&mut world);
+    let other_client = |world: &mut World| world.call_as(&root(), 2, create("/f")).unwrap_err();
+    let fault = other_client(&mut world);
     assert_eq!(fault.class, AlreadyBeingCreated);
     assert!(fault.message.contains("currently owned by"), "{fault:?}");
-    world.pass(59_000);
+    world.advance(59_000);
     world.ok(renew(&[inode]));
-    world.pass(59_000);
-    assert_eq!(theirs(&mut world).class, AlreadyBeingCreated, "renewed");
-    world.pass(2_000);
+    world.advance(59_000);
     assert_eq!(
-        theirs(&mut world).class,
+        other_client(&mut world).class,
+        AlreadyBeingCreated,
+        "renewed"
+    );
+    world.advance(2_000);
+    assert_eq!(
+        other_client(&mut world).class,
         AlreadyExists,
         "the file should be closed but still exist"
     );
@@ -62,15 +66,15 @@ fn files_are_closed_after_the_hard_limit() {
     let mut world = World::new();
     let one = world.open("/one");
     let two = world.open("/two");
-    let theirs = world.call_as(&root(), 2, create("/theirs"));
-    assert!(theirs.is_ok());
-    world.pass(3_599_000);
+    let other_client = world.call_as(&root(), 2, create("/theirs"));
+    assert!(other_client.is_ok());
+    world.advance(3_599_000);
     world.ok(renew(&[one, two]));
-    world.pass(10_000);
+    world.advance(10_000);
     assert!(world.stat("/one").unwrap().under_construction);
     assert!(world.stat("/two").unwrap().under_construction);
     assert!(!world.stat("/theirs").unwrap().under_construction);
-    world.pass(3_700_000);
+    world.advance(3_700_000);
     for (path, inode) in [("/one", one), ("/two", two)] {
         assert!(!world.stat(path).unwrap().under_construction);
         assert_eq!(world.fails(add(path, inode, None)).0, LeaseExpired);
@@ -92,7 +96,7 @@ fn mass_expiry_yields_to_other_calls() {
     for file in 0..FILES {
         world.open(&format!("/f{file}"));
     }
-    world.pass(3_599_000);
+    world.advance(3_599_000);
     let mut largest_batch = 0;
     while world.stat("/f1999").unwrap().under_construction {
         let due = world
@@ -120,13 +124,13 @@ fn mass_expiry_yields_to_other_calls() {
 fn leases_are_renewed_at_promotion() {
     let mut world = World::new();
     world.open("/f");
-    world.pass(3_000_000);
+    world.advance(3_000_000);
     let mut next = World::standby(world.replayed());
     next.now = world.now.after_ms(3_000_000);
     next.activate(2);
-    next.pass(3_000_000);
+    next.advance(3_000_000);
     assert!(next.stat("/f").unwrap().under_construction);
-    next.pass(700_000);
+    next.advance(700_000);
     assert!(!next.stat("/f").unwrap().under_construction);
 }
 
@@ -141,10 +145,10 @@ fn no_lease_is_recovered_in_safe_mode() {
         world.answers.remove(&(1 << 41));
     };
     safe_mode(&mut world, admin::SafeModeAction::Enter);
-    world.pass(4_000_000);
+    world.advance(4_000_000);
     assert!(world.stat("/f").unwrap().under_construction);
     safe_mode(&mut world, admin::SafeModeAction::Leave);
-    world.pass(3_000);
+    world.advance(3_000);
     assert!(!world.stat("/f").unwrap().under_construction);
 }
 
@@ -153,7 +157,7 @@ fn no_lease_is_recovered_in_safe_mode() {
 fn an_unwritten_block_is_dropped_by_recovery() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
-    let found = added(world.ok(add("/f", inode, None)));
+    let found = expect_block(world.ok(add("/f", inode, None)));
     assert_eq!(world.ok(complete("/f", inode, Some(found.block))), NO);
     assert_eq!(world.ok(Request::RecoverLease { path: "/f".into() }), YES);
     assert!(locate(&mut world, "/f", 0, 1).blocks.is_empty());
@@ -166,15 +170,15 @@ fn an_unwritten_block_is_dropped_by_recovery() {
 fn recovery_waits_for_dead_datanodes() {
     let (mut world, mut nodes) = cluster();
     let inode = world.open("/f");
-    let found = added(world.ok(add("/f", inode, None)));
+    let found = expect_block(world.ok(add("/f", inode, None)));
     for node in &mut nodes {
         node.reports(&mut world, ChangeKind::Receiving, found.block);
     }
-    world.pass(4_000_000);
+    world.advance(4_000_000);
     Node::register(4, &mut world);
     let recover = || Request::RecoverLease { path: "/f".into() };
     assert_eq!(world.ok(recover()), NO);
-    world.pass(10_000_000);
+    world.advance(10_000_000);
     assert!(world.stat("/f").unwrap().under_construction);
     assert!(world.ns.blocks().stored(found.block.id).is_some());
     // One DataNode returns with its replica, and recovery proceeds.
@@ -191,13 +195,13 @@ fn recovery_waits_for_dead_datanodes() {
 fn replicas_on_dead_datanodes_are_remembered_across_a_failover() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
-    let found = added(world.ok(add("/f", inode, None)));
+    let found = expect_block(world.ok(add("/f", inode, None)));
     let mut next = World::standby(world.replayed());
     next.now = world.now;
     let mut replica_holder = Node::register(1, &mut next);
     replica_holder.reports(&mut next, ChangeKind::Receiving, found.block);
     next.activate(2);
-    next.pass(4_000_000);
+    next.advance(4_000_000);
     Node::register(4, &mut next);
     let recover = || Request::RecoverLease { path: "/f".into() };
     assert_eq!(next.call_as(&root(), 2, recover()).unwrap(), NO);
@@ -213,7 +217,7 @@ fn replicas_on_dead_datanodes_are_remembered_across_a_failover() {
 fn restarted_after_add_block(from_image: bool) -> (World, Block) {
     let (mut world, _nodes) = cluster();
     let inode = open_replicated(&mut world, "/f");
-    let block = added(world.ok(add("/f", inode, None))).block;
+    let block = expect_block(world.ok(add("/f", inode, None))).block;
     let mut next = World::standby(if from_image {
         reload(&world.ns)
     } else {
@@ -232,8 +236,10 @@ fn recover_lease(world: &mut World) -> Response {
 /// Advances the clock while `nodes` keep sending heartbeats.
 fn wait(world: &mut World, nodes: &[Node], minutes: u64) {
     for _ in 0..minutes {
-        world.pass(60_000);
-        nodes.iter().for_each(|node| drop(node.beat(world)));
+        world.advance(60_000);
+        nodes
+            .iter()
+            .for_each(|node| drop(node.send_heartbeat(world)));
     }
 }
 
@@ -274,7 +280,7 @@ fn held_call_gets_a_reply_even_if_recovery_never_finishes() {
             world.pump();
             assert!(world.answer(ticket).unwrap().unwrap_err().is_retriable());
         } else {
-            world.pass(10_000);
+            world.advance(10_000);
             assert_eq!(world.answer(ticket).unwrap().unwrap().response, NO);
         }
     }
@@ -287,10 +293,10 @@ fn recovery_waits_for_a_member_that_has_not_registered_yet() {
     let (mut world, _) = restarted_after_add_block(false);
     let mut nodes = Vec::from([1, 2, 4].map(|id| Node::register(id, &mut world)));
     assert_eq!(recover_lease(&mut world), NO);
-    world.pass(25_000);
+    world.advance(25_000);
     assert!(recoveries(&mut world, &nodes).is_empty());
     nodes.push(Node::register(3, &mut world));
-    world.pass(2_000);
+    world.advance(2_000);
     let (_, work) = recoveries(&mut world, &nodes).remove(0);
     assert_eq!((work.locations.len(), work.awaits_others), (3, false));
 }
@@ -298,7 +304,7 @@ fn recovery_waits_for_a_member_that_has_not_registered_yet() {
 /// If a DataNode reports a replica as still being written, it has not restarted, so its replica
 /// contains every flushed byte.
 #[test]
-fn recovery_does_not_wait_for_other_members_if_one_has_kept_running() {
+fn recovery_starts_once_a_member_reports_an_open_replica() {
     let (mut world, block) = restarted_after_add_block(false);
     let mut node = Node::register(1, &mut world);
     node.reports(&mut world, ChangeKind::Receiving, block);
@@ -360,7 +366,7 @@ fn in_safe_mode_a_file_with_an_unlocated_block_cannot_be_opened() {
 
 /// A reader may treat a block as empty only if it can query the entire pipeline.
 #[test]
-fn readers_learn_whether_part_of_a_pipeline_is_down() {
+fn block_may_be_unwritten_only_if_its_whole_pipeline_is_up() {
     let (mut world, _) = restarted_after_add_block(false);
     for id in 1..=3 {
         assert!(!locate(&mut world, "/f", 0, 1).blocks[0].may_be_unwritten());
@@ -393,14 +399,14 @@ fn lease_recovery_goes_through_block_recovery() {
             })
     };
     assert!(
-        work(nodes[node_index].beat(&mut world)).is_none(),
+        work(nodes[node_index].send_heartbeat(&mut world)).is_none(),
         "recovery must not start before its edit is committed"
     );
     world.auto_commit = true;
     world.pump();
     assert_eq!(world.answer(ticket).unwrap().unwrap().response, NO);
-    let work =
-        work(nodes[node_index].beat(&mut world)).expect("the DataNode received a recovery command");
+    let work = work(nodes[node_index].send_heartbeat(&mut world))
+        .expect("the DataNode received a recovery command");
     assert_eq!(work[0].block.id, found.block.id);
     let recovery_id = work[0].recovery_id;
     assert!(recovery_id > found.block.generation_stamp);
@@ -416,9 +422,9 @@ fn lease_recovery_goes_through_block_recovery() {
         panic!("expected a list of open files");
     };
     assert_eq!(files[0].holder, NAMENODE_HOLDER);
-    let stamp = world.ns.applied();
+    let applied_before = world.ns.applied();
     assert_eq!(world.ok(recover()), NO);
-    assert_eq!(world.ns.applied(), stamp);
+    assert_eq!(world.ns.applied(), applied_before);
     let fault = world.call_as(&root(), 3, create("/f")).unwrap_err();
     assert_eq!(fault.class, RecoveryInProgress);
 
@@ -430,17 +436,17 @@ fn lease_recovery_goes_through_block_recovery() {
         delete,
     };
     let mut standby = World::standby(world.replayed());
-    let refused = nodes[node_index].ask(&mut standby, commit(recovery_id, false));
-    assert_eq!(refused.unwrap_err().class, Standby);
-    let refused = nodes[node_index].ask(
+    let rejected = nodes[node_index].ask(&mut standby, commit(recovery_id, false));
+    assert_eq!(rejected.unwrap_err().class, Standby);
+    let rejected = nodes[node_index].ask(
         &mut world,
         commit(GenerationStamp(recovery_id.0 - 1), false),
     );
-    assert_eq!(refused.unwrap_err().class, StaleReplica);
+    assert_eq!(rejected.unwrap_err().class, StaleReplica);
     let done = nodes[node_index].ask(&mut world, commit(recovery_id, false));
     assert_eq!(done, Ok(ToNode::Done));
-    let again = nodes[node_index].ask(&mut world, commit(recovery_id, false));
-    assert_eq!(again, Ok(ToNode::Done));
+    let retried = nodes[node_index].ask(&mut world, commit(recovery_id, false));
+    assert_eq!(retried, Ok(ToNode::Done));
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (321, false));
     assert_eq!(world.ok(recover()), YES);
@@ -485,7 +491,7 @@ fn recovery_resumes_after_a_failover() {
     next.activate(2);
     let mut node = Node::register(1, &mut next);
     node.reports(&mut next, ChangeKind::Receiving, found.block);
-    next.pass(30_000);
+    next.advance(30_000);
     let (_, work) = recoveries(&mut next, std::slice::from_ref(&node)).remove(0);
     let done = node.ask(
         &mut next,

@@ -2,7 +2,7 @@
 //! as loading it on one.
 
 use crate::datanode::Node;
-use crate::locations::{Chunks, load, root_of};
+use crate::locations::{Chunks, load, root_digest_report};
 use crate::support::{World, config, inode_varint as id};
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{
@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 const FILES: u64 = 50_000;
 const STORAGES: u64 = 6;
 /// Number of files in the single large directory, which spans several records and chunks.
-const LARGE: u64 = 40_000;
+const LARGE_DIRECTORY_FILES: u64 = 40_000;
 const NOW: Tick = Tick::from_ms(1_000);
 
 /// Loads an image with a few work items in flight at a time, each on its own thread.
@@ -96,7 +96,7 @@ fn large_namespace() -> (Namesystem, KnownLocations) {
     let (mut inode, mut parent, mut next) = (InodeId::ROOT.0, InodeId::ROOT, 0);
     let mut known = KnownLocations::new();
     for number in 0..FILES {
-        if number == 0 || number >= LARGE && number % 50 == 0 {
+        if number == 0 || number >= LARGE_DIRECTORY_FILES && number % 50 == 0 {
             inode += 1;
             parent = InodeId(inode);
             apply(EditOp::Mkdir {
@@ -137,8 +137,8 @@ fn large_namespace() -> (Namesystem, KnownLocations) {
                 n if n % 13 == 0 => 0,
                 _ => 3,
             };
-            let places = (0..count).map(|at| (next * 5 + at) % STORAGES);
-            blocks.push((new, places.collect()));
+            let storage_indices = (0..count).map(|at| (next * 5 + at) % STORAGES);
+            blocks.push((new, storage_indices.collect()));
             next += 1;
         }
         if !open {
@@ -169,20 +169,25 @@ fn image(ns: &Namesystem, known: &KnownLocations) -> Chunks {
         }
         out.push(value as u8);
     };
-    let (mut out, mut before) = (Vec::new(), 0);
+    let (mut out, mut previous_id) = (Vec::new(), 0);
     for (inode, blocks) in known {
-        if blocks.iter().all(|(_, places)| places.is_empty()) {
+        if blocks
+            .iter()
+            .all(|(_, storage_indices)| storage_indices.is_empty())
+        {
             continue;
         }
-        put(&mut out, inode - before);
-        before = *inode;
-        for (_, places) in blocks {
-            put(&mut out, places.len() as u64);
-            places.iter().for_each(|place| put(&mut out, *place));
+        put(&mut out, inode - previous_id);
+        previous_id = *inode;
+        for (_, storage_indices) in blocks {
+            put(&mut out, storage_indices.len() as u64);
+            storage_indices
+                .iter()
+                .for_each(|storage_index| put(&mut out, *storage_index));
         }
         if out.len() > 20_000 {
             chunks.push((Section::Locations, std::mem::take(&mut out).into()));
-            before = 0;
+            previous_id = 0;
         }
     }
     chunks.push((Section::Locations, out.into()));
@@ -201,34 +206,36 @@ fn parallel_load_matches_sequential_load() {
     }
     let into_namesystem =
         |loaded: Loaded| Namesystem::load(config(), BlockConfig::default(), 1, loaded);
-    let mut one = into_namesystem(load(&chunks).unwrap());
-    let mut many = into_namesystem(load_on_threads(&chunks).unwrap());
-    sort_on_threads(&mut many);
-    one.start(NOW);
-    many.start(NOW);
-    let places = known.values().flatten();
-    let places: usize = places.map(|(_, places)| places.len()).sum();
-    for ns in [&one, &many] {
+    let mut sequential = into_namesystem(load(&chunks).unwrap());
+    let mut parallel = into_namesystem(load_on_threads(&chunks).unwrap());
+    sort_on_threads(&mut parallel);
+    sequential.start(NOW);
+    parallel.start(NOW);
+    let storage_indices = known.values().flatten();
+    let storage_indices: usize = storage_indices
+        .map(|(_, storage_indices)| storage_indices.len())
+        .sum();
+    for ns in [&sequential, &parallel] {
         assert_eq!(ns.view().digest(), old.view().digest());
         assert_eq!(ns.view().retry_digest(), old.view().retry_digest());
         assert_eq!(ns.memory_estimate().inodes, old.memory_estimate().inodes);
-        assert_eq!(ns.blocks().unconfirmed(), places as u64);
+        assert_eq!(ns.blocks().unconfirmed(), storage_indices as u64);
         assert!(
             ns.blocks().digests_hold(),
             "the digests must match the replica lists"
         );
         assert!(ImageSource::new(ns.view()).eq(ImageSource::new(old.view())));
     }
-    assert_eq!(one.blocks().stats(), many.blocks().stats());
+    assert_eq!(sequential.blocks().stats(), parallel.blocks().stats());
     let total = old.memory_estimate().blocks;
     for id in 0..total {
         let of = |ns: &Namesystem| ns.blocks().stored(block(id).id);
-        assert!(of(&one).is_some());
-        assert_eq!(of(&one), of(&many));
+        assert!(of(&sequential).is_some());
+        assert_eq!(of(&sequential), of(&parallel));
     }
     // A storage's digest report confirms exactly the closed blocks that the image lists for that
     // storage.
-    let mut world = World::standby(many);
+    let mut world = World::standby(parallel);
     world.activate(9);
     let is_closed = |world: &World, block: &Block| {
         let stored = world.ns.blocks().stored(block.id);
@@ -236,21 +243,23 @@ fn parallel_load_matches_sequential_load() {
             && world.ns.blocks().is_complete(block.id)
     };
     for id in 1..=STORAGES {
-        Node::register_silent(u128::from(id), &mut world);
+        Node::register_without_report(u128::from(id), &mut world);
         let all = known.values().flatten();
         let stored_blocks: Vec<Block> = all
-            .filter(|(block, places)| places.contains(&(id - 1)) && is_closed(&world, block))
+            .filter(|(block, storage_indices)| {
+                storage_indices.contains(&(id - 1)) && is_closed(&world, block)
+            })
             .map(|(block, _)| *block)
             .collect();
         assert!(stored_blocks.len() > 10_000);
-        let root = root_of(u128::from(id), &world, &stored_blocks);
-        let answer = Node::silent(u128::from(id)).ask(&mut world, root);
+        let root = root_digest_report(u128::from(id), &world, &stored_blocks);
+        let response = Node::silent(u128::from(id)).ask(&mut world, root);
         assert!(
             matches!(
-                answer,
+                response,
                 Ok(hadal_proto::datanode::Response::Digest { ask: None, .. })
             ),
-            "{answer:?}"
+            "{response:?}"
         );
     }
     assert_eq!(world.ns.blocks().unconfirmed(), 0);
@@ -279,45 +288,49 @@ fn parallel_load_reports_the_same_corruption_errors() {
             continue;
         };
         let chunk = &chunks[at].1;
-        let mut refused = 0;
-        for damage in 0..4 {
+        let mut rejected = 0;
+        for corruption in 0..4 {
             let mut bytes = chunk.to_vec();
-            match damage {
+            match corruption {
                 0 => bytes.truncate(bytes.len() - 1),
                 1 => bytes.truncate(bytes.len() / 2),
                 2 => bytes[chunk.len() / 2] ^= 0x80,
                 _ => bytes[0] ^= 0x81,
             }
-            let mut damaged = chunks.clone();
-            damaged[at].1 = bytes.into();
-            let (one, many) = (load(&damaged), load_on_threads(&damaged));
+            let mut corrupted = chunks.clone();
+            corrupted[at].1 = bytes.into();
+            let (sequential, parallel) = (load(&corrupted), load_on_threads(&corrupted));
             assert_eq!(
-                one.as_ref().err(),
-                many.as_ref().err(),
-                "{section:?} {damage}"
+                sequential.as_ref().err(),
+                parallel.as_ref().err(),
+                "{section:?} {corruption}"
             );
-            refused += u32::from(one.is_err());
+            rejected += u32::from(sequential.is_err());
         }
         assert!(
-            refused >= 2,
-            "corruption in {section:?} was detected only {refused} times"
+            rejected >= 2,
+            "corruption in {section:?} was detected only {rejected} times"
         );
     }
     // Try a missing chunk and a duplicated chunk.
     for at in 0..chunks.len() {
-        let (section, mut fewer, mut twice) = (chunks[at].0, chunks.clone(), chunks.clone());
+        let (section, mut with_missing_chunk, mut with_duplicate_chunk) =
+            (chunks[at].0, chunks.clone(), chunks.clone());
         if section.is_side() || at % 5 != 0 {
             continue;
         }
-        fewer.remove(at);
-        twice.insert(at, chunks[at].clone());
-        for wrong in [fewer, twice] {
-            let (one, many) = (load(&wrong).err(), load_on_threads(&wrong).err());
+        with_missing_chunk.remove(at);
+        with_duplicate_chunk.insert(at, chunks[at].clone());
+        for invalid_image in [with_missing_chunk, with_duplicate_chunk] {
+            let (sequential, parallel) = (
+                load(&invalid_image).err(),
+                load_on_threads(&invalid_image).err(),
+            );
             assert!(
-                one.is_some() || section == Section::Header,
+                sequential.is_some() || section == Section::Header,
                 "{section:?} at {at}"
             );
-            assert_eq!(one, many, "{section:?} at {at}");
+            assert_eq!(sequential, parallel, "{section:?} at {at}");
         }
     }
 }
@@ -377,14 +390,17 @@ fn chunks_may_end_at_any_record_boundary() {
     };
     // Each record is [directory, count, zigzag delta]. Directory 1 has the entries 2, 4 and 5, and
     // directory 2 has the entry 3.
-    let good = load(&[[1, 1, 2], [1, 1, 6], [1, 1, 8], [2, 1, 2]]).unwrap();
-    let whole: Vec<_> = ImageSource::new(good.view()).collect();
-    let of = |section| whole.iter().filter(move |(of, _)| *of == section);
+    let valid = load(&[[1, 1, 2], [1, 1, 6], [1, 1, 8], [2, 1, 2]]).unwrap();
+    let rewritten: Vec<_> = ImageSource::new(valid.view()).collect();
+    let of = |section| rewritten.iter().filter(move |(of, _)| *of == section);
     assert_eq!(of(Section::Inodes).count(), 1);
-    let again: Vec<u8> = of(Section::Directories)
+    let directory_bytes: Vec<u8> = of(Section::Directories)
         .flat_map(|(_, b)| b.to_vec())
         .collect();
-    assert_eq!(again, [&id(1)[..], &[3, 2, 4, 2], &id(2), &[1, 2]].concat());
+    assert_eq!(
+        directory_bytes,
+        [&id(1)[..], &[3, 2, 4, 2], &id(2), &[1, 2]].concat()
+    );
     // Split a directory's entries across chunks so that the names are out of order.
     let swapped = load(&[[1, 1, 6], [1, 1, 2], [1, 1, 8], [2, 1, 2]]);
     let entry = ImageError::Entry {

@@ -38,17 +38,17 @@ fn known_files() -> (World, Vec<Block>) {
     world.mkdirs("/dir");
     world.touch("/dir/empty");
     let mut blocks = Vec::new();
-    for at in 0..40 {
-        let path = format!("/dir/part-{at}");
+    for index in 0..40 {
+        let path = format!("/dir/part-{index}");
         let lengths = [BLOCK, 77];
-        let lengths = &lengths[..1 + at % 2];
+        let lengths = &lengths[..1 + index % 2];
         blocks.extend(written(&mut world, &mut nodes, &path, lengths).1);
     }
     (world, blocks)
 }
 
 /// Builds the first digest report for a DataNode that has these replicas.
-pub(crate) fn root_of(id: u128, world: &World, blocks: &[Block]) -> FromNode {
+pub(crate) fn root_digest_report(id: u128, world: &World, blocks: &[Block]) -> FromNode {
     let mut tree = DigestTree::new(DigestKey::new(&world.ns.config().info));
     blocks.iter().for_each(|block| tree.insert(block));
     FromNode::DigestReport {
@@ -72,12 +72,12 @@ pub(crate) fn root_of(id: u128, world: &World, blocks: &[Block]) -> FromNode {
 fn saved_locations_are_used_once_digests_confirm_them() {
     let (old, blocks) = known_files();
     let chunks = image(&old.ns);
-    let sides: Vec<Section> = chunks
+    let side_sections: Vec<Section> = chunks
         .iter()
         .map(|(section, _)| *section)
         .filter(|section| section.is_side())
         .collect();
-    assert_eq!(sides, [Section::Storages, Section::Locations]);
+    assert_eq!(side_sections, [Section::Storages, Section::Locations]);
     let loaded = load(&chunks).unwrap();
     let mut ns = Namesystem::load(config(), BlockConfig::default(), 1, loaded);
     assert_eq!(ns.blocks().unconfirmed(), 3 * blocks.len() as u64);
@@ -85,27 +85,27 @@ fn saved_locations_are_used_once_digests_confirm_them() {
     let mut world = World::standby(ns);
     world.activate(9);
     for id in 1..=3 {
-        Node::register_silent(id, &mut world);
+        Node::register_without_report(id, &mut world);
     }
-    let known = |world: &mut World| {
+    let location_count = |world: &mut World| {
         locate(world, "/dir/part-1", 0, 9_000).blocks[0]
             .locations
             .len()
     };
     assert_eq!(
-        known(&mut world),
+        location_count(&mut world),
         0,
         "an unconfirmed location was returned to a reader"
     );
     for (id, confirmed) in (1..=3).zip(1..) {
-        let root = root_of(id, &world, &blocks);
+        let root = root_digest_report(id, &world, &blocks);
         let node = Node::silent(id);
-        let answer = node.ask(&mut world, root);
+        let response = node.ask(&mut world, root);
         assert!(
-            matches!(answer, Ok(ToNode::Digest { ask: None, .. })),
-            "{answer:?}"
+            matches!(response, Ok(ToNode::Digest { ask: None, .. })),
+            "{response:?}"
         );
-        assert_eq!(known(&mut world), confirmed);
+        assert_eq!(location_count(&mut world), confirmed);
     }
     assert_eq!(world.ns.blocks().unconfirmed(), 0);
     // The location section of the next image is byte-for-byte identical to the original.
@@ -120,10 +120,10 @@ fn image_without_locations_loads() {
     chunks.retain(|(section, _)| !section.is_side());
     load(&chunks).unwrap();
     let mut header = chunks[0].1.to_vec();
-    for (version, is_read) in [(0, false), (1, true), (2, false)] {
+    for (version, is_supported) in [(0, false), (1, true), (2, false)] {
         header[0] = version;
         chunks[0].1 = header.clone().into();
-        assert_eq!(load(&chunks).is_ok(), is_read, "version {version}");
+        assert_eq!(load(&chunks).is_ok(), is_supported, "version {version}");
     }
 }
 
@@ -133,16 +133,16 @@ fn image_without_locations_loads() {
 fn corrupt_locations_are_rejected_or_harmless() {
     let (old, _) = known_files();
     let chunks = image(&old.ns);
-    for (at, (section, chunk)) in chunks.iter().enumerate().skip(chunks.len() - 2) {
-        let mut refused = 0;
+    for (index, (section, chunk)) in chunks.iter().enumerate().skip(chunks.len() - 2) {
+        let mut rejected = 0;
         for byte in 0..chunk.len() {
             for flip in [1u8, 4, 0x80] {
                 let mut bytes = chunk.to_vec();
                 bytes[byte] ^= flip;
                 let mut flipped = chunks.clone();
-                flipped[at].1 = bytes.into();
+                flipped[index].1 = bytes.into();
                 match load(&flipped) {
-                    Err(_) => refused += 1,
+                    Err(_) => rejected += 1,
                     Ok(loaded) => {
                         let mut ns = Namesystem::load(config(), BlockConfig::default(), 1, loaded);
                         ns.start(old.now);
@@ -151,23 +151,23 @@ fn corrupt_locations_are_rejected_or_harmless() {
                 }
             }
         }
-        assert!(refused > 0 || *section == Section::Storages);
-        let mut cut = chunks.clone();
-        cut[at].1 = chunk.slice(..chunk.len() - 1);
+        assert!(rejected > 0 || *section == Section::Storages);
+        let mut truncated = chunks.clone();
+        truncated[index].1 = chunk.slice(..chunk.len() - 1);
         assert!(
-            load(&cut).is_err(),
+            load(&truncated).is_err(),
             "truncated {section:?} section was accepted"
         );
     }
-    let mut without = chunks.clone();
-    without.remove(chunks.len() - 2);
+    let mut without_storages = chunks.clone();
+    without_storages.remove(chunks.len() - 2);
     assert!(
-        load(&without).is_err(),
+        load(&without_storages).is_err(),
         "locations without a storage table were accepted"
     );
-    let mut twice = chunks.clone();
-    twice.extend(chunks.last().cloned());
-    assert!(load(&twice).is_err(), "duplicate files were accepted");
+    let mut duplicated = chunks.clone();
+    duplicated.extend(chunks.last().cloned());
+    assert!(load(&duplicated).is_err(), "duplicate files were accepted");
 }
 
 /// A saved location is dropped if the DataNode reports deleting the replica before it sends its
@@ -180,16 +180,16 @@ fn incremental_report_overrides_a_saved_location() {
     ns.start(old.now);
     let mut world = World::standby(ns);
     world.activate(9);
-    let mut node = Node::register_silent(1, &mut world);
+    let mut node = Node::register_without_report(1, &mut world);
     node.reports(&mut world, ChangeKind::Deleted, blocks[0]);
-    let FromNode::DigestReport { mut report } = root_of(1, &world, &blocks[1..]) else {
+    let FromNode::DigestReport { mut report } = root_digest_report(1, &world, &blocks[1..]) else {
         unreachable!()
     };
     report.includes = 1;
-    let answer = node.ask(&mut world, FromNode::DigestReport { report });
+    let response = node.ask(&mut world, FromNode::DigestReport { report });
     assert!(
-        matches!(answer, Ok(ToNode::Digest { ask: None, .. })),
-        "{answer:?}"
+        matches!(response, Ok(ToNode::Digest { ask: None, .. })),
+        "{response:?}"
     );
     let live = |block: &Block| world.ns.blocks().stored(block.id).unwrap().live;
     assert_eq!((live(&blocks[0]), live(&blocks[1])), (0, 1));

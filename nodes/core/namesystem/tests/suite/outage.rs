@@ -1,10 +1,10 @@
 //! Tests for reads without a JournalNode quorum. A NameNode with no HA peer keeps serving reads,
 //! using the namespace as of the last committed edit.
 
-use crate::datanode::{Node, added, complete, of_length};
+use crate::datanode::{Node, complete, expect_block, with_length};
 use crate::support::{
-    Rng, World, config, create, delete, info, list, locations, mkdirs, renew, root, some_call,
-    some_path,
+    Rng, World, config, create, delete, info, list, locations, mkdirs, random_call, random_path,
+    renew, root,
 };
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::client::{ClientCall, LocatedBlocks, Reply, Request, Response};
@@ -58,18 +58,18 @@ fn exists(reply: &Reply) -> bool {
 /// committed edit. The test runs long enough for the NameNode to replace its snapshot several
 /// times.
 #[test]
-fn reads_show_the_committed_edits_and_nothing_else() {
+fn reads_see_only_committed_edits() {
     for seed in 0..4 {
         let mut rng = Rng::new(70 + seed);
         let mut world = World::with(alone());
         world.auto_commit = false;
-        let mut behind = 0;
+        let mut checks_with_uncommitted_edits = 0;
         for call in 1..=6_000u64 {
             world.send(
                 &root(),
                 1 + u128::from(rng.below(3)),
                 call,
-                some_call(&mut rng),
+                random_call(&mut rng),
             );
             if rng.chance(30) {
                 let (committed, applied) = (world.ns.committed().0, world.ns.applied().0);
@@ -82,7 +82,7 @@ fn reads_show_the_committed_edits_and_nothing_else() {
                 continue;
             }
             let committed = world.ns.committed();
-            behind += u64::from(world.ns.applied() > committed);
+            checks_with_uncommitted_edits += u64::from(world.ns.applied() > committed);
             let digest = world.ns.view().digest();
             let mut expected = crate::support::fresh(NamesystemConfig {
                 alone: false,
@@ -100,7 +100,7 @@ fn reads_show_the_committed_edits_and_nothing_else() {
                 path: String::new(),
             }];
             for _ in 0..6 {
-                let path = some_path(&mut rng);
+                let path = random_path(&mut rng);
                 requests.extend([
                     info(&path),
                     list(&path, "", 0),
@@ -110,15 +110,15 @@ fn reads_show_the_committed_edits_and_nothing_else() {
                 ]);
             }
             for request in requests {
-                let shown = format!("seed {seed} at {committed}: {request:?}");
-                let theirs = expected.call(request.clone());
-                let ours = read_as(&mut world, &root(), request)
+                let context = format!("seed {seed} at {committed}: {request:?}");
+                let reference = expected.call(request.clone());
+                let actual = read_as(&mut world, &root(), request)
                     .expect("reads are served during an outage");
-                if let Ok(reply) = &ours {
-                    assert_eq!(reply.txid, committed, "{shown}");
+                if let Ok(reply) = &actual {
+                    assert_eq!(reply.txid, committed, "{context}");
                 }
-                let ours = ours.map(|reply| reply.response);
-                assert_eq!(ours, theirs, "{shown}");
+                let actual = actual.map(|reply| reply.response);
+                assert_eq!(actual, reference, "{context}");
             }
             assert_eq!(
                 world.ns.view().digest(),
@@ -126,7 +126,10 @@ fn reads_show_the_committed_edits_and_nothing_else() {
                 "a read modified the namespace"
             );
         }
-        assert!(behind > 5, "seed {seed}: {behind}");
+        assert!(
+            checks_with_uncommitted_edits > 5,
+            "seed {seed}: {checks_with_uncommitted_edits}"
+        );
     }
 }
 
@@ -162,12 +165,12 @@ fn reads_use_committed_permissions() {
         permission: 0o755,
     };
     world.send(&root(), 8, 1, open);
-    let stranger = Caller {
+    let other_user = Caller {
         user: "mallory".into(),
         groups: Vec::new(),
         superuser: false,
     };
-    let outcome = read_as(&mut world, &stranger, list("/private", "", 0))
+    let outcome = read_as(&mut world, &other_user, list("/private", "", 0))
         .expect("reads are served during an outage");
     assert_eq!(outcome.unwrap_err().class, FaultClass::AccessDenied);
 }
@@ -179,8 +182,8 @@ fn file_with_an_uncommitted_delete_keeps_its_locations() {
     let mut world = World::with(alone());
     let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
     let inode = world.open("/f");
-    let block = added(world.ok(crate::datanode::add("/f", inode, None))).block;
-    let written = of_length(block, 700);
+    let block = expect_block(world.ok(crate::datanode::add("/f", inode, None))).block;
+    let written = with_length(block, 700);
     nodes[0].reports(&mut world, ChangeKind::Received, written);
     assert_eq!(
         world.ok(complete("/f", inode, Some(written))),
@@ -194,16 +197,16 @@ fn file_with_an_uncommitted_delete_keeps_its_locations() {
     assert_eq!(located(reply), before);
     for node in &nodes {
         assert!(
-            node.beat(&mut world).is_empty(),
+            node.send_heartbeat(&mut world).is_empty(),
             "a replica was deleted too early"
         );
     }
     let applied = world.ns.applied();
     world.ns.handle_committed(applied);
-    let gone =
+    let after_commit =
         read_as(&mut world, &root(), locations("/f")).expect("reads are served during an outage");
-    assert_eq!(gone.unwrap_err().class, FaultClass::NotFound);
-    assert_eq!(nodes[0].beat(&mut world).len(), 1);
+    assert_eq!(after_commit.unwrap_err().class, FaultClass::NotFound);
+    assert_eq!(nodes[0].send_heartbeat(&mut world).len(), 1);
 }
 
 /// During an outage, a writer can still renew its lease, but calls that write edits are not served.
@@ -215,10 +218,10 @@ fn calls_that_need_the_journal_are_not_served() {
     for request in [create("/g"), mkdirs("/d"), delete("/f", false)] {
         assert!(read_as(&mut world, &root(), request).is_none());
     }
-    world.pass(3_000_000);
+    world.advance(3_000_000);
     let renewed = read(&mut world, renew(&[inode])).response;
     assert_eq!(renewed, Response::Done);
-    world.pass(3_000_000);
+    world.advance(3_000_000);
     let closed = world.ok(Request::IsFileClosed { path: "/f".into() });
     assert_eq!(
         closed,

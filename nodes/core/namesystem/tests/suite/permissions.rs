@@ -32,23 +32,23 @@ fn parent(path: &str) -> String {
 }
 
 impl Model {
-    fn may(&self, who: &Caller, path: &str, bits: u16) -> bool {
+    fn has_access(&self, requester: &Caller, path: &str, bits: u16) -> bool {
         let node = &self.0[path];
-        let class = if node.owner == who.user {
+        let class = if node.owner == requester.user {
             6
-        } else if who.groups.contains(&node.group) {
+        } else if requester.groups.contains(&node.group) {
             3
         } else {
             0
         };
-        who.superuser || node.mode >> class & bits == bits
+        requester.superuser || node.mode >> class & bits == bits
     }
 
-    fn search(&self, who: &Caller, path: &str) -> bool {
+    fn search(&self, requester: &Caller, path: &str) -> bool {
         let mut at = path.to_string();
         while at != "/" {
             at = parent(&at);
-            if self.0.contains_key(&at) && !self.may(who, &at, 1) {
+            if self.0.contains_key(&at) && !self.has_access(requester, &at, 1) {
                 return false;
             }
         }
@@ -63,12 +63,12 @@ impl Model {
         at
     }
 
-    fn sticky(&self, who: &Caller, path: &str) -> bool {
-        let above = &self.0[&parent(path)];
-        who.superuser
-            || above.mode & 0o1000 == 0
-            || above.owner == who.user
-            || self.0[path].owner == who.user
+    fn sticky(&self, requester: &Caller, path: &str) -> bool {
+        let parent_node = &self.0[&parent(path)];
+        requester.superuser
+            || parent_node.mode & 0o1000 == 0
+            || parent_node.owner == requester.user
+            || self.0[path].owner == requester.user
     }
 
     fn below<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a String, &'a Node)> {
@@ -78,9 +78,12 @@ impl Model {
             .filter(move |(at, _)| at.starts_with(&prefix) && at.as_str() != "/")
     }
 
-    fn may_remove(&self, who: &Caller, path: &str) -> bool {
-        let up = parent(path);
-        if !self.search(who, path) || !self.may(who, &up, 2) || !self.sticky(who, path) {
+    fn may_remove(&self, requester: &Caller, path: &str) -> bool {
+        let parent_path = parent(path);
+        if !self.search(requester, path)
+            || !self.has_access(requester, &parent_path, 2)
+            || !self.sticky(requester, path)
+        {
             return false;
         }
         let dirs = self
@@ -89,15 +92,15 @@ impl Model {
             .map(|(at, _)| at.as_str())
             .chain(self.0[path].dir.then_some(path));
         for dir in dirs {
-            if self.below(dir).next().is_some() && !self.may(who, dir, 7) {
+            if self.below(dir).next().is_some() && !self.has_access(requester, dir, 7) {
                 return false;
             }
         }
-        self.below(path).all(|(at, _)| self.sticky(who, at))
+        self.below(path).all(|(at, _)| self.sticky(requester, at))
     }
 }
 
-fn grow(rng: &mut Rng, world: &mut World) -> Model {
+fn random_tree(rng: &mut Rng, world: &mut World) -> Model {
     let mut model = Model::default();
     let root_node = Node {
         owner: "hdfs".into(),
@@ -112,8 +115,8 @@ fn grow(rng: &mut Rng, world: &mut World) -> Model {
     model.0.insert("/".into(), root_node);
     let mut dirs = vec!["/".to_string()];
     for at in 0..14 {
-        let up = rng.pick(&dirs).clone();
-        let path = format!("{}/n{at}", up.trim_end_matches('/'));
+        let parent_path = rng.pick(&dirs).clone();
+        let path = format!("{}/n{at}", parent_path.trim_end_matches('/'));
         let dir = rng.chance(60);
         if dir {
             world.mkdirs(&path);
@@ -158,21 +161,21 @@ fn permissions_agree_with_the_reference() {
         Caller::user("dave", &["users"]),
         Caller::superuser("hdfs"),
     ];
-    let (mut checks, mut refusals) = (0, 0);
+    let (mut checks, mut denials) = (0, 0);
     let mut seed = 0;
     while checks < 30_000 {
         seed += 1;
         let mut rng = Rng::new(seed);
         let mut world = World::new();
-        let model = grow(&mut rng, &mut world);
+        let model = random_tree(&mut rng, &mut world);
         let paths: Vec<_> = model.0.keys().skip(1).cloned().collect();
         for _ in 0..60 {
             let path = rng.pick(&paths).clone();
-            for who in &callers {
+            for requester in &callers {
                 let node = &model.0[&path];
-                let search = model.search(who, &path);
-                let owns = who.superuser || node.owner == who.user;
-                let free = format!("{}/free", path.trim_end_matches('/'));
+                let search = model.search(requester, &path);
+                let owns = requester.superuser || node.owner == requester.user;
+                let unused_path = format!("{}/free", path.trim_end_matches('/'));
                 // Denied calls change nothing, and allowed ones are undone, so every check sees the
                 // same tree as the model.
                 let access = rng.below(8) as u8;
@@ -182,7 +185,7 @@ fn permissions_agree_with_the_reference() {
                             path: path.clone(),
                             access,
                         },
-                        search && model.may(who, &path, access.into()),
+                        search && model.has_access(requester, &path, access.into()),
                         "checkAccess",
                     ),
                     (
@@ -192,16 +195,16 @@ fn permissions_agree_with_the_reference() {
                     ),
                     (
                         list(&path, "", 0),
-                        search && (!node.dir || model.may(who, &path, 5)),
+                        search && (!node.dir || model.has_access(requester, &path, 5)),
                         "getListing",
                     ),
                     (
                         Request::GetContentSummary { path: path.clone() },
                         search
-                            && (!node.dir || model.may(who, &path, 5))
+                            && (!node.dir || model.has_access(requester, &path, 5))
                             && model
                                 .below(&path)
-                                .all(|(at, node)| !node.dir || model.may(who, at, 5)),
+                                .all(|(at, node)| !node.dir || model.has_access(requester, at, 5)),
                         "getContentSummary",
                     ),
                     (
@@ -218,7 +221,9 @@ fn permissions_agree_with_the_reference() {
                             owner: String::new(),
                             group: node.group.clone(),
                         },
-                        search && owns && (who.superuser || who.groups.contains(&node.group)),
+                        search
+                            && owns
+                            && (requester.superuser || requester.groups.contains(&node.group)),
                         "setOwner, group",
                     ),
                     (
@@ -236,63 +241,86 @@ fn permissions_agree_with_the_reference() {
                             modified_ms: Some(1),
                             accessed_ms: Some(1),
                         },
-                        search && model.may(who, &path, 2),
+                        search && model.has_access(requester, &path, 2),
                         "setTimes",
                     ),
                 ];
-                for (request, allowed, what) in cases {
+                for (request, allowed, operation) in cases {
                     checks += 1;
-                    refusals += u32::from(!allowed);
-                    let outcome = world.call_as(who, 3, request);
-                    check(seed, who, &path, what, allowed, outcome.map(|_| ()));
+                    denials += u32::from(!allowed);
+                    let outcome = world.call_as(requester, 3, request);
+                    check(
+                        seed,
+                        requester,
+                        &path,
+                        operation,
+                        allowed,
+                        outcome.map(|_| ()),
+                    );
                 }
                 if node.dir {
-                    let allowed = search && model.may(who, &path, 1) && model.may(who, &path, 2);
-                    let created = world.call_as(who, 3, crate::support::mkdirs(&free));
-                    check(seed, who, &path, "mkdirs", allowed, created.map(|_| ()));
+                    let allowed = search
+                        && model.has_access(requester, &path, 1)
+                        && model.has_access(requester, &path, 2);
+                    let created = world.call_as(requester, 3, crate::support::mkdirs(&unused_path));
+                    check(
+                        seed,
+                        requester,
+                        &path,
+                        "mkdirs",
+                        allowed,
+                        created.map(|_| ()),
+                    );
                     if allowed {
-                        world.ok(delete(&free, false));
+                        world.ok(delete(&unused_path, false));
                     }
                     checks += 1;
                 }
             }
         }
         // Deleting changes the tree, so do it last and only once per tree.
-        let (path, who) = (rng.pick(&paths).clone(), rng.pick(&callers));
-        let allowed = model.may_remove(who, &path);
-        let outcome = world.call_as(who, 3, delete(&path, true));
-        check(seed, who, &path, "delete", allowed, outcome.map(|_| ()));
+        let (path, requester) = (rng.pick(&paths).clone(), rng.pick(&callers));
+        let allowed = model.may_remove(requester, &path);
+        let outcome = world.call_as(requester, 3, delete(&path, true));
+        check(
+            seed,
+            requester,
+            &path,
+            "delete",
+            allowed,
+            outcome.map(|_| ()),
+        );
     }
     assert!(
-        refusals > 5_000,
-        "only {refusals} of {checks} checks were denied"
+        denials > 5_000,
+        "only {denials} of {checks} checks were denied"
     );
 }
 
 fn check(
     seed: u64,
-    who: &Caller,
+    requester: &Caller,
     path: &str,
-    what: &str,
+    operation: &str,
     allowed: bool,
     outcome: Result<(), hadal_proto::Fault>,
 ) {
     match outcome {
         Ok(()) => assert!(
             allowed,
-            "seed {seed}: {what} {path} by {} should have been denied",
-            who.user
+            "seed {seed}: {operation} {path} by {} should have been denied",
+            requester.user
         ),
         Err(fault) => {
             assert_eq!(
                 fault.class,
                 FaultClass::AccessDenied,
-                "seed {seed}: {what} {path}: {fault:?}"
+                "seed {seed}: {operation} {path}: {fault:?}"
             );
             assert!(
                 !allowed,
-                "seed {seed}: {what} {path} by {}: {}",
-                who.user, fault.message
+                "seed {seed}: {operation} {path} by {}: {}",
+                requester.user, fault.message
             );
         }
     }
@@ -301,19 +329,23 @@ fn check(
 /// Checks delete and rename against the model, using a fresh tree each time.
 #[test]
 fn removal_agrees_with_the_reference() {
-    let (mut yes, mut no) = (0, 0);
+    let (mut allowed_count, mut denied_count) = (0, 0);
     for seed in 10_000..10_600 {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
-        let model = grow(&mut rng, &mut world);
+        let model = random_tree(&mut rng, &mut world);
         let paths: Vec<_> = model.0.keys().skip(1).cloned().collect();
         let path = rng.pick(&paths).clone();
         let user = *rng.pick(&["alice", "bob", "carol"]);
-        let who = Caller::user(user, &["staff"]);
-        let up = parent(&path);
-        let to = format!("{}/moved", up.trim_end_matches('/'));
-        let (request, allowed, what) = if rng.chance(33) {
-            (delete(&path, true), model.may_remove(&who, &path), "delete")
+        let requester = Caller::user(user, &["staff"]);
+        let parent_path = parent(&path);
+        let to = format!("{}/moved", parent_path.trim_end_matches('/'));
+        let (request, allowed, operation) = if rng.chance(33) {
+            (
+                delete(&path, true),
+                model.may_remove(&requester, &path),
+                "delete",
+            )
         } else if rng.chance(50) {
             let request = Request::Rename {
                 from: path.clone(),
@@ -321,22 +353,37 @@ fn removal_agrees_with_the_reference() {
                 overwrite: false,
                 to_trash: true,
             };
-            (request, model.may_remove(&who, &path), "move to trash")
+            (
+                request,
+                model.may_remove(&requester, &path),
+                "move to trash",
+            )
         } else {
-            let allowed =
-                model.search(&who, &path) && model.may(&who, &up, 2) && model.sticky(&who, &path);
+            let allowed = model.search(&requester, &path)
+                && model.has_access(&requester, &parent_path, 2)
+                && model.sticky(&requester, &path);
             (crate::support::rename(&path, &to, false), allowed, "rename")
         };
-        let outcome = world.call_as(&who, 3, request);
-        check(seed, &who, &path, what, allowed, outcome.map(|_| ()));
+        let outcome = world.call_as(&requester, 3, request);
+        check(
+            seed,
+            &requester,
+            &path,
+            operation,
+            allowed,
+            outcome.map(|_| ()),
+        );
         if allowed {
-            yes += 1;
+            allowed_count += 1;
         } else {
-            no += 1;
+            denied_count += 1;
         }
-        assert!(model.ancestor(&path) == up);
+        assert!(model.ancestor(&path) == parent_path);
     }
-    assert!(yes > 50 && no > 50, "{yes} allowed, {no} denied");
+    assert!(
+        allowed_count > 50 && denied_count > 50,
+        "{allowed_count} allowed, {denied_count} denied"
+    );
 }
 
 /// Scripts and users rely on these exact messages.
@@ -368,17 +415,17 @@ fn permission_errors_match_hdfs_wording() {
         "Permission denied. user=bob is not the owner of inode=/home/alice"
     );
     let alice = Caller::user("alice", &["staff"]);
-    let give = |owner: &str, group: &str| Request::SetOwner {
+    let chown = |owner: &str, group: &str| Request::SetOwner {
         path: "/home/alice".into(),
         owner: owner.into(),
         group: group.into(),
     };
-    let fault = world.call_as(&alice, 2, give("bob", "")).unwrap_err();
+    let fault = world.call_as(&alice, 2, chown("bob", "")).unwrap_err();
     assert_eq!(
         fault.message,
         "User alice is not a super user (non-super user cannot change owner)."
     );
-    let fault = world.call_as(&alice, 2, give("", "wheel")).unwrap_err();
+    let fault = world.call_as(&alice, 2, chown("", "wheel")).unwrap_err();
     assert_eq!(fault.message, "User alice does not belong to wheel");
     world.ok(Request::SetPermission {
         path: "/home".into(),
@@ -429,9 +476,9 @@ fn only_readers_can_trigger_replica_verification() {
         }],
     };
     for (caller, is_checked) in [(Caller::user("bob", &[]), false), (root(), true)] {
-        let answer = world.call_as(&caller, 2, report.clone());
-        assert_eq!(answer, Ok(Response::Done));
-        let commands = nodes[0].beat(&mut world).into_iter();
+        let response = world.call_as(&caller, 2, report.clone());
+        assert_eq!(response, Ok(Response::Done));
+        let commands = nodes[0].send_heartbeat(&mut world).into_iter();
         let mut actions = commands.map(|command| command.action);
         let checked = actions.any(|action| matches!(action, Action::Verify { .. }));
         assert_eq!(checked, is_checked, "{}", caller.user);

@@ -2,8 +2,9 @@
 //! and how it completes.
 
 use crate::datanode::{
-    BLOCK, NO, Node, YES, add, added, assert_replays, cluster, complete, locate, new_stamp,
-    of_length, open_replicated, received, recoveries, synchronized, update_pipeline, written,
+    BLOCK, NO, Node, YES, add, assert_replays, cluster, complete, expect_block, locate, new_stamp,
+    open_replicated, recoveries, recovery_result, report_received, update_pipeline, with_length,
+    written,
 };
 use crate::support::{World, config, renew, root};
 use hadal_blocks::BlockConfig;
@@ -22,9 +23,9 @@ fn recover() -> Request {
 }
 
 /// Creates an open file with a block that is being written to all three DataNodes.
-fn in_flight(world: &mut World, nodes: &mut [Node]) -> Block {
+fn start_block_write(world: &mut World, nodes: &mut [Node]) -> Block {
     let inode = open_replicated(world, "/f");
-    let found = added(world.ok(add("/f", inode, None)));
+    let found = expect_block(world.ok(add("/f", inode, None)));
     assert_eq!(found.locations.len(), 3);
     for node in nodes {
         node.reports(world, ChangeKind::Receiving, found.block);
@@ -36,7 +37,7 @@ fn in_flight(world: &mut World, nodes: &mut [Node]) -> Block {
 /// upper bound on the elapsed milliseconds, along with the commands.
 fn next_commands(world: &mut World, nodes: &[Node]) -> (u64, Vec<(usize, RecoveryWork)>) {
     for step in 1..1_000 {
-        world.pass(2_000);
+        world.advance(2_000);
         let commands = recoveries(world, nodes);
         if !commands.is_empty() {
             return (step * 2_000, commands);
@@ -51,7 +52,7 @@ fn next_commands(world: &mut World, nodes: &[Node]) -> (u64, Vec<(usize, Recover
 #[test]
 fn a_lost_recovery_is_retried_with_another_primary() {
     let (mut world, mut nodes) = cluster();
-    let block = in_flight(&mut world, &mut nodes);
+    let block = start_block_write(&mut world, &mut nodes);
     assert_eq!(world.ok(recover()), NO);
     let first = recoveries(&mut world, &nodes);
     assert_eq!(first.len(), 1);
@@ -72,10 +73,10 @@ fn a_lost_recovery_is_retried_with_another_primary() {
     let mut primaries = BTreeSet::from([first[0].0]);
     let mut last = first[0].clone();
     for _ in 0..2 {
-        let (took, commands) = next_commands(&mut world, &nodes);
+        let (elapsed_ms, commands) = next_commands(&mut world, &nodes);
         assert!(
-            took >= 20_000,
-            "retried after {took} ms, before the previous attempt timed out"
+            elapsed_ms >= 20_000,
+            "retried after {elapsed_ms} ms, before the previous attempt timed out"
         );
         assert_eq!(commands.len(), 1);
         assert!(
@@ -90,10 +91,10 @@ fn a_lost_recovery_is_retried_with_another_primary() {
         3,
         "each DataNode should have been primary once"
     );
-    let late = nodes[first[0].0].ask(&mut world, synchronized(&first[0].1, 10));
+    let late = nodes[first[0].0].ask(&mut world, recovery_result(&first[0].1, 10));
     assert_eq!(late.unwrap_err().class, StaleReplica);
     assert!(world.stat("/f").unwrap().under_construction);
-    let done = nodes[last.0].ask(&mut world, synchronized(&last.1, 11));
+    let done = nodes[last.0].ask(&mut world, recovery_result(&last.1, 11));
     assert!(done.is_ok(), "{done:?}");
     let located = locate(&mut world, "/f", 0, 1);
     assert_eq!(
@@ -113,26 +114,29 @@ fn a_lost_recovery_is_retried_with_another_primary() {
 #[test]
 fn a_dead_primary_does_not_keep_the_file_open() {
     let (mut world, mut nodes) = cluster();
-    in_flight(&mut world, &mut nodes);
+    start_block_write(&mut world, &mut nodes);
     assert_eq!(world.ok(recover()), NO);
     let (dead, first) = recoveries(&mut world, &nodes).remove(0);
     let alive: Vec<usize> = (0..3).filter(|at| *at != dead).collect();
-    let mut others = Vec::new();
+    let mut retries = Vec::new();
     for _ in 0..600 {
-        world.pass(2_000);
+        world.advance(2_000);
         for at in &alive {
             let commands = recoveries(&mut world, &nodes[*at..=*at]);
-            others.extend(commands.into_iter().map(|(_, work)| work));
+            retries.extend(commands.into_iter().map(|(_, work)| work));
         }
     }
-    assert!((4..12).contains(&others.len()), "{}", others.len());
-    let last = others
+    assert!((4..12).contains(&retries.len()), "{}", retries.len());
+    let last = retries
         .last()
         .expect("the list was just checked to be non-empty");
     assert!(last.recovery_id > first.recovery_id);
-    let parts: Vec<_> = last.locations.iter().map(|node| node.datanode.0).collect();
-    assert!(!parts.contains(&(dead as u128 + 1)), "{parts:?}");
-    let done = nodes[alive[0]].ask(&mut world, synchronized(last, 5));
+    let participants: Vec<_> = last.locations.iter().map(|node| node.datanode.0).collect();
+    assert!(
+        !participants.contains(&(dead as u128 + 1)),
+        "{participants:?}"
+    );
+    let done = nodes[alive[0]].ask(&mut world, recovery_result(last, 5));
     assert!(done.is_ok());
     assert!(!world.stat("/f").unwrap().under_construction);
 }
@@ -141,19 +145,19 @@ fn a_dead_primary_does_not_keep_the_file_open() {
 #[test]
 fn recovery_that_finds_no_data_leaves_an_empty_file() {
     let (mut world, mut nodes) = cluster();
-    let block = in_flight(&mut world, &mut nodes);
+    let block = start_block_write(&mut world, &mut nodes);
     assert_eq!(world.ok(recover()), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
-    let nothing = || FromNode::CommitBlockSynchronization {
+    let empty_result = || FromNode::CommitBlockSynchronization {
         block: block.id,
         recovery_id: work.recovery_id,
         length: 0,
         nodes: Vec::new(),
         delete: true,
     };
-    assert!(nodes[primary].ask(&mut world, nothing()).is_ok());
+    assert!(nodes[primary].ask(&mut world, empty_result()).is_ok());
     assert!(
-        nodes[primary].ask(&mut world, nothing()).is_ok(),
+        nodes[primary].ask(&mut world, empty_result()).is_ok(),
         "a repeated result must be accepted"
     );
     let status = world.stat("/f").unwrap();
@@ -167,7 +171,7 @@ fn recovery_that_finds_no_data_leaves_an_empty_file() {
 #[test]
 fn lost_hsynced_data_is_reported_as_a_missing_block() {
     let (mut world, mut nodes) = cluster();
-    let block = in_flight(&mut world, &mut nodes);
+    let block = start_block_write(&mut world, &mut nodes);
     world.ok(Request::Fsync {
         path: "/f".into(),
         inode: Default::default(),
@@ -176,14 +180,14 @@ fn lost_hsynced_data_is_reported_as_a_missing_block() {
     assert_eq!(world.ok(recover()), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     assert_eq!(work.block.length, 200);
-    let nothing = FromNode::CommitBlockSynchronization {
+    let empty_result = FromNode::CommitBlockSynchronization {
         block: block.id,
         recovery_id: work.recovery_id,
         length: 0,
         nodes: Vec::new(),
         delete: true,
     };
-    assert!(nodes[primary].ask(&mut world, nothing).is_ok());
+    assert!(nodes[primary].ask(&mut world, empty_result).is_ok());
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (200, false));
     assert_eq!(world.ns.blocks().stats().missing, 1);
@@ -195,9 +199,9 @@ fn lost_hsynced_data_is_reported_as_a_missing_block() {
 fn lost_complete_blocks_do_not_block_lease_recovery() {
     let (mut world, mut nodes) = cluster();
     let inode = open_replicated(&mut world, "/f");
-    let first = of_length(added(world.ok(add("/f", inode, None))).block, BLOCK);
-    received(&mut world, &mut nodes, first);
-    let second = added(world.ok(add("/f", inode, Some(first)))).block;
+    let first = with_length(expect_block(world.ok(add("/f", inode, None))).block, BLOCK);
+    report_received(&mut world, &mut nodes, first);
+    let second = expect_block(world.ok(add("/f", inode, Some(first)))).block;
     for node in &mut nodes {
         node.reports(&mut world, ChangeKind::Receiving, second);
         node.reports(&mut world, ChangeKind::Deleted, first);
@@ -206,7 +210,7 @@ fn lost_complete_blocks_do_not_block_lease_recovery() {
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     assert!(
         nodes[primary]
-            .ask(&mut world, synchronized(&work, 3))
+            .ask(&mut world, recovery_result(&work, 3))
             .is_ok()
     );
     let recovered = Block {
@@ -214,7 +218,7 @@ fn lost_complete_blocks_do_not_block_lease_recovery() {
         length: 3,
         ..second
     };
-    received(&mut world, &mut nodes, recovered);
+    report_received(&mut world, &mut nodes, recovered);
     let status = world.stat("/f").unwrap();
     assert_eq!(
         (status.length, status.under_construction),
@@ -228,17 +232,17 @@ fn lost_complete_blocks_do_not_block_lease_recovery() {
 #[test]
 fn recovery_without_replicas_writes_no_edits() {
     let (mut world, mut nodes) = cluster();
-    in_flight(&mut world, &mut nodes);
+    start_block_write(&mut world, &mut nodes);
     world.ok(Request::Fsync {
         path: "/f".into(),
         inode: Default::default(),
         last_block_length: Some(200),
     });
     drop(nodes);
-    world.pass(700_000);
+    world.advance(700_000);
     assert_eq!(world.ok(recover()), NO);
     let edits = world.journal.len();
-    world.pass(10_000_000);
+    world.advance(10_000_000);
     assert_eq!(
         world.journal.len(),
         edits,
@@ -255,7 +259,7 @@ fn recovery_without_replicas_writes_no_edits() {
     node.reports(&mut world, ChangeKind::Receiving, known);
     let nodes = [node];
     let (_, commands) = next_commands(&mut world, &nodes);
-    let done = nodes[0].ask(&mut world, synchronized(&commands[0].1, 200));
+    let done = nodes[0].ask(&mut world, recovery_result(&commands[0].1, 200));
     assert!(done.is_ok());
     assert!(!world.stat("/f").unwrap().under_construction);
     assert_replays(&world);
@@ -275,13 +279,13 @@ fn a_file_is_recovered_with_fewer_datanodes_than_minimal_replication() {
     let mut world = World::standby(ns);
     world.activate(1);
     let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
-    in_flight(&mut world, &mut nodes);
+    start_block_write(&mut world, &mut nodes);
     nodes.truncate(1);
     for _ in 0..370 {
-        world.pass(10_000);
+        world.advance(10_000);
         if let Some((_, work)) = recoveries(&mut world, &nodes).pop() {
             assert_eq!(work.locations.len(), 1);
-            let done = nodes[0].ask(&mut world, synchronized(&work, 9));
+            let done = nodes[0].ask(&mut world, recovery_result(&work, 9));
             assert!(done.is_ok(), "{done:?}");
             let recovered = Block {
                 generation_stamp: work.recovery_id,
@@ -298,9 +302,9 @@ fn a_file_is_recovered_with_fewer_datanodes_than_minimal_replication() {
     }
     let mut targets = 0;
     for _ in 0..5 {
-        world.pass(3_000);
+        world.advance(3_000);
         for node in &nodes {
-            for command in node.beat(&mut world) {
+            for command in node.send_heartbeat(&mut world) {
                 if let Action::Transfer { work } = command.action {
                     targets += work[0].targets.len();
                 }
@@ -316,18 +320,18 @@ fn a_file_is_recovered_with_fewer_datanodes_than_minimal_replication() {
 fn recover_lease_leaves_other_files_alone() {
     for client in [1, 2] {
         let (mut world, mut nodes) = cluster();
-        in_flight(&mut world, &mut nodes);
+        start_block_write(&mut world, &mut nodes);
         let other = open_replicated(&mut world, "/other");
         assert_eq!(world.call_as(&root(), client, recover()), Ok(NO));
         let (primary, work) = recoveries(&mut world, &nodes).remove(0);
         assert!(
             nodes[primary]
-                .ask(&mut world, synchronized(&work, 4))
+                .ask(&mut world, recovery_result(&work, 4))
                 .is_ok()
         );
         assert_eq!(world.call_as(&root(), client, recover()), Ok(YES));
-        let block = of_length(added(world.ok(add("/other", other, None))).block, 6);
-        received(&mut world, &mut nodes, block);
+        let block = with_length(expect_block(world.ok(add("/other", other, None))).block, 6);
+        report_received(&mut world, &mut nodes, block);
         assert_eq!(world.ok(complete("/other", other, Some(block))), YES);
     }
     let (mut world, _) = cluster();
@@ -338,10 +342,10 @@ fn recover_lease_leaves_other_files_alone() {
 #[test]
 fn old_writer_is_rejected_once_recovery_starts() {
     let (mut world, mut nodes) = cluster();
-    let block = in_flight(&mut world, &mut nodes);
+    let block = start_block_write(&mut world, &mut nodes);
     let inode = world.stat("/f").unwrap().inode;
     for _ in 0..359 {
-        world.pass(10_000);
+        world.advance(10_000);
         assert!(
             recoveries(&mut world, &nodes).is_empty(),
             "recovery started too early"
@@ -349,8 +353,8 @@ fn old_writer_is_rejected_once_recovery_starts() {
     }
     let (_, commands) = next_commands(&mut world, &nodes);
     let (primary, work) = &commands[0];
-    let written = of_length(block, 50);
-    let calls = |world: &mut World| {
+    let written = with_length(block, 50);
+    let assert_writer_rejected = |world: &mut World| {
         for request in [
             complete("/f", inode, Some(written)),
             add("/f", inode, Some(written)),
@@ -369,13 +373,13 @@ fn old_writer_is_rejected_once_recovery_starts() {
             assert_eq!(world.fails(request).0, LeaseExpired, "{name}");
         }
     };
-    calls(&mut world);
+    assert_writer_rejected(&mut world);
     assert!(
         nodes[*primary]
-            .ask(&mut world, synchronized(work, 30))
+            .ask(&mut world, recovery_result(work, 30))
             .is_ok()
     );
-    calls(&mut world);
+    assert_writer_rejected(&mut world);
     assert_eq!(world.stat("/f").unwrap().length, 30);
 }
 
@@ -384,22 +388,22 @@ fn old_writer_is_rejected_once_recovery_starts() {
 #[test]
 fn committed_block_without_finalized_replicas_is_recovered() {
     let (mut world, mut nodes) = cluster();
-    let block = in_flight(&mut world, &mut nodes);
+    let block = start_block_write(&mut world, &mut nodes);
     let inode = world.stat("/f").unwrap().inode;
-    let committed = of_length(block, 80);
+    let committed = with_length(block, 80);
     assert_eq!(world.ok(complete("/f", inode, Some(committed))), NO);
     let state = |world: &World| world.ns.blocks().stored(block.id).unwrap().state;
     assert_eq!(state(&world), BlockState::Committed);
     let fault = world.ok(recover());
     assert_eq!(fault, NO, "the replica reports may still be in flight");
     assert!(recoveries(&mut world, &nodes).is_empty());
-    let (took, commands) = next_commands(&mut world, &nodes);
-    assert!(took >= 10_000, "{took}");
+    let (elapsed_ms, commands) = next_commands(&mut world, &nodes);
+    assert!(elapsed_ms >= 10_000, "{elapsed_ms}");
     let (primary, work) = &commands[0];
     assert_eq!(work.block, committed);
     assert!(
         nodes[*primary]
-            .ask(&mut world, synchronized(work, 70))
+            .ask(&mut world, recovery_result(work, 70))
             .is_ok()
     );
     let status = world.stat("/f").unwrap();
@@ -412,13 +416,13 @@ fn committed_block_without_finalized_replicas_is_recovered() {
 #[test]
 fn the_result_of_a_recovery_is_one_edit() {
     let (mut world, mut nodes) = cluster();
-    let block = in_flight(&mut world, &mut nodes);
+    let block = start_block_write(&mut world, &mut nodes);
     assert_eq!(world.ok(recover()), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     let before = world.journal.len();
     assert!(
         nodes[primary]
-            .ask(&mut world, synchronized(&work, 8))
+            .ask(&mut world, recovery_result(&work, 8))
             .is_ok()
     );
     let recovered = Block {
@@ -450,20 +454,20 @@ fn the_result_of_a_recovery_is_one_edit() {
 #[test]
 fn invalid_recovery_results_are_rejected() {
     let (mut world, mut nodes) = cluster();
-    in_flight(&mut world, &mut nodes);
+    start_block_write(&mut world, &mut nodes);
     assert_eq!(world.ok(recover()), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
-    let long = nodes[primary].ask(&mut world, synchronized(&work, BLOCK + 1));
-    assert_eq!(long.unwrap_err().class, InvalidArgument);
+    let too_long = nodes[primary].ask(&mut world, recovery_result(&work, BLOCK + 1));
+    assert_eq!(too_long.unwrap_err().class, InvalidArgument);
     let mut future = work.clone();
     future.recovery_id = GenerationStamp(work.recovery_id.0 + 9);
-    let refused = nodes[primary].ask(&mut world, synchronized(&future, 1));
-    assert_eq!(refused.unwrap_err().class, StaleReplica);
+    let rejected = nodes[primary].ask(&mut world, recovery_result(&future, 1));
+    assert_eq!(rejected.unwrap_err().class, StaleReplica);
     let (_, closed) = written(&mut world, &mut nodes, "/closed", &[7]);
     let mut other = work.clone();
     other.block = closed[0];
-    let refused = nodes[primary].ask(&mut world, synchronized(&other, 7));
-    assert_eq!(refused.unwrap_err().class, StaleReplica);
+    let rejected = nodes[primary].ask(&mut world, recovery_result(&other, 7));
+    assert_eq!(rejected.unwrap_err().class, StaleReplica);
     assert!(world.stat("/f").unwrap().under_construction);
 }
 
@@ -472,15 +476,15 @@ fn invalid_recovery_results_are_rejected() {
 fn only_the_writer_of_an_open_block_gets_a_new_stamp() {
     let (mut world, mut nodes) = cluster();
     let (_, closed) = written(&mut world, &mut nodes, "/closed", &[7]);
-    let block = in_flight(&mut world, &mut nodes);
+    let block = start_block_write(&mut world, &mut nodes);
     let inode = world.stat("/f").unwrap().inode;
     let ask = |path: &str, inode, block| Request::UpdateBlockForPipeline {
         path: path.into(),
         inode,
         block,
     };
-    let of_closed = ask("/closed", Default::default(), closed[0]);
-    assert_eq!(world.fails(of_closed).0, LeaseExpired);
+    let for_closed_file = ask("/closed", Default::default(), closed[0]);
+    assert_eq!(world.fails(for_closed_file).0, LeaseExpired);
     let complete = world.fails(ask("/f", inode, closed[0]));
     assert_eq!(complete.0, InvalidArgument);
     let unknown = Block {
@@ -499,18 +503,18 @@ fn only_the_writer_of_an_open_block_gets_a_new_stamp() {
 /// A DataNode that was declared dead re-registers during a write. The pipeline is updated both
 /// before and after it returns.
 #[test]
-fn a_datanode_comes_back_during_a_write() {
+fn pipeline_updates_succeed_when_a_dead_datanode_returns() {
     let (mut world, mut nodes) = cluster();
-    let mut block = in_flight(&mut world, &mut nodes);
+    let mut block = start_block_write(&mut world, &mut nodes);
     let inode = world.stat("/f").unwrap().inode;
     let update = |world: &mut World, block: Block| {
         let nodes = locate(world, "/f", 0, 1).blocks[0].locations.clone();
         update_pipeline(world, "/f", inode, block, nodes)
     };
     for _ in 0..70 {
-        world.pass(10_000);
-        nodes[1].beat(&mut world);
-        nodes[2].beat(&mut world);
+        world.advance(10_000);
+        nodes[1].send_heartbeat(&mut world);
+        nodes[2].send_heartbeat(&mut world);
         world.ok(renew(&[inode]));
     }
     assert_eq!(world.ns.blocks().live_datanodes(), 2);
@@ -518,8 +522,8 @@ fn a_datanode_comes_back_during_a_write() {
     assert_eq!(locate(&mut world, "/f", 0, 1).blocks[0].locations.len(), 2);
     nodes[0] = Node::register(1, &mut world);
     block = update(&mut world, block);
-    let done = of_length(block, 5);
-    received(&mut world, &mut nodes[1..], done);
+    let done = with_length(block, 5);
+    report_received(&mut world, &mut nodes[1..], done);
     assert_eq!(world.ok(complete("/f", inode, Some(done))), YES);
 }
 
@@ -528,7 +532,7 @@ fn a_datanode_comes_back_during_a_write() {
 #[test]
 fn hsync_updates_the_recorded_length() {
     let (mut world, mut nodes) = cluster();
-    in_flight(&mut world, &mut nodes);
+    start_block_write(&mut world, &mut nodes);
     let fsync = |length| Request::Fsync {
         path: "/f".into(),
         inode: Default::default(),

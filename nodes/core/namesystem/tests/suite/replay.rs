@@ -2,24 +2,24 @@
 //! replay, and after loading an image.
 
 use crate::support::{
-    Rng, World, create, delete, inode_varint as id, mkdirs, reload, root, some_call,
+    Rng, World, create, delete, inode_varint as id, mkdirs, random_call, reload, root,
 };
 use hadal_namesystem::{ImageError, ImageLoader, ImageSource, NamesystemConfig, Section};
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 
 /// Makes random calls from a few clients, many of which fail. Returns the number that succeeded.
-fn play(world: &mut World, rng: &mut Rng, calls: u64) -> u64 {
-    let mut done = 0;
+fn run_random_calls(world: &mut World, rng: &mut Rng, calls: u64) -> u64 {
+    let mut succeeded = 0;
     for _ in 0..calls {
         let client = 1 + u128::from(rng.below(3));
-        let request = some_call(rng);
-        done += u64::from(world.call_as(&root(), client, request).is_ok());
+        let request = random_call(rng);
+        succeeded += u64::from(world.call_as(&root(), client, request).is_ok());
         if rng.chance(2) {
-            world.pass(rng.below(200_000));
+            world.advance(rng.below(200_000));
         }
     }
-    done
+    succeeded
 }
 
 /// Replaying the edits reproduces the namespace and the retry cache.
@@ -28,13 +28,24 @@ fn replay_reproduces_the_namespace() {
     for seed in 0..40 {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
-        let done = play(&mut world, &mut rng, 400);
-        assert!(done > 60, "seed {seed}: only {done} calls succeeded");
+        let succeeded = run_random_calls(&mut world, &mut rng, 400);
+        assert!(
+            succeeded > 60,
+            "seed {seed}: only {succeeded} calls succeeded"
+        );
         let standby = world.replayed();
         assert_eq!(standby.applied(), world.ns.applied());
-        let (ours, theirs) = (world.ns.view(), standby.view());
-        assert_eq!(ours.digest(), theirs.digest(), "seed {seed}");
-        assert_eq!(ours.retry_digest(), theirs.retry_digest(), "seed {seed}");
+        let (expected_state, actual_state) = (world.ns.view(), standby.view());
+        assert_eq!(
+            expected_state.digest(),
+            actual_state.digest(),
+            "seed {seed}"
+        );
+        assert_eq!(
+            expected_state.retry_digest(),
+            actual_state.retry_digest(),
+            "seed {seed}"
+        );
     }
 }
 
@@ -44,22 +55,22 @@ fn image_plus_later_edits_reproduces_the_namespace() {
     for seed in 100..120 {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
-        play(&mut world, &mut rng, 250);
+        run_random_calls(&mut world, &mut rng, 250);
         let mut other = reload(&world.ns);
         assert_eq!(other.view().digest(), world.ns.view().digest());
         assert_eq!(other.view().retry_digest(), world.ns.view().retry_digest());
         let from = world.journal.len();
-        play(&mut world, &mut rng, 150);
+        run_random_calls(&mut world, &mut rng, 150);
         for (txid, edit) in &world.journal[from..] {
             other.replay(world.now, *txid, edit);
         }
         assert_eq!(other.view().digest(), world.ns.view().digest());
         assert_eq!(other.view().retry_digest(), world.ns.view().retry_digest());
         // Identical namespaces produce byte-identical images.
-        let ours: Vec<_> = ImageSource::new(world.ns.view()).collect();
-        for same in [&other, &reload(&other), &world.replayed()] {
-            let theirs: Vec<_> = ImageSource::new(same.view()).collect();
-            assert_eq!(ours, theirs, "seed {seed}");
+        let expected_state: Vec<_> = ImageSource::new(world.ns.view()).collect();
+        for replica in [&other, &reload(&other), &world.replayed()] {
+            let actual_state: Vec<_> = ImageSource::new(replica.view()).collect();
+            assert_eq!(expected_state, actual_state, "seed {seed}");
         }
     }
 }
@@ -106,7 +117,7 @@ fn a_view_is_isolated_from_later_writes() {
     let mut world = World::new();
     let mut views = Vec::new();
     for _ in 0..12 {
-        play(&mut world, &mut rng, 60);
+        run_random_calls(&mut world, &mut rng, 60);
         let view = world.ns.view();
         views.push((view.digest(), view.retry_digest(), view));
     }
@@ -134,14 +145,14 @@ fn large_directories_round_trip_through_an_image() {
     }
     let chunks: Vec<_> = ImageSource::new(world.ns.view()).collect();
     // Directory chunks are also limited by entry count, and this directory has 110,000 entries.
-    for (section, least) in [
+    for (section, min_chunks) in [
         (Section::Inodes, 2),
         (Section::RetryCache, 2),
         (Section::Directories, 8),
     ] {
         let chunk_count = chunks.iter().filter(|(s, _)| *s == section).count();
         assert!(
-            chunk_count >= least,
+            chunk_count >= min_chunks,
             "{section:?} spans only {chunk_count} chunks"
         );
     }
@@ -184,10 +195,10 @@ fn corrupt_image_is_rejected() {
     assert!(load(&chunks).is_ok());
     assert!(matches!(load(&[]), Err(ImageError::NoHeader)));
     for missing in 0..chunks.len() {
-        let mut fewer = chunks.clone();
-        let (section, _) = fewer.remove(missing);
+        let mut incomplete = chunks.clone();
+        let (section, _) = incomplete.remove(missing);
         assert!(
-            load(&fewer).is_err(),
+            load(&incomplete).is_err(),
             "an image without {section:?} was accepted"
         );
     }
@@ -196,10 +207,10 @@ fn corrupt_image_is_rejected() {
     assert!(matches!(load(&swapped), Err(ImageError::Order { .. })));
     for (at, (section, chunk)) in chunks.iter().enumerate() {
         for length in 0..chunk.len() {
-            let mut cut = chunks.clone();
-            cut[at].1 = chunk.slice(..length);
+            let mut truncated = chunks.clone();
+            truncated[at].1 = chunk.slice(..length);
             assert!(
-                load(&cut).is_err(),
+                load(&truncated).is_err(),
                 "{section:?} truncated to {length} bytes was accepted"
             );
         }
@@ -265,26 +276,30 @@ fn a_retried_call_runs_once() {
     for seed in 0..20 {
         let mut rng = Rng::new(900 + seed);
         let mut world = World::new();
-        let mut kept = Vec::new();
+        let mut mutations = Vec::new();
         for call in 1..200 {
-            let request = some_call(&mut rng);
+            let request = random_call(&mut rng);
             let before = world.ns.applied();
             let ticket = world.send(&root(), 7, call, request.clone());
             let outcome = world.answer(ticket).unwrap();
             if let Ok(reply) = outcome
                 && world.ns.applied() > before
             {
-                kept.push((call, request, reply));
+                mutations.push((call, request, reply));
             }
         }
-        assert!(kept.len() > 30, "seed {seed}: {} mutations", kept.len());
+        assert!(
+            mutations.len() > 30,
+            "seed {seed}: {} mutations",
+            mutations.len()
+        );
         let mut replayed = World::standby(world.replayed());
         replayed.activate(2);
         let mut reloaded = World::standby(reload(&world.ns));
         reloaded.activate(2);
         for world in [&mut world, &mut replayed, &mut reloaded] {
             let before = world.ns.view().digest();
-            for (call, request, reply) in &kept {
+            for (call, request, reply) in &mutations {
                 let ticket = world.send(&root(), 7, *call, request.clone());
                 assert_eq!(world.answer(ticket).unwrap().as_ref(), Ok(reply));
             }
@@ -324,14 +339,14 @@ fn retry_cache_entries_expire_after_ten_minutes() {
     let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
     world.answer(ticket);
     world.ok(delete("/a", false));
-    edits_for(&mut world, 598);
+    write_edits_for(&mut world, 598);
     let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
     assert!(world.answer(ticket).unwrap().is_ok());
     assert!(
         world.stat("/a").is_none(),
         "the retry should have been served from the cache"
     );
-    edits_for(&mut world, 4);
+    write_edits_for(&mut world, 4);
     let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
     assert!(world.answer(ticket).unwrap().is_ok());
     assert!(
@@ -341,9 +356,9 @@ fn retry_cache_entries_expire_after_ten_minutes() {
 }
 
 /// Writes one edit per second for the given duration.
-fn edits_for(world: &mut World, seconds: u64) {
+fn write_edits_for(world: &mut World, seconds: u64) {
     for _ in 0..seconds {
-        world.pass(1_000);
+        world.advance(1_000);
         let now = world.wall_ms;
         world.mkdirs(&format!("/tick{now}"));
     }
@@ -356,13 +371,13 @@ fn retry_cache_survives_wall_clock_jumps() {
     let mut world = World::new();
     let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
     world.answer(ticket);
-    edits_for(&mut world, 5);
+    write_edits_for(&mut world, 5);
     world.wall_ms += 86_400_000;
-    edits_for(&mut world, 5);
+    write_edits_for(&mut world, 5);
     let mut reloaded = World::standby(reload(&world.ns));
     let from = world.journal.len();
     world.wall_ms -= 2 * 86_400_000;
-    edits_for(&mut world, 5);
+    write_edits_for(&mut world, 5);
     world.ok(delete("/a", false));
     for (txid, edit) in &world.journal[from..] {
         reloaded.ns.replay(world.now, *txid, edit);

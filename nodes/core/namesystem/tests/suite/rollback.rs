@@ -1,8 +1,8 @@
 //! Tests that everything a rollback needs is preserved while a rolling upgrade is in progress.
 
 use crate::datanode::{
-    BLOCK, NO, Node, YES, add, added, append, assert_replays, cluster, complete, of_length,
-    received, recoveries, truncate, written,
+    BLOCK, NO, Node, YES, add, append, assert_replays, cluster, complete, expect_block, recoveries,
+    report_received, truncate, with_length, written,
 };
 use crate::support::{World, config, delete, reload};
 use hadal_blocks::BlockConfig;
@@ -31,7 +31,7 @@ fn prepare(world: &mut World) -> (OpenUpgrade, View) {
 }
 
 /// Appends to a file, and returns the reopened block and the file's last block.
-fn opened(world: &mut World, path: &str) -> (Option<Block>, Option<Block>) {
+fn append_to(world: &mut World, path: &str) -> (Option<Block>, Option<Block>) {
     match world.ok(append(path, false)) {
         Response::Appended { reopened, last, .. } => (reopened.map(|it| it.block), last),
         other => panic!("{other:?}"),
@@ -43,15 +43,15 @@ fn blocks_from_before_the_upgrade_are_not_appended_to() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
     prepare(&mut world);
-    assert_eq!(opened(&mut world, "/f"), (None, Some(blocks[0])));
+    assert_eq!(append_to(&mut world, "/f"), (None, Some(blocks[0])));
     // Hadoop clients omit the previous block in this case.
-    let new = added(world.ok(add("/f", inode, None)));
+    let new = expect_block(world.ok(add("/f", inode, None)));
     assert_eq!(new.offset, 100);
-    let new = of_length(new.block, 50);
-    received(&mut world, &mut nodes, new);
+    let new = with_length(new.block, 50);
+    report_received(&mut world, &mut nodes, new);
     assert_eq!(world.ok(complete("/f", inode, Some(new))), YES);
     // A second append continues in the new block, so small appends do not each create a block.
-    assert_eq!(opened(&mut world, "/f"), (Some(new), Some(new)));
+    assert_eq!(append_to(&mut world, "/f"), (Some(new), Some(new)));
     assert_replays(&world);
 }
 
@@ -92,19 +92,22 @@ fn rollback_restores_the_namespace_without_reusing_ids() {
     // Every NameNode reports the rollback to DataNodes from now on.
     let mut other = World::standby(reload(&world.ns));
     for world in [&mut world, &mut other] {
-        let answer = Node::silent(1).ask(world, FromNode::VersionRequest);
-        let Ok(ToNode::Version { rolled_back, .. }) = answer else {
-            panic!("{answer:?}");
+        let response = Node::silent(1).ask(world, FromNode::VersionRequest);
+        let Ok(ToNode::Version { rolled_back, .. }) = response else {
+            panic!("{response:?}");
         };
-        let [back] = rolled_back[..] else {
+        let [rollback] = rolled_back[..] else {
             panic!("expected exactly one rollback, got {rolled_back:?}");
         };
-        assert_eq!((back.upgrade, back.last_stamp), (upgrade.txid, stamp));
-        assert!(back.given_up_stamp > new[0].generation_stamp);
+        assert_eq!(
+            (rollback.upgrade, rollback.last_stamp),
+            (upgrade.txid, stamp)
+        );
+        assert!(rollback.given_up_stamp > new[0].generation_stamp);
     }
     let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
     old.iter()
-        .for_each(|block| received(&mut world, &mut nodes, *block));
+        .for_each(|block| report_received(&mut world, &mut nodes, *block));
     let (_, newest) = written(&mut world, &mut nodes, "/newest", &[BLOCK]);
     assert!(newest[0].id > new[0].id && newest[0].generation_stamp > new[0].generation_stamp);
 }

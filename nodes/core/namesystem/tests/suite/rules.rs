@@ -36,12 +36,12 @@ fn mkdirs_creates_parents_only_on_request() {
         "mkdirs must succeed for an existing directory"
     );
     assert_eq!(world.ok(mkdirs("/")), YES);
-    let single = |path: &str| Request::Mkdirs {
+    let non_recursive_mkdir = |path: &str| Request::Mkdirs {
         path: path.into(),
         permission: 0o1711,
         create_parent: false,
     };
-    assert_eq!(world.ok(single("/x/w")), YES);
+    assert_eq!(world.ok(non_recursive_mkdir("/x/w")), YES);
     assert_eq!(world.stat("/x/w").unwrap().permission, 0o1711);
     // Look up the newest inode, an older inode, and paths that merely share a suffix with the
     // newest inode's path.
@@ -54,7 +54,7 @@ fn mkdirs_creates_parents_only_on_request() {
         [permission("/w"), permission("/y/x/w"), permission("")],
         [None; 3]
     );
-    let (class, message) = world.fails(single("/no/where"));
+    let (class, message) = world.fails(non_recursive_mkdir("/no/where"));
     assert_eq!(class, NotFound);
     assert_eq!(message, "Parent directory doesn't exist: /no");
     assert_eq!(world.fails(mkdirs("/g")).0, AlreadyExists);
@@ -79,9 +79,9 @@ fn reserved_names_cannot_be_created() {
         rename("/g", "/d/.snapshot", false),
         rename("/empty", "/.reserved", false),
     ] {
-        let shown = format!("{request:?}");
+        let description = format!("{request:?}");
         let (class, message) = world.fails(request);
-        assert_eq!(class, InvalidArgument, "{shown}");
+        assert_eq!(class, InvalidArgument, "{description}");
         assert!(message.contains("reserved"), "{message}");
     }
     assert_eq!(world.stat("/d/.snapshot"), None);
@@ -199,7 +199,7 @@ fn deleting_a_non_empty_directory_requires_recursive() {
 /// Checks each rule of HDFS's rename2.
 #[test]
 fn rename_follows_hdfs() {
-    for (from, to, over, class, text) in [
+    for (from, to, overwrites, class, text) in [
         (
             "/no",
             "/x",
@@ -258,12 +258,12 @@ fn rename_follows_hdfs() {
     ] {
         let mut world = tree();
         let before = world.ns.view().digest();
-        let (got, message) = world.fails(rename(from, to, over));
+        let (got, message) = world.fails(rename(from, to, overwrites));
         assert_eq!(got, class, "{from} -> {to}: {message}");
         assert!(message.contains(text), "{from} -> {to}: {message}");
         assert_eq!(world.ns.view().digest(), before);
     }
-    for (from, to, over, gone) in [
+    for (from, to, overwrites, replaced_count) in [
         ("/d", "/x", false, 0),
         ("/d", "/dd", false, 0),
         ("/g", "/d/f", true, 1),
@@ -273,14 +273,14 @@ fn rename_follows_hdfs() {
     ] {
         let mut world = tree();
         let moved = world.stat(from).unwrap();
-        assert_eq!(world.ok(rename(from, to, over)), Response::Done);
+        assert_eq!(world.ok(rename(from, to, overwrites)), Response::Done);
         assert!(world.stat(from).is_none());
         let now = world.stat(to).unwrap();
         assert_eq!((now.inode, now.children), (moved.inode, moved.children));
         let Response::FsStats { stats } = world.ok(Request::GetFsStats) else {
             panic!("expected file system statistics");
         };
-        assert_eq!(stats.inodes, 6 - gone, "{from} -> {to}");
+        assert_eq!(stats.inodes, 6 - replaced_count, "{from} -> {to}");
     }
 }
 
@@ -447,8 +447,11 @@ fn defaults_and_memory_are_reported() {
     }
     let memory = world.ns.memory_estimate();
     assert_eq!(memory.inodes, 10_002);
-    let each = memory.tree_bytes / memory.inodes;
-    assert!((60..120).contains(&each), "{each} bytes per inode");
+    let bytes_per_inode = memory.tree_bytes / memory.inodes;
+    assert!(
+        (60..120).contains(&bytes_per_inode),
+        "{bytes_per_inode} bytes per inode"
+    );
     let Response::FsStats { stats } = world.ok(Request::GetFsStats) else {
         panic!("expected file system statistics");
     };

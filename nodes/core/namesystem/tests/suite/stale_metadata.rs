@@ -1,7 +1,7 @@
 //! Tests for stale metadata, where the NameNode is restored from an old backup but DataNodes have
 //! seen newer state.
 
-use crate::datanode::{Node, add, added, complete};
+use crate::datanode::{Node, add, complete, expect_block};
 use crate::support::{World, config, create, fresh, mkdirs, reload, root};
 use hadal_namesystem::{Answer, NamesystemConfig};
 use hadal_proto::FaultClass;
@@ -21,7 +21,7 @@ fn write(world: &mut World, node: &mut Node, path: &str) -> Block {
     let inode = status.inode;
     let block = Block {
         length: 10,
-        ..added(world.ok(add(path, inode, None))).block
+        ..expect_block(world.ok(add(path, inode, None))).block
     };
     node.reports(world, ChangeKind::Received, block);
     assert_eq!(
@@ -73,9 +73,9 @@ fn stale_metadata(epoch: u64) -> (World, Node, [Block; 2]) {
     let new = write(&mut world, &mut node, "/new");
     let known = newest(&world, new);
     let mut world = restored(&world, backup, epoch);
-    let mut node = Node::register_silent(1, &mut world);
+    let mut node = Node::register_without_report(1, &mut world);
     node.newest.set(known);
-    node.beat(&mut world);
+    node.send_heartbeat(&mut world);
     node.reports(&mut world, ChangeKind::Received, old);
     node.reports(&mut world, ChangeKind::Received, new);
     (world, node, [old, new])
@@ -88,11 +88,11 @@ fn nothing_is_changed_or_deleted_until_an_operator_decides() {
         let (mut world, node, _) = stale_metadata(epoch);
         let (class, message) = world.fails(mkdirs("/a"));
         assert_eq!(class, FaultClass::SafeMode);
-        for words in [
+        for expected_text in [
             "1 replicas are newer than this namespace",
             "hadal dfsadmin -safemode forceExit",
         ] {
-            assert!(message.contains(words), "{message}");
+            assert!(message.contains(expected_text), "{message}");
         }
         assert!(world.stat("/old").is_some(), "reads must keep working");
         let (on, message) = safe_mode(&mut world, SafeModeAction::Leave);
@@ -103,9 +103,9 @@ fn nothing_is_changed_or_deleted_until_an_operator_decides() {
             let mut next = World::standby(reload(&world.ns));
             next.activate(epoch);
             world = next;
-            let node = Node::register_silent(1, &mut world);
-            world.pass(60_000);
-            assert_eq!(node.beat(&mut world), []);
+            let node = Node::register_without_report(1, &mut world);
+            world.advance(60_000);
+            assert_eq!(node.send_heartbeat(&mut world), []);
             assert_eq!(world.fails(mkdirs("/a")).0, FaultClass::SafeMode);
         }
         assert!(node.deleted.borrow().is_empty());
@@ -129,12 +129,12 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
     };
     node.reports(&mut world, ChangeKind::Received, forged);
     node.newest.set(newest(&world, forged));
-    node.beat(&mut world);
+    node.send_heartbeat(&mut world);
     assert!(!world.ns.has_stale_metadata() && !world.ns.needs_higher_epoch());
     let next = write(&mut world, &mut node, "/next");
     assert!(next.id > forged.id && next.generation_stamp > forged.generation_stamp);
-    world.pass(60_000);
-    node.beat(&mut world);
+    world.advance(60_000);
+    node.send_heartbeat(&mut world);
     assert!(
         node.deleted.borrow().is_empty(),
         "the replica must be kept in case it is needed"
@@ -146,7 +146,7 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
         ..next
     };
     let known = newest(&world, later);
-    let node = Node::register_knowing(1, &mut world, known);
+    let node = Node::register_with_newest(1, &mut world, known);
     assert!(!world.ns.has_stale_metadata());
     // A newer txid is still treated as a sign of stale metadata, because DataNodes learn txids only
     // from a NameNode.
@@ -154,7 +154,7 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
         txid: TxId(world.ns.applied().0 + 1_000),
         ..newest(&world, next)
     });
-    node.beat(&mut world);
+    node.send_heartbeat(&mut world);
     assert!(world.ns.has_stale_metadata());
 }
 
@@ -178,11 +178,11 @@ fn restore_without_block_tokens_deletes_nothing_after_datanodes_restart() {
     let mut world = restored(&world, backup, 2);
     // Check immediately, and again after the replica retention period.
     for wait_ms in [0, PAST_RETENTION_MS, 10_000] {
-        world.pass(wait_ms);
-        let mut node = Node::register_knowing(1, &mut world, known);
-        node.beat(&mut world);
+        world.advance(wait_ms);
+        let mut node = Node::register_with_newest(1, &mut world, known);
+        node.send_heartbeat(&mut world);
         node.reports(&mut world, ChangeKind::Received, new);
-        node.beat(&mut world);
+        node.send_heartbeat(&mut world);
         assert!(node.deleted.borrow().is_empty());
     }
     let (class, message) = world.fails(mkdirs("/a"));
@@ -191,7 +191,7 @@ fn restore_without_block_tokens_deletes_nothing_after_datanodes_restart() {
 }
 
 #[test]
-fn force_exit_accepts_stale_metadata_and_keeps_newer_replicas_for_a_while() {
+fn force_exit_keeps_newer_replicas_for_the_retention_period() {
     let (mut world, node, [_, new]) = stale_metadata(2);
     let (on, _) = safe_mode(&mut world, SafeModeAction::ForceExit);
     assert!(!on);
@@ -203,27 +203,27 @@ fn force_exit_accepts_stale_metadata_and_keeps_newer_replicas_for_a_while() {
     assert!(epoch > node.newest.get().epoch);
     next.activate(epoch.0);
     assert!(!next.ns.needs_higher_epoch());
-    let mut node = Node::register_silent(1, &mut next);
+    let mut node = Node::register_without_report(1, &mut next);
     node.newest.set(newest(&world, new));
-    node.beat(&mut next);
+    node.send_heartbeat(&mut next);
     node.reports(&mut next, ChangeKind::Received, new);
     next.mkdirs("/a");
     let fresh = write(&mut next, &mut node, "/fresh");
     assert!(fresh.id > new.id && fresh.generation_stamp > new.generation_stamp);
     node.report_empty_as(2, &mut next);
     node.reports(&mut next, ChangeKind::Received, new);
-    next.pass(60_000);
-    node.beat(&mut next);
+    next.advance(60_000);
+    node.send_heartbeat(&mut next);
     assert!(
         node.deleted.borrow().is_empty(),
         "the newer replica must be kept during the retention period"
     );
-    next.pass(PAST_RETENTION_MS);
-    next.pass(10_000);
-    let mut node = Node::register_silent(1, &mut next);
-    node.beat(&mut next);
+    next.advance(PAST_RETENTION_MS);
+    next.advance(10_000);
+    let mut node = Node::register_without_report(1, &mut next);
+    node.send_heartbeat(&mut next);
     node.reports(&mut next, ChangeKind::Received, new);
-    node.beat(&mut next);
+    node.send_heartbeat(&mut next);
     assert!(
         node.deleted.borrow().contains(&new.id),
         "the replica must be deleted after the retention period"
@@ -242,7 +242,7 @@ fn deposed_namenode_that_sees_newer_state_returns_retriable_errors() {
         generation_stamp: GenerationStamp(5_000),
         ..Newest::default()
     });
-    node.beat(&mut world);
+    node.send_heartbeat(&mut world);
     // The journal rejects all writes from the deposed NameNode, so the safe mode error never
     // reaches a client. The client fails over to the next NameNode instead.
     let ticket = world.send(&root(), 1, 1, mkdirs("/a"));
@@ -268,12 +268,12 @@ fn restoring_the_newest_metadata_only_needs_a_higher_epoch() {
         txid_epoch: Epoch(7),
         ..newest(&world, block)
     });
-    node.beat(&mut world);
+    node.send_heartbeat(&mut world);
     assert!(!world.ns.has_stale_metadata());
     assert!(world.ns.needs_higher_epoch());
     assert_eq!(world.ns.known_epoch(), Epoch(7));
     let txid = world.ns.applied();
-    node.beat(&mut world);
+    node.send_heartbeat(&mut world);
     assert_eq!(
         world.ns.applied(),
         txid,
@@ -282,8 +282,8 @@ fn restoring_the_newest_metadata_only_needs_a_higher_epoch() {
     let mut next = World::standby(reload(&world.ns));
     next.activate(8);
     assert!(!next.ns.needs_higher_epoch());
-    let node = Node::register_silent(1, &mut next);
-    node.beat(&mut next);
+    let node = Node::register_without_report(1, &mut next);
+    node.send_heartbeat(&mut next);
     next.mkdirs("/b");
 }
 
@@ -300,9 +300,9 @@ fn ordinary_failover_is_not_mistaken_for_stale_metadata() {
     assert!(world.answer(ticket).is_none());
     let known = newest(&world, block);
     let mut world = restored(&world, committed, 2);
-    let node = Node::register_silent(1, &mut world);
+    let node = Node::register_without_report(1, &mut world);
     node.newest.set(known);
-    node.beat(&mut world);
+    node.send_heartbeat(&mut world);
     world.mkdirs("/c");
 }
 
@@ -324,7 +324,7 @@ fn safe_mode_counts_blocks_only_after_catching_up() {
     }
     ns.handle_caught_up(world.now);
     let mut other = World::standby(ns);
-    other.pass(60_000);
+    other.advance(60_000);
     assert!(
         other.ns.in_safe_mode(),
         "none of the ten blocks has been reported"
@@ -332,8 +332,8 @@ fn safe_mode_counts_blocks_only_after_catching_up() {
     let fault = other.call(Request::GetFileInfo { path: "/".into() });
     let fault = fault.unwrap_err();
     assert_eq!(fault.class, FaultClass::Standby);
-    let words = "The reported blocks 0 needs additional 9 blocks";
-    assert!(fault.message.contains(words), "{}", fault.message);
+    let expected_text = "The reported blocks 0 needs additional 9 blocks";
+    assert!(fault.message.contains(expected_text), "{}", fault.message);
 }
 
 /// The retry cache is restored along with the tree, so no client is told that a lost call

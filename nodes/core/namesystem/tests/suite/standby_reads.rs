@@ -2,7 +2,7 @@
 //! older than what it has already seen. The follower redirects a call to the active NameNode if it
 //! cannot serve the call reliably, or if the client did not opt in to standby reads.
 
-use crate::datanode::{Node, add, added, complete, of_length};
+use crate::datanode::{Node, add, complete, expect_block, with_length};
 use crate::support::{World, config, create, delete, fresh, info, locations, mkdirs, renew, root};
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
@@ -78,7 +78,7 @@ fn exists(outcome: &Result<Reply, Fault>) -> bool {
     }
 }
 
-fn redirected(outcome: Result<Reply, Fault>) -> Fault {
+fn expect_redirect(outcome: Result<Reply, Fault>) -> Fault {
     let fault = outcome.expect_err("expected a redirect to the active");
     assert_eq!(fault.class, FaultClass::Standby, "{fault:?}");
     assert_eq!(fault.hint, "nn1");
@@ -117,7 +117,7 @@ fn read_from_lagging_follower() -> Option<TxId> {
 }
 
 #[test]
-fn no_read_is_older_than_what_its_client_has_seen() {
+fn read_waits_for_the_txid_the_client_has_seen() {
     assert_eq!(read_from_lagging_follower(), None);
 }
 
@@ -190,7 +190,7 @@ fn non_reads_and_clients_without_opt_in_are_redirected() {
     let mut pair = Pair::new(world, config());
     pair.tail_all();
     let ticket = pair.send(&root(), TxId(0), false, info("/a"));
-    redirected(
+    expect_redirect(
         pair.follower
             .answer(ticket)
             .expect("the reply is immediate"),
@@ -202,7 +202,7 @@ fn non_reads_and_clients_without_opt_in_are_redirected() {
         renew(&[InodeId(2)]),
         Request::GetFsStats,
     ] {
-        redirected(pair.read(TxId(0), request).expect("the reply is immediate"));
+        expect_redirect(pair.read(TxId(0), request).expect("the reply is immediate"));
     }
     assert_eq!(pair.active.ns.applied(), pair.follower.ns.applied());
 }
@@ -222,17 +222,17 @@ fn read_that_times_out_is_redirected_to_the_active() {
     let full = pair
         .read(seen, info("/a"))
         .expect("a read over the limit is rejected immediately");
-    redirected(full);
-    let until = pair
+    expect_redirect(full);
+    let deadline = pair
         .follower
         .ns
         .poll_timeout()
         .expect("a waiting read has a deadline");
-    assert!(until <= pair.follower.now.after_ms(500));
+    assert!(deadline <= pair.follower.now.after_ms(500));
     let wall_ms = pair.follower.wall_ms;
-    pair.follower.ns.handle_timeout(until, wall_ms);
+    pair.follower.ns.handle_timeout(deadline, wall_ms);
     pair.follower.pump();
-    let fault = redirected(pair.follower.answer(ticket).expect("the read timed out"));
+    let fault = expect_redirect(pair.follower.answer(ticket).expect("the read timed out"));
     assert!(fault.message.contains(&format!("txid {seen}")), "{fault}");
     // The edits arrive after the read has timed out, which is harmless.
     pair.tail_all();
@@ -242,7 +242,7 @@ fn read_that_times_out_is_redirected_to_the_active() {
 /// Each waiting read can be as large as a frame, so the total size of all waiting reads is limited.
 /// Finished reads no longer count toward the limit.
 #[test]
-fn waiting_reads_are_bounded_by_bytes_too() {
+fn total_size_of_waiting_reads_is_limited() {
     let mut world = World::new();
     world.mkdirs("/a");
     let seen = world.ns.applied();
@@ -253,19 +253,19 @@ fn waiting_reads_are_bounded_by_bytes_too() {
             pair.send(&root(), seen, true, info(&large));
         }
         assert_eq!(pair.follower.ns.waiting_reads(), 9);
-        redirected(
+        expect_redirect(
             pair.read(seen, info(&large))
                 .expect("a read over the limit is rejected immediately"),
         );
         pair.send(&root(), seen, true, info("/a"));
         assert_eq!(pair.follower.ns.waiting_reads(), 10);
-        let until = pair
+        let deadline = pair
             .follower
             .ns
             .poll_timeout()
             .expect("a waiting read has a deadline");
         let wall_ms = pair.follower.wall_ms;
-        pair.follower.ns.handle_timeout(until, wall_ms);
+        pair.follower.ns.handle_timeout(deadline, wall_ms);
         pair.follower.pump();
         assert_eq!(pair.follower.ns.waiting_reads(), 0);
     }
@@ -277,8 +277,8 @@ fn becoming_active_fails_waiting_reads() {
     let world = World::new();
     let mut pair = Pair::new(world, config());
     pair.tail_all();
-    let far = TxId(pair.follower.ns.applied().0 + 7);
-    let ticket = pair.send(&root(), far, true, info("/"));
+    let future_txid = TxId(pair.follower.ns.applied().0 + 7);
+    let ticket = pair.send(&root(), future_txid, true, info("/"));
     pair.follower.activate(2);
     let fault = pair
         .follower
@@ -294,23 +294,23 @@ fn becoming_active_fails_waiting_reads() {
 /// If a block's replicas have not been reported to the follower, the read is redirected to the
 /// active NameNode (HDFS-13924).
 #[test]
-fn blocks_without_a_known_replica_are_located_by_the_active() {
+fn read_of_an_unreported_block_is_redirected_to_the_active() {
     let mut world = World::new();
     let mut node = Node::register(1, &mut world);
     let inode = world.open("/f");
-    let block = added(world.ok(add("/f", inode, None))).block;
+    let block = expect_block(world.ok(add("/f", inode, None))).block;
     let mut pair = Pair::new(world, config());
     pair.tail_all();
     // The DataNode that stores the open block has not registered with the follower.
-    redirected(
+    expect_redirect(
         pair.read(TxId(0), locations("/f"))
             .expect("the reply is immediate"),
     );
-    let block = of_length(block, 10);
+    let block = with_length(block, 10);
     node.reports(&mut pair.active, ChangeKind::Received, block);
     pair.active.ok(complete("/f", inode, Some(block)));
     pair.tail_all();
-    redirected(
+    expect_redirect(
         pair.read(TxId(0), locations("/f"))
             .expect("the reply is immediate"),
     );
@@ -335,7 +335,7 @@ fn blocks_without_a_known_replica_are_located_by_the_active() {
 
 /// An observer is a follower that serves reads and reports its state as observer.
 #[test]
-fn an_observer_reads_and_becomes_standby_again() {
+fn observer_serves_reads_and_can_return_to_standby() {
     let mut world = World::new();
     world.mkdirs("/a");
     let mut pair = Pair::new(world, config());

@@ -161,13 +161,13 @@ impl World {
 
     /// Like [`Self::pump`], but does not commit anything.
     pub(crate) fn pump_without_commit(&mut self) {
-        let usual = std::mem::replace(&mut self.auto_commit, false);
+        let saved_auto_commit = std::mem::replace(&mut self.auto_commit, false);
         self.pump();
-        self.auto_commit = usual;
+        self.auto_commit = saved_auto_commit;
     }
 
     /// Finishes all running walks, and any that were queued behind them.
-    pub(crate) fn end_walks(&mut self) {
+    pub(crate) fn finish_walks(&mut self) {
         for walk in self.walks.take().into_iter().flatten() {
             self.ns.handle_walked(walked(walk));
             self.ns.handle_timeout(self.now, self.wall_ms);
@@ -225,9 +225,9 @@ impl World {
     }
 
     pub(crate) fn ok(&mut self, request: Request) -> Response {
-        let shown = format!("{request:?}");
+        let description = format!("{request:?}");
         self.call(request)
-            .unwrap_or_else(|fault| panic!("{shown}: {fault:?}"))
+            .unwrap_or_else(|fault| panic!("{description}: {fault:?}"))
     }
 
     pub(crate) fn fails(&mut self, request: Request) -> (FaultClass, String) {
@@ -280,7 +280,7 @@ impl World {
     }
 
     /// Advances the clock and runs any timers that expire.
-    pub(crate) fn pass(&mut self, ms: u64) {
+    pub(crate) fn advance(&mut self, ms: u64) {
         let until = self.now.after_ms(ms);
         while let Some(at) = self.ns.poll_timeout().filter(|at| *at <= until) {
             self.now = self.now.max(at);
@@ -416,7 +416,7 @@ pub(crate) fn list(path: &str, start_after: &str, limit: u32) -> Request {
 }
 
 /// Picks a random path from a small set, so that different calls often touch the same path.
-pub(crate) fn some_path(rng: &mut Rng) -> String {
+pub(crate) fn random_path(rng: &mut Rng) -> String {
     let depth = 1 + rng.below(4);
     (0..depth)
         .map(|_| format!("/{}", rng.pick(&["a", "b", "c", "longer-name.txt", "d"])))
@@ -424,17 +424,17 @@ pub(crate) fn some_path(rng: &mut Rng) -> String {
 }
 
 /// Generates a random mutating call.
-pub(crate) fn some_call(rng: &mut Rng) -> Request {
-    let path = some_path(rng);
+pub(crate) fn random_call(rng: &mut Rng) -> Request {
+    let path = random_path(rng);
     match rng.below(16) {
         0..3 => mkdirs(&path),
         3..6 => create(&path),
         6 => overwrite(&path),
         7 => Request::Move {
             from: path,
-            to: some_path(rng),
+            to: random_path(rng),
         },
-        8 => rename(&path, &some_path(rng), rng.chance(50)),
+        8 => rename(&path, &random_path(rng), rng.chance(50)),
         9 => delete(&path, rng.chance(60)),
         10 => Request::SetPermission {
             path,

@@ -3,7 +3,7 @@
 
 use crate::datanode::{
     BLOCK, NO, Node, YES, append, assert_replays, cluster, complete, locate, open_replicated,
-    received, recoveries, synchronized, truncate, update_pipeline, written,
+    recoveries, recovery_result, report_received, truncate, update_pipeline, written,
 };
 use crate::support::{Rng, World, delete, reload, rename, root};
 use hadal_namesystem::{Caller, TRUNCATE_HOLDER};
@@ -16,7 +16,7 @@ use hadal_proto::datanode::{Action, ChangeKind, RecoveryWork, Request as FromNod
 use hadal_proto::edit::EditOp;
 use hadal_types::{Block, BlockId, GenerationStamp, InodeId};
 
-fn closed(world: &mut World, path: &str) -> bool {
+fn is_closed(world: &mut World, path: &str) -> bool {
     world.ok(Request::IsFileClosed { path: path.into() }) == YES
 }
 
@@ -36,14 +36,14 @@ fn finish_recovery(
     let length = work
         .truncate_to
         .expect("a truncate recovery specifies the length");
-    let done = nodes[primary].ask(world, synchronized(work, length));
+    let done = nodes[primary].ask(world, recovery_result(work, length));
     assert!(done.is_ok(), "{done:?}");
     let block = Block {
         generation_stamp: work.recovery_id,
         length,
         ..work.block
     };
-    received(world, nodes, block);
+    report_received(world, nodes, block);
     block
 }
 
@@ -53,36 +53,42 @@ fn finish_recovery(
 fn truncate_leaves_exactly_the_requested_length() {
     let lengths = [BLOCK, BLOCK, 5];
     let total = 2 * BLOCK + 5;
-    let cuts = [0, 1, BLOCK - 1, BLOCK, BLOCK + 1, 2 * BLOCK]
+    let target_lengths = [0, 1, BLOCK - 1, BLOCK, BLOCK + 1, 2 * BLOCK]
         .into_iter()
         .chain(2 * BLOCK + 1..=total);
-    for cut in cuts {
+    for target in target_lengths {
         let (mut world, mut nodes) = cluster();
         let (_, blocks) = written(&mut world, &mut nodes, "/f", &lengths);
         let before = world.journal.len();
-        let answer = world.ok(truncate("/f", cut));
-        let at_once = cut == total || cut.is_multiple_of(BLOCK);
-        assert_eq!(answer, Response::Flag { value: at_once }, "{cut}");
+        let answer = world.ok(truncate("/f", target));
+        let is_immediate = target == total || target.is_multiple_of(BLOCK);
+        assert_eq!(
+            answer,
+            Response::Flag {
+                value: is_immediate
+            },
+            "{target}"
+        );
         let edits = world.journal.len() - before;
         assert_eq!(
             edits,
-            usize::from(cut != total),
-            "{cut}: wrong number of edits"
+            usize::from(target != total),
+            "{target}: wrong number of edits"
         );
-        assert_eq!(closed(&mut world, "/f"), at_once);
-        assert_eq!(world.stat("/f").unwrap().length, cut);
+        assert_eq!(is_closed(&mut world, "/f"), is_immediate);
+        assert_eq!(world.stat("/f").unwrap().length, target);
         assert_replays(&world);
-        if !at_once {
+        if !is_immediate {
             let block = recover(&mut world, &mut nodes);
-            let old = blocks[(cut / BLOCK) as usize];
+            let old = blocks[(target / BLOCK) as usize];
             assert_eq!(block.id, old.id, "the block must be truncated in place");
             assert!(block.generation_stamp > old.generation_stamp);
-            assert!(closed(&mut world, "/f"));
+            assert!(is_closed(&mut world, "/f"));
         }
         let located = locate(&mut world, "/f", 0, u64::MAX);
         let kept: u64 = located.blocks.iter().map(|found| found.block.length).sum();
-        assert_eq!((located.file_length, kept), (cut, cut));
-        assert_eq!(located.blocks.len() as u64, cut.div_ceil(BLOCK));
+        assert_eq!((located.file_length, kept), (target, target));
+        assert_eq!(located.blocks.len() as u64, target.div_ceil(BLOCK));
         assert!(
             located
                 .blocks
@@ -94,15 +100,18 @@ fn truncate_leaves_exactly_the_requested_length() {
         else {
             panic!("expected a content summary");
         };
-        assert_eq!((summary.length, summary.space_consumed), (cut, 3 * cut));
+        assert_eq!(
+            (summary.length, summary.space_consumed),
+            (target, 3 * target)
+        );
         assert_replays(&world);
         // Blocks past the new length are deleted.
-        world.pass(10_000);
-        nodes[0].beat(&mut world);
-        let gone: Vec<BlockId> = nodes[0].deleted.borrow().iter().copied().collect();
+        world.advance(10_000);
+        nodes[0].send_heartbeat(&mut world);
+        let deleted_ids: Vec<BlockId> = nodes[0].deleted.borrow().iter().copied().collect();
         let dropped = &blocks[located.blocks.len()..];
         let expected: Vec<BlockId> = dropped.iter().map(|block| block.id).collect();
-        assert_eq!(gone, expected, "{cut}");
+        assert_eq!(deleted_ids, expected, "{target}");
     }
 }
 
@@ -210,10 +219,10 @@ fn a_truncate_survives_a_rename_and_a_restart() {
         let mut next = World::standby(ns);
         next.activate(2);
         let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
-        received(&mut next, &mut nodes, blocks[0]);
-        received(&mut next, &mut nodes, blocks[1]);
+        report_received(&mut next, &mut nodes, blocks[0]);
+        report_received(&mut next, &mut nodes, blocks[1]);
         assert_eq!(next.stat("/g").unwrap().length, BLOCK + 40);
-        next.pass(3_000);
+        next.advance(3_000);
         let block = recover(&mut next, &mut nodes);
         assert_eq!((block.id, block.length), (blocks[1].id, 40));
         let status = next.stat("/g").unwrap();
@@ -233,27 +242,27 @@ fn a_replica_that_missed_the_truncate_is_stale() {
     let (_, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
     assert_eq!(world.ok(truncate("/f", 40)), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
-    let mut result = synchronized(&work, 40);
+    let mut result = recovery_result(&work, 40);
     let down = (primary + 1) % 3;
     if let FromNode::CommitBlockSynchronization { nodes, .. } = &mut result {
         nodes.retain(|node| node.datanode.0 != down as u128 + 1);
     }
     nodes[primary].ask(&mut world, result).unwrap();
-    let cut = Block {
+    let target = Block {
         generation_stamp: work.recovery_id,
         length: 40,
         ..blocks[0]
     };
     for (at, node) in nodes.iter_mut().enumerate() {
-        let has = if at == down { blocks[0] } else { cut };
-        node.reports(&mut world, ChangeKind::Received, has);
+        let replica = if at == down { blocks[0] } else { target };
+        node.reports(&mut world, ChangeKind::Received, replica);
     }
     let located = locate(&mut world, "/f", 0, 1);
-    assert_eq!(located.blocks[0].block, cut);
+    assert_eq!(located.blocks[0].block, target);
     assert_eq!(located.blocks[0].locations.len(), 2);
     assert_eq!(located.blocks[0].corrupt_replicas, 1);
-    world.pass(10_000);
-    let commands = nodes[down].beat(&mut world);
+    world.advance(10_000);
+    let commands = nodes[down].send_heartbeat(&mut world);
     assert!(
         commands.iter().any(|command| matches!(
             &command.action,
@@ -270,20 +279,20 @@ fn a_truncate_waits_for_its_datanodes() {
     let (mut world, mut nodes) = cluster();
     let (_, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
     drop(nodes);
-    world.pass(700_000);
+    world.advance(700_000);
     assert_eq!(world.ok(truncate("/f", 40)), NO);
-    world.pass(700_000);
-    assert!(!closed(&mut world, "/f"));
+    world.advance(700_000);
+    assert!(!is_closed(&mut world, "/f"));
     let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
-    received(&mut world, &mut nodes, blocks[0]);
+    report_received(&mut world, &mut nodes, blocks[0]);
     let mut work = Vec::new();
     while work.is_empty() {
-        world.pass(10_000);
+        world.advance(10_000);
         work = recoveries(&mut world, &nodes);
     }
     assert_eq!(work.len(), 1);
     finish_recovery(&mut world, &mut nodes, work[0].0, &work[0].1);
-    assert!(closed(&mut world, "/f"));
+    assert!(is_closed(&mut world, "/f"));
     assert_eq!(world.stat("/f").unwrap().length, 40);
     assert_replays(&world);
 }
@@ -296,17 +305,17 @@ fn truncate_completes_only_with_the_requested_length() {
     assert_eq!(world.ok(truncate("/f", 40)), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     for length in [39, 41, 100] {
-        let refused = nodes[primary].ask(&mut world, synchronized(&work, length));
-        assert_eq!(refused.unwrap_err().class, InvalidArgument);
+        let rejected = nodes[primary].ask(&mut world, recovery_result(&work, length));
+        assert_eq!(rejected.unwrap_err().class, InvalidArgument);
     }
     let mut other = work.clone();
     other.recovery_id = GenerationStamp(work.recovery_id.0 - 1);
-    let refused = nodes[primary].ask(&mut world, synchronized(&other, 40));
-    assert_eq!(refused.unwrap_err().class, StaleReplica);
-    assert!(!closed(&mut world, "/f"));
-    let done = nodes[primary].ask(&mut world, synchronized(&work, 40));
+    let rejected = nodes[primary].ask(&mut world, recovery_result(&other, 40));
+    assert_eq!(rejected.unwrap_err().class, StaleReplica);
+    assert!(!is_closed(&mut world, "/f"));
+    let done = nodes[primary].ask(&mut world, recovery_result(&work, 40));
     assert!(done.is_ok());
-    assert!(closed(&mut world, "/f"));
+    assert!(is_closed(&mut world, "/f"));
 }
 
 /// Deleting a file during its truncate also ends the recovery.
@@ -317,9 +326,9 @@ fn a_deleted_file_is_not_recovered() {
     assert_eq!(world.ok(truncate("/f", 40)), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     world.ok(delete("/f", false));
-    let late = nodes[primary].ask(&mut world, synchronized(&work, 40));
+    let late = nodes[primary].ask(&mut world, recovery_result(&work, 40));
     assert_eq!(late.unwrap_err().class, NotFound);
-    world.pass(100_000);
+    world.advance(100_000);
     assert_replays(&world);
 }
 
@@ -360,17 +369,17 @@ fn random_appends_and_truncates_agree_with_a_model() {
         let mut length = BLOCK;
         for _ in 0..60 {
             if rng.chance(50) {
-                let wanted = rng.below(length + 1);
-                if world.ok(truncate("/f", wanted)) == NO {
-                    assert!(!wanted.is_multiple_of(BLOCK));
+                let new_length = rng.below(length + 1);
+                if world.ok(truncate("/f", new_length)) == NO {
+                    assert!(!new_length.is_multiple_of(BLOCK));
                     recover(&mut world, &mut nodes);
                 }
-                length = wanted;
+                length = new_length;
             } else {
-                length += append_some(&mut world, &mut nodes, rng.below(3 * BLOCK) + 1);
+                length += append_bytes(&mut world, &mut nodes, rng.below(3 * BLOCK) + 1);
             }
             assert_eq!(world.stat("/f").unwrap().length, length, "seed {seed}");
-            assert!(closed(&mut world, "/f"));
+            assert!(is_closed(&mut world, "/f"));
         }
         let located = locate(&mut world, "/f", 0, u64::MAX);
         let mut at = 0;
@@ -384,7 +393,7 @@ fn random_appends_and_truncates_agree_with_a_model() {
 }
 
 /// Appends the way a real writer does, by filling the partial block first and then adding new ones.
-fn append_some(world: &mut World, nodes: &mut [Node], bytes: u64) -> u64 {
+fn append_bytes(world: &mut World, nodes: &mut [Node], bytes: u64) -> u64 {
     let Response::Appended {
         reopened,
         mut last,
@@ -394,27 +403,28 @@ fn append_some(world: &mut World, nodes: &mut [Node], bytes: u64) -> u64 {
         panic!("expected an append response");
     };
     let inode = status.inode;
-    let mut left = bytes;
+    let mut remaining = bytes;
     if let Some(reopened) = reopened {
         let block = reopened.block;
         let new = update_pipeline(world, "/f", inode, block, reopened.locations);
-        let more = left.min(BLOCK - block.length);
-        left -= more;
+        let added_bytes = remaining.min(BLOCK - block.length);
+        remaining -= added_bytes;
         let done = Block {
-            length: block.length + more,
+            length: block.length + added_bytes,
             ..new
         };
-        received(world, nodes, done);
+        report_received(world, nodes, done);
         last = Some(done);
     }
-    while left > 0 {
-        let block = crate::datanode::added(world.ok(crate::datanode::add("/f", inode, last))).block;
+    while remaining > 0 {
+        let block =
+            crate::datanode::expect_block(world.ok(crate::datanode::add("/f", inode, last))).block;
         let done = Block {
-            length: left.min(BLOCK),
+            length: remaining.min(BLOCK),
             ..block
         };
-        left -= done.length;
-        received(world, nodes, done);
+        remaining -= done.length;
+        report_received(world, nodes, done);
         last = Some(done);
     }
     assert_eq!(world.ok(complete("/f", inode, last)), YES);
@@ -422,7 +432,7 @@ fn append_some(world: &mut World, nodes: &mut [Node], bytes: u64) -> u64 {
 }
 
 #[test]
-fn only_a_block_that_is_being_written_consumes_its_full_size() {
+fn space_consumed_counts_only_open_blocks_at_full_size() {
     for (new_block, consumed) in [(false, 2 * BLOCK), (true, BLOCK + 1)] {
         let (mut world, mut nodes) = cluster();
         written(&mut world, &mut nodes, "/f", &[BLOCK, 1]);

@@ -47,14 +47,17 @@ fn next_version_edits_require_a_finalized_upgrade() {
     assert_eq!(upgrade(&mut world, UpgradeAction::Prepare).upgrade, open);
     assert!(world.ns.take_rollback_view().is_none());
 
-    let refused =
+    let fault =
         admin_call(&mut world, note("a")).expect_err("notes require the next format version");
-    assert_eq!(refused.class, FaultClass::Unsupported);
-    assert!(refused.message.contains("finalize"), "{refused:?}");
+    assert_eq!(fault.class, FaultClass::Unsupported);
+    assert!(fault.message.contains("finalize"), "{fault:?}");
     assert_eq!(reload(&world.ns).upgrade_status().upgrade, open);
 
-    let ended = upgrade(&mut world, UpgradeAction::Finalize);
-    assert_eq!((ended.upgrade, ended.format), (open, FormatVersion::NEXT));
+    let finalized = upgrade(&mut world, UpgradeAction::Finalize);
+    assert_eq!(
+        (finalized.upgrade, finalized.format),
+        (open, FormatVersion::NEXT)
+    );
     assert_eq!(admin_call(&mut world, note("a")), Ok(Response::Done));
     for other in [reload(&world.ns), world.replayed()] {
         let stats = other.namenode_stats();
@@ -72,19 +75,19 @@ fn upgrade_finalizes_to_the_newest_version_all_nodes_support() {
     });
     upgrade(&mut world, UpgradeAction::Prepare);
     world.ns.limit_format(FormatVersion::OLDEST);
-    let ended = upgrade(&mut world, UpgradeAction::Finalize);
-    assert_eq!(ended.format, FormatVersion::OLDEST);
-    let refused =
+    let finalized = upgrade(&mut world, UpgradeAction::Finalize);
+    assert_eq!(finalized.format, FormatVersion::OLDEST);
+    let fault =
         admin_call(&mut world, note("a")).expect_err("the namespace still has the old version");
-    assert_eq!(refused.class, FaultClass::Unsupported);
+    assert_eq!(fault.class, FaultClass::Unsupported);
     // Once the old node is replaced, another upgrade raises the version.
     assert!(
-        refused
+        fault
             .message
             .contains("start and finalize a rolling upgrade")
     );
     upgrade(&mut world, UpgradeAction::Prepare);
     world.ns.limit_format(FormatVersion::NEXT);
-    let ended = upgrade(&mut world, UpgradeAction::Finalize);
-    assert_eq!(ended.format, FormatVersion::NEXT);
+    let finalized = upgrade(&mut world, UpgradeAction::Finalize);
+    assert_eq!(finalized.format, FormatVersion::NEXT);
 }

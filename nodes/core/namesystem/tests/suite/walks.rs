@@ -23,7 +23,7 @@ fn bob() -> Caller {
 fn world() -> World {
     let mut world = World::new();
     world.mkdirs("/big");
-    own(&mut world, "/big", "ann");
+    chown(&mut world, "/big", "ann");
     world.ok(Request::SetPermission {
         path: "/".into(),
         permission: 0o777,
@@ -35,7 +35,7 @@ fn world() -> World {
     world
 }
 
-fn own(world: &mut World, path: &str, owner: &str) {
+fn chown(world: &mut World, path: &str, owner: &str) {
     world.ok(Request::SetOwner {
         path: path.into(),
         owner: owner.into(),
@@ -77,7 +77,7 @@ fn large_content_summary_uses_a_snapshot_and_does_not_block_others() {
     );
     assert!(world.stat("/big/1").is_none());
     assert!(world.answer(counted).is_none());
-    world.end_walks();
+    world.finish_walks();
     assert_eq!(directories(world.answer(counted)), DIRECTORIES + 1);
 }
 
@@ -91,13 +91,13 @@ fn an_owner_deletes_a_large_directory_while_others_write() {
         .unwrap();
     assert!(world.stat("/big/0/below/file").is_some());
     assert!(world.answer(deleted).is_none());
-    world.end_walks();
+    world.finish_walks();
     let reply = world.answer(deleted).unwrap().unwrap();
     assert_eq!(reply.response, Response::Flag { value: true });
     assert!(world.stat("/big").is_none());
     // A retry gets the original response.
-    let again = world.send(&ann(), 2, 1_000, delete("/big", true));
-    assert_eq!(world.answer(again).unwrap().unwrap().txid, reply.txid);
+    let retried = world.send(&ann(), 2, 1_000, delete("/big", true));
+    assert_eq!(world.answer(retried).unwrap().unwrap().txid, reply.txid);
 }
 
 /// A delete fails if the owner lacks permission when the edit is written, even if the owner had
@@ -105,7 +105,7 @@ fn an_owner_deletes_a_large_directory_while_others_write() {
 #[test]
 fn delete_respects_permissions_changed_during_its_walk() {
     let permission_changes: [fn(&mut World); 4] = [
-        |world| own(world, "/big/7", "eve"),
+        |world| chown(world, "/big/7", "eve"),
         |world| {
             world.ok(Request::SetPermission {
                 path: "/big/7".into(),
@@ -115,14 +115,14 @@ fn delete_respects_permissions_changed_during_its_walk() {
         // Move another user's non-empty directory into the subtree.
         |world| {
             world.mkdirs("/eve/deep/deeper/deepest");
-            own(world, "/eve/deep/deeper", "eve");
-            own(world, "/eve/deep", "ann");
-            own(world, "/eve", "ann");
+            chown(world, "/eve/deep/deeper", "eve");
+            chown(world, "/eve/deep", "ann");
+            chown(world, "/eve", "ann");
             world.ok(crate::support::rename("/eve", "/big/7/eve", false));
         },
         // An empty directory is exempt from the check until something is created in it.
         |world| {
-            own(world, "/big/7/below", "eve");
+            chown(world, "/big/7/below", "eve");
             world.mkdirs("/big/7/below/new");
         },
     ];
@@ -131,7 +131,7 @@ fn delete_respects_permissions_changed_during_its_walk() {
         world.walks = Some(Vec::new());
         let deleted = world.send(&ann(), 2, 1_000, delete("/big", true));
         change(&mut world);
-        world.end_walks();
+        world.finish_walks();
         let fault = world.answer(deleted).unwrap().unwrap_err();
         assert_eq!(fault.class, FaultClass::AccessDenied);
         assert!(fault.message.contains("/big/7"), "{fault}");
@@ -143,7 +143,7 @@ fn delete_respects_permissions_changed_during_its_walk() {
 /// reclaimed in batches. The active, the standby and any saved image agree on how much has been
 /// reclaimed, and the next active NameNode continues the work.
 #[test]
-fn deleted_directory_is_reclaimed_in_identical_batches_everywhere() {
+fn reclaim_progress_matches_on_active_standby_and_image() {
     let mut world = world();
     world.ok(create("/big/3/below/open"));
     let Some(open) = world.stat("/big/3/below/open") else {
@@ -153,9 +153,9 @@ fn deleted_directory_is_reclaimed_in_identical_batches_everywhere() {
     world.ok(delete("/big", true));
     assert!(world.stat("/big").is_none());
     assert_eq!(world.names("/"), [""; 0]);
-    let left = inodes(&world);
+    let remaining = inodes(&world);
     assert!(
-        left > 1,
+        remaining > 1,
         "the directory should be too large to remove at once"
     );
     // The writer of an open file in the directory gets an error.
@@ -171,7 +171,7 @@ fn deleted_directory_is_reclaimed_in_identical_batches_everywhere() {
     let batch_limit = world.ns.config().inodes_at_once;
     let mut last = inodes(&world);
     while world.ns.namenode_stats().open_files > 0 {
-        world.pass(1);
+        world.advance(1);
         assert!(last - inodes(&world) <= batch_limit);
         last = inodes(&world);
     }
@@ -180,38 +180,38 @@ fn deleted_directory_is_reclaimed_in_identical_batches_everywhere() {
     let mut other = World::standby(reload(&world.ns));
     assert_eq!(other.ns.view().digest(), digest);
     assert_eq!(world.ns.view().inodes().count(), 3);
-    world.pass(1_000);
+    world.advance(1_000);
     other.activate(2);
-    other.pass(1_000);
+    other.advance(1_000);
     assert_eq!(
         (inodes(&world), inodes(&other)),
         (3, 3),
         "started with {before} inodes"
     );
     let kinds = world.journal.iter().map(|(_, edit)| &edit.op);
-    let pieces = kinds.filter(|op| matches!(op, EditOp::Reclaim { .. }));
-    assert!(pieces.count() as u64 >= DIRECTORIES / batch_limit);
+    let batches = kinds.filter(|op| matches!(op, EditOp::Reclaim { .. }));
+    assert!(batches.count() as u64 >= DIRECTORIES / batch_limit);
 }
 
 #[test]
 fn each_user_runs_one_walk_at_a_time() {
     let mut world = world();
     world.walks = Some(Vec::new());
-    let bobs: Vec<u64> = (0..6)
+    let bob_tickets: Vec<u64> = (0..6)
         .map(|call| world.send(&bob(), 3, call, count("/big")))
         .collect();
     assert_eq!(world.walks.as_ref().map(Vec::len), Some(1));
-    let anns = world.send(&ann(), 2, 1_000, count("/big"));
+    let ann_ticket = world.send(&ann(), 2, 1_000, count("/big"));
     assert_eq!(world.walks.as_ref().map(Vec::len), Some(2));
     // A user with too many queued calls is told to retry later.
-    let refused = (6..100).find_map(|call| {
+    let rejected = (6..100).find_map(|call| {
         let ticket = world.send(&bob(), 3, call, count("/big"));
         world.answer(ticket)
     });
-    let fault = refused.expect("the queue is bounded").unwrap_err();
+    let fault = rejected.expect("the queue is bounded").unwrap_err();
     assert!(fault.class == FaultClass::Busy && fault.message.contains("bob"));
-    world.end_walks();
-    for ticket in bobs.into_iter().chain([anns]) {
+    world.finish_walks();
+    for ticket in bob_tickets.into_iter().chain([ann_ticket]) {
         assert_eq!(directories(world.answer(ticket)), DIRECTORIES + 1);
     }
 }
@@ -232,14 +232,14 @@ fn stepping_down_fails_calls_waiting_for_a_walk() {
     world.pump();
     // Bob's second call never left the queue, so it is not reported as interrupted. That flag is
     // for calls that had started and so might have caused the failover.
-    for (ticket, had_begun) in tickets.into_iter().zip([true, false, true]) {
+    for (ticket, had_started) in tickets.into_iter().zip([true, false, true]) {
         let fault = world.answer(ticket).unwrap().unwrap_err();
         assert_eq!(fault.class, FaultClass::Retry);
-        assert_eq!(fault.is_interrupted(), had_begun);
+        assert_eq!(fault.is_interrupted(), had_started);
     }
     assert!(world.answers.remove(&u64::MAX).is_some());
     // The result of a walk that finishes later is ignored.
-    world.end_walks();
+    world.finish_walks();
     assert!(world.answers.is_empty());
 }
 
@@ -266,7 +266,7 @@ fn standby_serves_a_content_summary_while_replaying() {
     other.ns.handle_client(now, wall_ms, &bob(), 1, call);
     other.pump();
     other.ns.replay(other.now, last.0, &last.1);
-    other.end_walks();
+    other.finish_walks();
     let reply = other.answer(1).unwrap().unwrap();
     assert_eq!(reply.txid.next(), last.0);
     assert_eq!(directories(Some(Ok(reply))), DIRECTORIES);
@@ -287,7 +287,7 @@ fn trees_of_every_shape_are_removed() {
     let digest = world.replayed().view().digest();
     assert_eq!(world.ns.view().digest(), digest);
     assert_eq!(reload(&world.ns).view().digest(), digest);
-    world.pass(60_000);
+    world.advance(60_000);
     assert_eq!(inodes(&world), 3);
     assert_eq!(reload(&world.ns).view().digest(), world.ns.view().digest());
 }

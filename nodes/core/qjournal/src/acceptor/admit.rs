@@ -23,7 +23,7 @@ impl Acceptor {
                 ),
             ));
         }
-        let between_nodes = matches!(
+        let is_peer_call = matches!(
             call,
             Call::GetState
                 | Call::GetManifest { .. }
@@ -33,7 +33,7 @@ impl Acceptor {
         );
         let allowed = match from.role {
             Role::Namenode => !matches!(call, Call::ExchangeCounts { .. }),
-            Role::Journalnode => between_nodes,
+            Role::Journalnode => is_peer_call,
             _ => false,
         };
         if !allowed {

@@ -20,14 +20,14 @@ pub(super) struct Confirmation {
     /// Whether enough peers have confirmed the count.
     pub(super) confirmed: bool,
     /// For each peer, `true` if it confirmed the count or `false` if it was unreachable.
-    answers: BTreeMap<String, bool>,
+    responses: BTreeMap<String, bool>,
     pub(super) retry_at: Option<Tick>,
 }
 
 impl Hash for Confirmation {
     /// Hashes the state, ignoring the timer's exact deadline.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (self.confirmed, &self.answers, self.retry_at.is_some()).hash(hasher);
+        (self.confirmed, &self.responses, self.retry_at.is_some()).hash(hasher);
     }
 }
 
@@ -69,7 +69,7 @@ impl Acceptor {
     fn confirm(&mut self) {
         self.confirmation.confirmed = true;
         self.confirmation.retry_at = None;
-        self.raise_count();
+        self.increment_count();
         self.persist();
         self.gossip();
     }
@@ -79,13 +79,13 @@ impl Acceptor {
             return;
         }
         self.confirmation.retry_at = None;
-        let waits = match self.standing() {
+        let should_retry = match self.standing() {
             // A learner keeps announcing its new incarnation. The responses also tell it when its
             // peers have promised a higher epoch.
             Standing::Unconfirmed | Standing::Learner => true,
             Standing::Unformatted | Standing::Voter => false,
         };
-        if waits {
+        if should_retry {
             self.gossip();
             self.confirmation.retry_at = Some(now.after_ms(self.config.peer_retry_ms));
         }
@@ -118,7 +118,7 @@ impl Acceptor {
             return;
         }
         let Some(counts) = counts else {
-            self.confirmation.answers.insert(peer.to_string(), false);
+            self.confirmation.responses.insert(peer.to_string(), false);
             self.check_confirmation();
             return;
         };
@@ -131,12 +131,12 @@ impl Acceptor {
             // This includes a peer that has never heard of this node. If such a peer did not count
             // as a confirmation, neither a new cluster nor a cluster with a wiped peer could start.
             _ => {
-                self.confirmation.answers.insert(peer.to_string(), true);
+                self.confirmation.responses.insert(peer.to_string(), true);
                 self.check_confirmation();
                 let name = &self.config.name;
-                let me = counts.known.iter().find(|known| known.name == *name);
-                let knows_me_as = me.map(|known| known.incarnation);
-                self.note_peer_promise(peer, counts.standing, knows_me_as, counts.promised);
+                let own_entry = counts.known.iter().find(|known| known.name == *name);
+                let stored_incarnation = own_entry.map(|known| known.incarnation);
+                self.note_peer_promise(peer, counts.standing, stored_incarnation, counts.promised);
             }
         }
     }
@@ -152,11 +152,14 @@ impl Acceptor {
     /// Requiring all peers to confirm would halt the journal whenever one of them is down.
     fn check_confirmation(&mut self) {
         let nodes = self.config.peers.len() + 1;
-        let spare = nodes - crate::majority(nodes);
-        let answers = &self.confirmation.answers;
-        let confirmed = answers.values().filter(|confirmed| **confirmed).count();
-        let all_queried = answers.len() == self.config.peers.len();
-        if self.standing() == Standing::Unconfirmed && all_queried && confirmed >= spare {
+        let tolerated_failures = nodes - crate::majority(nodes);
+        let responses = &self.confirmation.responses;
+        let confirmed = responses.values().filter(|confirmed| **confirmed).count();
+        let all_queried = responses.len() == self.config.peers.len();
+        if self.standing() == Standing::Unconfirmed
+            && all_queried
+            && confirmed >= tolerated_failures
+        {
             self.confirm();
         }
     }
@@ -199,7 +202,7 @@ impl Acceptor {
             self.reply(ticket, Err(fault));
             return;
         }
-        let known_of_you = self.record.known_of(name);
+        let known_of_you = self.record.peer_incarnation(name);
         if self.record.info.is_some() {
             self.note_counts(name, incarnation, known);
         }

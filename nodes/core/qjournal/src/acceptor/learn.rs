@@ -31,7 +31,7 @@ const COUNT_GAP: u64 = 1 << 20;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Learning {
     /// The first count that belongs to the new incarnation.
-    since: u64,
+    first_count: u64,
     /// The epoch of the writer that has acknowledged this node as a learner. That writer does not
     /// count this node's acks as votes.
     writer: Option<Epoch>,
@@ -58,27 +58,27 @@ impl Acceptor {
     /// Discards everything that peers reported to the previous incarnation.
     pub(super) fn start_learning(&mut self) {
         self.learning = Learning {
-            since: self.record.count,
+            first_count: self.record.count,
             ..Learning::default()
         };
         self.sync.complete.clear();
     }
 
     /// Records a peer's promised epoch. The report is ignored unless the peer is a voter and has
-    /// durably stored this node's new incarnation. `knows_me_as` is the incarnation that the peer
+    /// durably stored this node's new incarnation. `stored_incarnation` is the incarnation that the peer
     /// has stored.
     pub(super) fn note_peer_promise(
         &mut self,
         peer: &str,
         standing: Standing,
-        knows_me_as: Option<Incarnation>,
+        stored_incarnation: Option<Incarnation>,
         promised: Epoch,
     ) {
         if !self.record.learner {
             return;
         }
-        let knows_this_incarnation = knows_me_as.is_some_and(|known| {
-            known.uuid == self.record.uuid && known.count >= self.learning.since
+        let knows_this_incarnation = stored_incarnation.is_some_and(|known| {
+            known.uuid == self.record.uuid && known.count >= self.learning.first_count
         });
         if standing != Standing::Voter || !knows_this_incarnation {
             self.learning.promises.remove(peer);
@@ -131,11 +131,11 @@ impl Acceptor {
         Ok(())
     }
 
-    fn still_learning(&self, what: &str) -> Fault {
+    fn still_learning(&self, reason: &str) -> Fault {
         Fault::new(
             FaultClass::Learner,
             format!(
-                "JournalNode {} is a learner and does not vote, because it may have lost promises (its disk was wiped or restored from an old image); {what}",
+                "JournalNode {} is a learner and does not vote, because it may have lost promises (its disk was wiped or restored from an old image); {reason}",
                 self.config.name
             ),
         )
@@ -163,10 +163,10 @@ impl Acceptor {
             self.record.learner = false;
             self.confirmation.confirmed = true;
             self.confirmation.retry_at = None;
-            self.raise_count();
+            self.increment_count();
             self.persist();
             self.gossip();
-            self.schedule_raise(now);
+            self.schedule_increment(now);
         }
         self.reply_done(ticket, epoch, outcome);
     }
@@ -177,25 +177,25 @@ impl Acceptor {
         let voters = self.learning.promises.keys();
         let missing = voters.clone().find(|p| !self.sync.complete.contains(*p));
         if let Some(peer) = missing {
-            let what = format!("it has not finished copying segments from {peer}");
-            return Err(self.still_learning(&what));
+            let reason = format!("it has not finished copying segments from {peer}");
+            return Err(self.still_learning(&reason));
         }
         let mut end = None;
-        for own in self.segments.iter() {
-            let state = &own.state;
+        for local in self.segments.iter() {
+            let state = &local.state;
             let open = state.first == segment;
-            let whole = state.doubtful_from.is_none() && (state.finalized || open);
+            let is_intact = state.doubtful_from.is_none() && (state.finalized || open);
             let chained = end.is_none_or(|end| end == (state.first, state.digest_before));
-            if !whole || !chained || state.first > segment {
-                let what = format!("segment {} is not contiguous with its log", state.first);
-                return Err(self.still_learning(&what));
+            if !is_intact || !chained || state.first > segment {
+                let reason = format!("segment {} is not contiguous with its log", state.first);
+                return Err(self.still_learning(&reason));
             }
             end = Some((state.last.next(), state.digest_end));
         }
-        let open = self.segments.get(segment).map(|own| &own.state);
+        let open = self.segments.get(segment).map(|local| &local.state);
         if open.is_none_or(|state| state.last < upto) {
-            let what = format!("it does not have all edits up to txid {upto}");
-            return Err(self.still_learning(&what));
+            let reason = format!("it does not have all edits up to txid {upto}");
+            return Err(self.still_learning(&reason));
         }
         Ok(())
     }
@@ -218,10 +218,10 @@ impl Acceptor {
         let Some(info) = namespaces.values().next() else {
             return;
         };
-        let same = namespaces.values().filter(|other| *other == info).count();
-        if same == namespaces.len() && same >= majority(self.config.peers.len() + 1) {
+        let agreeing = namespaces.values().filter(|other| *other == info).count();
+        if agreeing == namespaces.len() && agreeing >= majority(self.config.peers.len() + 1) {
             let info = info.clone();
-            self.make_fresh(now, info, false);
+            self.reset_journal(now, info, false);
         }
     }
 }

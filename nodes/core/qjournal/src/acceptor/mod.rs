@@ -94,7 +94,7 @@ enum HeldBack {
     Output(Output),
     /// A reply to the writer of the given epoch. If the node promises a higher epoch before the
     /// reply is sent, the reply is replaced with a rejection.
-    OfEpoch(Epoch, Output),
+    ToWriter(Epoch, Output),
 }
 
 /// The JournalNode side of the protocol, for a single journal.
@@ -112,7 +112,7 @@ pub struct Acceptor {
     waiters: Vec<Waiter>,
     sync: SegmentSync,
     learning: Learning,
-    next_ask: u64,
+    next_query: u64,
     next_ticket: u64,
     next_fetch: u64,
     /// Sequence numbers of the last write issued and the last write known to be durable.
@@ -122,7 +122,7 @@ pub struct Acceptor {
     outputs: VecDeque<Output>,
     /// Whether a batch has been acknowledged since the count was last incremented.
     acked: bool,
-    raise_at: Option<Tick>,
+    increment_at: Option<Tick>,
     stopped: bool,
 }
 
@@ -158,7 +158,7 @@ impl Acceptor {
             waiters: Vec::new(),
             sync: SegmentSync::default(),
             learning: Learning::default(),
-            next_ask: 0,
+            next_query: 0,
             next_ticket: 0,
             next_fetch: 0,
             issued: 0,
@@ -166,7 +166,7 @@ impl Acceptor {
             held_back: VecDeque::new(),
             outputs: VecDeque::new(),
             acked: false,
-            raise_at: None,
+            increment_at: None,
             stopped: false,
         };
         acceptor.start_learning();
@@ -183,7 +183,7 @@ impl Acceptor {
         if let Call::NewEpoch { info, .. } = &request.call
             && from.role == Role::Namenode
         {
-            self.follow_history(now, info);
+            self.reset_if_rolled_back(now, info);
         }
         if let Err(fault) = self.admit(from, request.namespace_id, &request.call) {
             self.reply(ticket, Err(fault));
@@ -224,7 +224,7 @@ impl Acceptor {
             }
             Call::PrepareRecovery { epoch, first } => {
                 let outcome = self.prepare_recovery(epoch, first);
-                self.reply_of_epoch(ticket, epoch, outcome);
+                self.reply_to_writer(ticket, epoch, outcome);
             }
             Call::AcceptRecovery {
                 epoch,
@@ -307,11 +307,11 @@ impl Acceptor {
         if self.stopped {
             return;
         }
-        if self.raise_at.is_some_and(|at| at <= now) {
-            self.raise_at = None;
+        if self.increment_at.is_some_and(|at| at <= now) {
+            self.increment_at = None;
             if self.acked {
                 self.acked = false;
-                self.raise_count();
+                self.increment_count();
                 self.persist();
                 self.gossip();
             }
@@ -327,7 +327,7 @@ impl Acceptor {
         if self.stopped {
             return None;
         }
-        self.raise_at
+        self.increment_at
             .into_iter()
             .chain(self.confirmation.retry_at)
             .chain(self.next_waiter())
@@ -423,7 +423,7 @@ impl Acceptor {
         self.confirmation.hash(hasher);
         self.learning.hash(hasher);
         self.sync.hash(hasher);
-        (self.acked, self.stopped, self.raise_at.is_some()).hash(hasher);
+        (self.acked, self.stopped, self.increment_at.is_some()).hash(hasher);
     }
 
     fn note_mark(&mut self, mark: CommitMark) {
@@ -443,23 +443,23 @@ impl Acceptor {
         force: bool,
     ) -> Result<Response, Fault> {
         match &self.record.info {
-            Some(present) if !force && *present == info => {}
-            Some(present) if !force => {
+            Some(existing) if !force && *existing == info => {}
+            Some(existing) if !force => {
                 return Err(Fault::new(
                     FaultClass::AlreadyExists,
                     format!(
                         "JournalNode {} already holds the journal for namespace {} ({}); force the format to destroy it",
-                        self.config.name, present.namespace_id, present.cluster_id
+                        self.config.name, existing.namespace_id, existing.cluster_id
                     ),
                 ));
             }
-            _ => self.make_fresh(now, info, initial),
+            _ => self.reset_journal(now, info, initial),
         }
         Ok(Response::Done)
     }
 
     /// Resets this node to an empty journal for the given namespace.
-    fn make_fresh(&mut self, now: Tick, info: NamespaceInfo, initial: bool) {
+    fn reset_journal(&mut self, now: Tick, info: NamespaceInfo, initial: bool) {
         let namespace_id = info.namespace_id;
         let count = self.record.count + 1;
         let known = core::mem::take(&mut self.record.known);
@@ -487,7 +487,7 @@ impl Acceptor {
         self.confirm_fresh(now);
     }
 
-    fn raise_count(&mut self) {
+    fn increment_count(&mut self) {
         self.record.count += 1;
     }
 
@@ -522,12 +522,12 @@ impl Acceptor {
                 .pop_front()
                 .expect("the queue was just checked to be non-empty");
             let output = match output {
-                HeldBack::OfEpoch(epoch, output)
+                HeldBack::ToWriter(epoch, output)
                     if epoch < self.record.promised && !Planted::SkipEpochCheck.is_on() =>
                 {
                     self.reject_deposed(epoch, output)
                 }
-                HeldBack::Output(output) | HeldBack::OfEpoch(_, output) => output,
+                HeldBack::Output(output) | HeldBack::ToWriter(_, output) => output,
             };
             self.outputs.push_back(output);
         }
@@ -555,12 +555,12 @@ impl Acceptor {
         self.hold_back(HeldBack::Output(Output::Reply { ticket, outcome }));
     }
 
-    fn reply_of_epoch(&mut self, ticket: Ticket, epoch: Epoch, outcome: Result<Response, Fault>) {
-        self.hold_back(HeldBack::OfEpoch(epoch, Output::Reply { ticket, outcome }));
+    fn reply_to_writer(&mut self, ticket: Ticket, epoch: Epoch, outcome: Result<Response, Fault>) {
+        self.hold_back(HeldBack::ToWriter(epoch, Output::Reply { ticket, outcome }));
     }
 
     fn reply_done(&mut self, ticket: Ticket, epoch: Epoch, outcome: Result<(), Fault>) {
-        self.reply_of_epoch(ticket, epoch, outcome.map(|()| Response::Done));
+        self.reply_to_writer(ticket, epoch, outcome.map(|()| Response::Done));
     }
 
     fn incarnation(&self) -> Incarnation {
@@ -578,10 +578,10 @@ fn fenced(epoch: Epoch, promised: Epoch) -> Fault {
     .with_value(promised.0)
 }
 
-fn forbidden(from: &Principal, what: &str) -> Fault {
+fn forbidden(from: &Principal, action: &str) -> Fault {
     Fault::new(
         FaultClass::Forbidden,
-        format!("{from} is not allowed to {what} on a JournalNode"),
+        format!("{from} is not allowed to {action} on a JournalNode"),
     )
 }
 

@@ -150,9 +150,9 @@ pub enum Output {
     },
     /// Call a peer. Pass the response, or a fault if there is no response, to
     /// [`super::Acceptor::handle_answer`].
-    Ask {
+    QueryPeer {
         /// The ID to use when reporting the response.
-        ask: AskId,
+        query: AskId,
         /// The ID of the node to call.
         peer: String,
         /// The request to send.

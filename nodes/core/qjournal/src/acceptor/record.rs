@@ -86,17 +86,17 @@ impl AcceptorRecord {
             // Evict the oldest entry. That segment's recovery was settled long ago.
             self.accepted.remove(0);
         }
-        let at = self
+        let index = self
             .accepted
             .partition_point(|entry| entry.first < accepted.first);
-        self.accepted.insert(at, accepted);
+        self.accepted.insert(index, accepted);
     }
 
     pub(super) fn forget_accepted(&mut self, first: TxId) {
         self.accepted.retain(|entry| entry.first != first);
     }
 
-    pub(super) fn known_of(&self, name: &str) -> Option<Incarnation> {
+    pub(super) fn peer_incarnation(&self, name: &str) -> Option<Incarnation> {
         let entry = self.known.iter().find(|known| known.name == name)?;
         Some(entry.incarnation)
     }
@@ -104,11 +104,11 @@ impl AcceptorRecord {
     /// Records a peer's incarnation if it is newer than the stored one. Returns whether the record
     /// changed.
     pub(super) fn note_incarnation(&mut self, name: &str, incarnation: Incarnation) -> bool {
-        let at = self
+        let index = self
             .known
             .partition_point(|known| known.name.as_str() < name);
         let full = self.known.len() >= KNOWN_CAP;
-        match self.known.get_mut(at) {
+        match self.known.get_mut(index) {
             Some(known) if known.name == name => {
                 let newer = incarnation > known.incarnation;
                 known.incarnation = known.incarnation.max(incarnation);
@@ -117,7 +117,7 @@ impl AcceptorRecord {
             _ if full => false,
             _ => {
                 let name = String::from(name);
-                self.known.insert(at, PeerCount { name, incarnation });
+                self.known.insert(index, PeerCount { name, incarnation });
                 true
             }
         }
@@ -215,27 +215,34 @@ mod tests {
             }],
             purged_below: TxId(1),
         };
-        let good = encode(&record, VERSION);
+        let encoded = encode(&record, VERSION);
         assert_eq!(
-            decode::<AcceptorRecord>(good.clone(), VERSION),
+            decode::<AcceptorRecord>(encoded.clone(), VERSION),
             Ok(record.clone())
         );
-        let one_encoding = |bytes: Vec<u8>| {
+        let decode_canonical = |bytes: Vec<u8>| {
             let bytes = bytes::Bytes::from(bytes);
             let mut input = Input::new(bytes.clone(), VERSION);
             let read = <AcceptorRecord as hadal_proto::Wire>::decode(&mut input).ok()?;
-            assert_eq!(encode(&read, VERSION), bytes[..bytes.len() - input.left()]);
+            assert_eq!(
+                encode(&read, VERSION),
+                bytes[..bytes.len() - input.remaining()]
+            );
             Some(read)
         };
-        for at in 0..good.len() {
+        for index in 0..encoded.len() {
             assert!(
-                decode::<AcceptorRecord>(good.slice(..at), VERSION).is_err(),
-                "{at}"
+                decode::<AcceptorRecord>(encoded.slice(..index), VERSION).is_err(),
+                "{index}"
             );
             for bit in 0..8 {
-                let mut flipped = good.to_vec();
-                flipped[at] ^= 1 << bit;
-                assert_ne!(one_encoding(flipped).as_ref(), Some(&record), "{at} {bit}");
+                let mut flipped = encoded.to_vec();
+                flipped[index] ^= 1 << bit;
+                assert_ne!(
+                    decode_canonical(flipped).as_ref(),
+                    Some(&record),
+                    "{index} {bit}"
+                );
             }
         }
         let mut random = Random::new(1);
@@ -246,7 +253,7 @@ mod tests {
                 6 => (random.next_u64() % 3) as u8,
                 _ => random.next_u64() as u8,
             });
-            read += u32::from(one_encoding(bytes.collect()).is_some());
+            read += u32::from(decode_canonical(bytes.collect()).is_some());
         }
         assert!(read > 50, "{read}");
     }

@@ -63,11 +63,11 @@ impl Acceptor {
         source: String,
     ) {
         match self.compare_with_decided(epoch, target) {
-            Err(fault) => self.reply_of_epoch(ticket, epoch, Err(fault)),
-            Ok(Comparison::Finalized) => self.reply_of_epoch(ticket, epoch, Ok(Response::Done)),
+            Err(fault) => self.reply_to_writer(ticket, epoch, Err(fault)),
+            Ok(Comparison::Finalized) => self.reply_to_writer(ticket, epoch, Ok(Response::Done)),
             Ok(Comparison::Equal) => {
                 self.accepted(epoch, target);
-                self.reply_of_epoch(ticket, epoch, Ok(Response::Done));
+                self.reply_to_writer(ticket, epoch, Ok(Response::Done));
             }
             Ok(Comparison::Differs) if source == self.config.name => {
                 let fault = out_of_sync(
@@ -77,7 +77,7 @@ impl Acceptor {
                         target.first, target.last, target.digest_end
                     ),
                 );
-                self.reply_of_epoch(ticket, epoch, Err(fault));
+                self.reply_to_writer(ticket, epoch, Err(fault));
             }
             Ok(Comparison::Differs) => {
                 let id = self.next_fetch_id();
@@ -86,8 +86,10 @@ impl Acceptor {
                     purpose: Purpose::Recovery { ticket, epoch },
                     segment: *target,
                 };
-                let older = self.fetch.replace(pending);
-                if let Some(Purpose::Recovery { ticket, .. }) = older.map(|older| older.purpose) {
+                let superseded = self.fetch.replace(pending);
+                if let Some(Purpose::Recovery { ticket, .. }) =
+                    superseded.map(|superseded| superseded.purpose)
+                {
                     let fault = Fault::new(
                         FaultClass::Retry,
                         "the recovery was superseded by another one",
@@ -184,16 +186,16 @@ impl Acceptor {
         outcome: Result<(), Fault>,
     ) {
         let compared = outcome
-            .and_then(|()| self.still_promised(epoch))
+            .and_then(|()| self.check_still_promised(epoch))
             .and_then(|()| self.compare_with_decided(epoch, &target));
         match compared {
-            Err(fault) => self.reply_of_epoch(ticket, epoch, Err(fault)),
-            Ok(Comparison::Finalized) => self.reply_of_epoch(ticket, epoch, Ok(Response::Done)),
+            Err(fault) => self.reply_to_writer(ticket, epoch, Err(fault)),
+            Ok(Comparison::Finalized) => self.reply_to_writer(ticket, epoch, Ok(Response::Done)),
             Ok(Comparison::Equal | Comparison::Differs) => {
                 // A corrupt finalized segment stays finalized after the repair.
-                let own = self.segments.get(target.first);
+                let local = self.segments.get(target.first);
                 let segment = SegmentState {
-                    finalized: own.is_some_and(|own| own.state.finalized),
+                    finalized: local.is_some_and(|local| local.state.finalized),
                     doubtful_from: None,
                     doubtful_bytes: None,
                     ..target
@@ -205,7 +207,7 @@ impl Acceptor {
                 // the new segment without an acceptance, which is safe. The opposite order could
                 // leave an acceptance for content that is not on disk.
                 self.accepted(epoch, &target);
-                self.reply_of_epoch(ticket, epoch, Ok(Response::Done));
+                self.reply_to_writer(ticket, epoch, Ok(Response::Done));
             }
         }
     }

@@ -6,7 +6,7 @@ use hadal_types::{Planted, TxId};
 
 /// Maximum number of batch boundaries to remember after the last verified commit mark. Each
 /// boundary stores the digest needed to verify a later mark.
-const ENDS_CAP: usize = 1024;
+const BATCH_ENDS_CAP: usize = 1024;
 /// Maximum number of pending commit marks to keep. A mark is pending if it is ahead of this node's
 /// log or cannot be verified yet.
 const MARKS_CAP: usize = 64;
@@ -35,7 +35,7 @@ pub(super) struct Segment {
     /// a mark at `first - 1` if there is none.
     pub(super) committed: CommitMark,
     /// The end of each batch after `committed`.
-    ends: VecDeque<CommitMark>,
+    batch_ends: VecDeque<CommitMark>,
 }
 
 impl Segment {
@@ -54,7 +54,7 @@ impl Segment {
             } else {
                 before
             },
-            ends: VecDeque::from([end]),
+            batch_ends: VecDeque::from([end]),
             state,
             damaged,
         }
@@ -76,24 +76,24 @@ impl Segment {
         self.state.last = last;
         self.state.digest_end = digest;
         self.state.bytes += bytes;
-        if self.ends.len() >= ENDS_CAP {
-            self.ends.pop_front();
+        if self.batch_ends.len() >= BATCH_ENDS_CAP {
+            self.batch_ends.pop_front();
         }
-        self.ends.push_back(self.end());
+        self.batch_ends.push_back(self.end());
     }
 
     /// Returns the running digest at `txid`, if it is still remembered.
     fn digest_at(&self, txid: TxId) -> Option<LogDigest> {
-        self.ends
+        self.batch_ends
             .binary_search_by_key(&txid, |end| end.txid)
             .ok()
-            .map(|index| self.ends[index].digest)
+            .map(|index| self.batch_ends[index].digest)
     }
 
     fn commit(&mut self, mark: CommitMark) {
         self.committed = mark;
-        while self.ends.len() > 1 && self.ends[0].txid <= mark.txid {
-            self.ends.pop_front();
+        while self.batch_ends.len() > 1 && self.batch_ends[0].txid <= mark.txid {
+            self.batch_ends.pop_front();
         }
     }
 }
@@ -199,12 +199,12 @@ impl Segments {
         while let Some((&first, oldest)) = self.by_first.first_key_value() {
             let next = self.by_first.range(first.next()..).next();
             let superseded = next.is_some_and(|(next, _)| *next <= below);
-            let over = if oldest.state.finalized {
+            let is_obsolete = if oldest.state.finalized {
                 oldest.state.last < below
             } else {
                 superseded
             };
-            if !over {
+            if !is_obsolete {
                 break;
             }
             self.by_first.remove(&first);

@@ -21,7 +21,7 @@ pub(super) struct SegmentSync {
     /// When to query the next peer.
     pub(super) at: Option<Tick>,
     pending_request: Option<(AskId, usize)>,
-    turn: usize,
+    peer_index: usize,
     /// The peers that this node is in sync with. When each was last queried, this node already had
     /// all of its finalized segments.
     pub(super) complete: BTreeSet<String>,
@@ -30,7 +30,7 @@ pub(super) struct SegmentSync {
 }
 
 /// The action to take for a peer's finalized segment.
-enum Need {
+enum SyncAction {
     Nothing,
     /// The local segment has the same content but is still in progress.
     Finalize,
@@ -70,7 +70,7 @@ impl Acceptor {
         if self.sync.pending_request.is_some() || self.fetch.is_some() {
             return;
         }
-        let turn = self.sync.turn % self.config.peers.len();
+        let peer_index = self.sync.peer_index % self.config.peers.len();
         let request = match &self.record.info {
             Some(info) => Request {
                 namespace_id: info.history(),
@@ -86,22 +86,22 @@ impl Acceptor {
                 call: Call::GetState,
             },
         };
-        let ask = AskId(self.next_ask);
-        self.next_ask += 1;
-        self.sync.pending_request = Some((ask, turn));
-        self.outputs.push_back(Output::Ask {
-            ask,
-            peer: self.config.peers[turn].clone(),
+        let query = AskId(self.next_query);
+        self.next_query += 1;
+        self.sync.pending_request = Some((query, peer_index));
+        self.outputs.push_back(Output::QueryPeer {
+            query,
+            peer: self.config.peers[peer_index].clone(),
             request,
         });
     }
 
-    /// Handles a peer's response to an [`Output::Ask`], or a failure to reach the peer.
-    pub fn handle_answer(&mut self, now: Tick, ask: AskId, outcome: Result<Response, Fault>) {
-        let Some((_, turn)) = self
+    /// Handles a peer's response to an [`Output::QueryPeer`], or a failure to reach the peer.
+    pub fn handle_answer(&mut self, now: Tick, query: AskId, outcome: Result<Response, Fault>) {
+        let Some((_, peer_index)) = self
             .sync
             .pending_request
-            .take_if(|(pending_request, _)| *pending_request == ask)
+            .take_if(|(pending_request, _)| *pending_request == query)
         else {
             return;
         };
@@ -110,25 +110,25 @@ impl Acceptor {
         }
         match outcome {
             Ok(Response::Manifest { manifest }) if self.record.info.is_some() => {
-                self.compare(now, turn, &manifest);
+                self.compare(now, peer_index, &manifest);
             }
             Ok(Response::State { state }) if self.record.info.is_none() => {
-                self.sync.turn = turn + 1;
-                self.join_namespace(now, turn, state);
+                self.sync.peer_index = peer_index + 1;
+                self.join_namespace(now, peer_index, state);
             }
-            _ => self.sync.turn = turn + 1,
+            _ => self.sync.peer_index = peer_index + 1,
         }
         self.serve_waiters(now);
     }
 
-    fn compare(&mut self, now: Tick, turn: usize, manifest: &Manifest) {
-        let peer = self.config.peers[turn].clone();
+    fn compare(&mut self, now: Tick, peer_index: usize, manifest: &Manifest) {
+        let peer = self.config.peers[peer_index].clone();
         let mut incomplete = false;
         for target in &manifest.segments {
-            match self.need(target) {
-                Need::Nothing => {}
-                Need::Finalize => self.finalize_locally(target),
-                Need::Copy if self.fetch.is_none() => {
+            match self.action_for(target) {
+                SyncAction::Nothing => {}
+                SyncAction::Finalize => self.finalize_locally(target),
+                SyncAction::Copy if self.fetch.is_none() => {
                     incomplete = true;
                     let id = self.next_fetch_id();
                     self.fetch = Some(PendingFetch {
@@ -142,7 +142,7 @@ impl Acceptor {
                         segment: *target,
                     });
                 }
-                Need::Copy => incomplete = true,
+                SyncAction::Copy => incomplete = true,
             }
         }
         if incomplete {
@@ -150,54 +150,54 @@ impl Acceptor {
             self.sync.complete.remove(&peer);
         } else {
             self.sync.complete.insert(peer);
-            self.sync.turn = turn + 1;
+            self.sync.peer_index = peer_index + 1;
         }
         if self.fetch.is_none() {
             self.start_sync(now);
         }
     }
 
-    fn need(&self, target: &SegmentState) -> Need {
+    fn action_for(&self, target: &SegmentState) -> SyncAction {
         let usable = target.finalized && target.doubtful_from.is_none();
         if !usable || target.last < target.first || target.last < self.record.purged_below {
-            return Need::Nothing;
+            return SyncAction::Nothing;
         }
-        if let Some(own) = self.segments.get(target.first) {
-            let state = &own.state;
+        if let Some(local) = self.segments.get(target.first) {
+            let state = &local.state;
             if state.finalized {
-                return if state.doubtful_from.is_some() || own.damaged {
+                return if state.doubtful_from.is_some() || local.damaged {
                     self.copy_if_chained(target)
                 } else {
-                    Need::Nothing
+                    SyncAction::Nothing
                 };
             }
-            if state.epoch > target.epoch && !own.is_empty() {
-                return Need::Nothing;
+            if state.epoch > target.epoch && !local.is_empty() {
+                return SyncAction::Nothing;
             }
-            let same = (state.last, state.digest_end) == (target.last, target.digest_end);
-            if same && state.doubtful_from.is_none() {
-                return Need::Finalize;
+            let is_identical = (state.last, state.digest_end) == (target.last, target.digest_end);
+            if is_identical && state.doubtful_from.is_none() {
+                return SyncAction::Finalize;
             }
         }
         self.copy_if_chained(target)
     }
 
-    /// Returns [`Need::Copy`] only if the segment fits into the digest chain, meaning that its
+    /// Returns [`SyncAction::Copy`] only if the segment fits into the digest chain, meaning that its
     /// start and end digests match the adjacent segments.
-    fn copy_if_chained(&self, target: &SegmentState) -> Need {
+    fn copy_if_chained(&self, target: &SegmentState) -> SyncAction {
         if self.segments.overlaps_finalized(target) {
-            return Need::Nothing;
+            return SyncAction::Nothing;
         }
         let before = self.segments.finalized_before(target.first);
-        let continues = before.is_none_or(|end| {
+        let follows_previous = before.is_none_or(|end| {
             end.txid.next() != target.first || end.digest == target.digest_before
         });
         let next = self.segments.get(target.last.next());
-        let continued = next.is_none_or(|next| next.state.digest_before == target.digest_end);
-        if continues && continued {
-            Need::Copy
+        let precedes_next = next.is_none_or(|next| next.state.digest_before == target.digest_end);
+        if follows_previous && precedes_next {
+            SyncAction::Copy
         } else {
-            Need::Nothing
+            SyncAction::Nothing
         }
     }
 
@@ -206,14 +206,14 @@ impl Acceptor {
     fn finalize_locally(&mut self, target: &SegmentState) {
         let (first, last) = (target.first, target.last);
         self.store(StoreOp::Finalize { first, last });
-        let own = self
+        let local = self
             .segments
             .get(first)
             .expect("the segment was just compared")
             .state;
         self.put_finalized(SegmentState {
             finalized: true,
-            ..own
+            ..local
         });
     }
 
@@ -237,7 +237,7 @@ impl Acceptor {
         outcome: Result<(), Fault>,
     ) {
         match outcome {
-            Ok(()) if matches!(self.need(&target), Need::Copy) => {
+            Ok(()) if matches!(self.action_for(&target), SyncAction::Copy) => {
                 self.store(StoreOp::Install {
                     fetch,
                     segment: target,
@@ -250,7 +250,7 @@ impl Acceptor {
             // the peer again.
             Ok(()) => self.sync.at = Some(now),
             Err(_) => {
-                self.sync.turn += 1;
+                self.sync.peer_index += 1;
                 self.start_sync(now);
             }
         }
@@ -260,11 +260,11 @@ impl Acceptor {
     /// this node stops serving the corrupt part and copies the segment from a peer.
     pub fn handle_scanned(&mut self, now: Tick, scanned: LoadedSegment) {
         let finalized = |segment: &Segment| segment.state.finalized;
-        let ours = self
+        let is_finalized_locally = self
             .segments
             .get(scanned.state.first)
             .is_some_and(finalized);
-        if self.stopped || !ours || scanned.state.doubtful_from.is_none() {
+        if self.stopped || !is_finalized_locally || scanned.state.doubtful_from.is_none() {
             return;
         }
         self.segments

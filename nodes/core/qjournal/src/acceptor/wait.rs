@@ -17,7 +17,7 @@ pub(super) struct Waiter {
     ticket: Ticket,
     after: TxId,
     max_bytes: u32,
-    until: Tick,
+    deadline: Tick,
 }
 
 /// The committed edits that this node can serve, starting at a given txid.
@@ -36,7 +36,7 @@ pub(super) enum Servable {
     },
     /// Waiting will not help. The edits are in a gap in this node's log, so they must be read from
     /// another node.
-    Elsewhere,
+    Missing,
 }
 
 impl Acceptor {
@@ -46,7 +46,7 @@ impl Acceptor {
             return if self.segments.newest().is_none() {
                 Servable::NotYet { behind }
             } else {
-                Servable::Elsewhere
+                Servable::Missing
             };
         };
         let first = segment.state.first;
@@ -61,7 +61,7 @@ impl Acceptor {
         if newest == Some(first) {
             Servable::NotYet { behind }
         } else {
-            Servable::Elsewhere
+            Servable::Missing
         }
     }
 
@@ -88,7 +88,7 @@ impl Acceptor {
             ticket,
             after,
             max_bytes,
-            until: now.after_ms(u64::from(wait_ms.min(AWAIT_CAP_MS))),
+            deadline: now.after_ms(u64::from(wait_ms.min(AWAIT_CAP_MS))),
         });
         self.serve_waiters(now);
     }
@@ -106,12 +106,12 @@ impl Acceptor {
                 Servable::Run { segment, upto } => {
                     self.read(ticket, segment, from, upto, waiter.max_bytes);
                 }
-                Servable::NotYet { .. } if now < waiter.until => waiting.push(waiter),
+                Servable::NotYet { .. } if now < waiter.deadline => waiting.push(waiter),
                 Servable::NotYet { behind: false } => {
                     let edits = self.no_edits(from);
                     self.reply(ticket, Ok(Response::Edits { edits }));
                 }
-                Servable::NotYet { behind: true } | Servable::Elsewhere => {
+                Servable::NotYet { behind: true } | Servable::Missing => {
                     let fault = self.edits_unavailable(from);
                     self.reply(ticket, Err(fault));
                 }
@@ -121,6 +121,6 @@ impl Acceptor {
     }
 
     pub(super) fn next_waiter(&self) -> Option<Tick> {
-        self.waiters.iter().map(|waiter| waiter.until).min()
+        self.waiters.iter().map(|waiter| waiter.deadline).min()
     }
 }

@@ -34,7 +34,7 @@ impl Acceptor {
         }
         self.record.promised = epoch;
         self.record.promised_to = claim;
-        self.raise_count();
+        self.increment_count();
         if !Planted::ForgetPromise.is_on() {
             self.persist();
         }
@@ -45,29 +45,29 @@ impl Acceptor {
             incarnation: self.incarnation(),
             known: self.record.known.clone(),
         };
-        self.reply_of_epoch(ticket, epoch, Ok(Response::Promised { promise }));
+        self.reply_to_writer(ticket, epoch, Ok(Response::Promised { promise }));
         self.gossip();
-        self.schedule_raise(now);
+        self.schedule_increment(now);
     }
 
     /// Resets this node if the claiming NameNode's namespace has been rolled back more recently
     /// than this node's. That happens if this node was down during the rollback of a rolling
     /// upgrade. The rollback invalidated the edits stored here, so the node starts over as if it
     /// had lost its disk.
-    pub(super) fn follow_history(&mut self, now: Tick, info: &NamespaceInfo) {
-        let own = self.record.info.as_ref();
-        if !self.stopped && own.is_some_and(|own| info.replaces(own)) {
-            self.make_fresh(now, info.clone(), false);
+    pub(super) fn reset_if_rolled_back(&mut self, now: Tick, info: &NamespaceInfo) {
+        let local = self.record.info.as_ref();
+        if !self.stopped && local.is_some_and(|local| info.replaces(local)) {
+            self.reset_journal(now, info.clone(), false);
         }
     }
 
     /// Rejects a NameNode from a different namespace or cluster, with a message that shows both
     /// identities. Also rejects a NameNode that was down when a rolling upgrade was rolled back.
     fn check_identity(&self, info: &NamespaceInfo) -> Result<(), Fault> {
-        let Some(own) = &self.record.info else {
+        let Some(local) = &self.record.info else {
             return self.check_namespace(info.namespace_id);
         };
-        if own.replaces(info) {
+        if local.replaces(info) {
             return Err(Fault::new(
                 FaultClass::IdentityMismatch,
                 format!(
@@ -76,10 +76,10 @@ impl Acceptor {
                 ),
             ));
         }
-        let same = own.namespace_id == info.namespace_id
-            && own.cluster_id == info.cluster_id
-            && own.block_pool_id == info.block_pool_id;
-        if same {
+        let is_match = local.namespace_id == info.namespace_id
+            && local.cluster_id == info.cluster_id
+            && local.block_pool_id == info.block_pool_id;
+        if is_match {
             return Ok(());
         }
         Err(Fault::new(
@@ -87,9 +87,9 @@ impl Acceptor {
             format!(
                 "incompatible namespace: JournalNode {} holds namespace {} of cluster {} ({}), but the request is for namespace {} of cluster {} ({})",
                 self.config.name,
-                own.namespace_id,
-                own.cluster_id,
-                own.block_pool_id,
+                local.namespace_id,
+                local.cluster_id,
+                local.block_pool_id,
                 info.namespace_id,
                 info.cluster_id,
                 info.block_pool_id
@@ -110,11 +110,14 @@ impl Acceptor {
         // A segment may start below the commit mark, because a node that joins late may already
         // have heard that the writer's edits are committed. Reject the start only if it would
         // overwrite committed edits that are stored on this node.
-        let holds = self.segments.holding(first).is_some_and(|(held, _)| {
-            let decided = held.state.finalized && held.state.last >= first;
-            decided || (held.state.first == first && !held.is_empty())
-        });
-        if first <= self.record.mark.txid && holds {
+        let has_local_edits = self
+            .segments
+            .holding(first)
+            .is_some_and(|(stored_segment, _)| {
+                let decided = stored_segment.state.finalized && stored_segment.state.last >= first;
+                decided || (stored_segment.state.first == first && !stored_segment.is_empty())
+            });
+        if first <= self.record.mark.txid && has_local_edits {
             return Err(out_of_sync(
                 self.record.mark.txid.next(),
                 format!(
@@ -123,10 +126,10 @@ impl Acceptor {
                 ),
             ));
         }
-        let Some(present) = self.segments.get(first) else {
+        let Some(existing) = self.segments.get(first) else {
             return Ok(false);
         };
-        let state = &present.state;
+        let state = &existing.state;
         if state.finalized {
             return Err(Fault::new(
                 FaultClass::AlreadyExists,
@@ -138,7 +141,7 @@ impl Acceptor {
         }
         // An empty segment may always be restarted. A segment with edits may be restarted only in a
         // newer epoch, whose recovery has decided to discard those edits.
-        if state.epoch >= epoch && !present.is_empty() {
+        if state.epoch >= epoch && !existing.is_empty() {
             return Err(Fault::new(
                 FaultClass::AlreadyExists,
                 format!(
@@ -162,7 +165,7 @@ impl Acceptor {
         // an old accepted recovery that appears to apply to the new segment.
         self.record.writer = epoch;
         self.record.forget_accepted(first);
-        self.raise_count();
+        self.increment_count();
         self.persist();
         self.store(StoreOp::Start {
             first,
@@ -186,7 +189,7 @@ impl Acceptor {
         ));
         self.open = Some(first);
         self.gossip();
-        self.schedule_raise(now);
+        self.schedule_increment(now);
         Ok(())
     }
 
@@ -203,13 +206,13 @@ impl Acceptor {
         if self.stopped {
             return;
         }
-        match self.take_batch(head, records) {
+        match self.accept_batch(head, records) {
             Ok(None) => {}
             Ok(Some(last)) => {
                 let ack = Ack::of_frame(sequence, last.0);
-                self.hold_back(HeldBack::OfEpoch(head.epoch, Output::Ack { stream, ack }));
+                self.hold_back(HeldBack::ToWriter(head.epoch, Output::Ack { stream, ack }));
                 self.acked = true;
-                self.schedule_raise(now);
+                self.schedule_increment(now);
             }
             Err(fault) => {
                 let ack = Ack::of_frame(sequence, 0).with_fault(fault);
@@ -221,7 +224,7 @@ impl Acceptor {
 
     /// Accepts a batch and returns the txid to acknowledge, or `None` if the frame only carries a
     /// commit mark.
-    fn take_batch(&mut self, head: &BatchHead, records: Bytes) -> Result<Option<TxId>, Fault> {
+    fn accept_batch(&mut self, head: &BatchHead, records: Bytes) -> Result<Option<TxId>, Fault> {
         self.check_writer(head.epoch)?;
         if head.count == 0 {
             self.note_mark(head.committed);
@@ -333,10 +336,10 @@ impl Acceptor {
             ));
         };
         let state = &segment.state;
-        let same = state.last == last
+        let is_match = state.last == last
             && (state.digest_end == digest || Planted::CompareLengths.is_on())
             && state.doubtful_from.is_none();
-        if state.finalized && same {
+        if state.finalized && is_match {
             return Ok(());
         }
         if state.finalized {
@@ -357,7 +360,7 @@ impl Acceptor {
                 ),
             ));
         }
-        if !same {
+        if !is_match {
             // Finalizing now would publish edits that differ from the agreed ones. The correct
             // edits must be copied first, either by recovery or by peer sync.
             return Err(out_of_sync(
@@ -403,14 +406,14 @@ impl Acceptor {
         Ok(())
     }
 
-    pub(super) fn schedule_raise(&mut self, now: Tick) {
-        if self.raise_at.is_none() {
-            self.raise_at = Some(now.after_ms(self.config.count_interval_ms));
+    pub(super) fn schedule_increment(&mut self, now: Tick) {
+        if self.increment_at.is_none() {
+            self.increment_at = Some(now.after_ms(self.config.count_interval_ms));
         }
     }
 
     /// Rejects a caller whose epoch was superseded while it was waiting.
-    pub(super) fn still_promised(&self, epoch: Epoch) -> Result<(), Fault> {
+    pub(super) fn check_still_promised(&self, epoch: Epoch) -> Result<(), Fault> {
         if epoch == self.record.promised || Planted::SkipEpochCheck.is_on() {
             Ok(())
         } else {
@@ -437,6 +440,6 @@ fn skip_records(records: Bytes, first: TxId, skip: u64) -> Result<Bytes, Fault> 
             }
         }
     }
-    let left = walk.left();
-    Ok(records.slice(total - left..))
+    let remaining = walk.remaining();
+    Ok(records.slice(total - remaining..))
 }

@@ -63,11 +63,11 @@ impl Claim {
     }
 
     fn note_incarnations(&mut self, name: &str, incarnation: Incarnation, known: &[PeerCount]) {
-        let own = PeerCount {
+        let sender = PeerCount {
             name: name.to_string(),
             incarnation,
         };
-        for count in known.iter().chain([&own]) {
+        for count in known.iter().chain([&sender]) {
             let newest = self.newest.entry(count.name.clone()).or_default();
             *newest = (*newest).max(count.incarnation);
         }
@@ -126,8 +126,8 @@ impl Claim {
     }
 }
 
-fn count<T>(answers: &[Option<T>]) -> usize {
-    answers.iter().flatten().count()
+fn count<T>(responses: &[Option<T>]) -> usize {
+    responses.iter().flatten().count()
 }
 
 impl Writer {
@@ -165,7 +165,7 @@ impl Writer {
         }
         match reason {
             NoMajority::Fenced { by } => ClaimError::Fenced { by },
-            NoMajority::InTrouble => ClaimError::NoMajority {
+            NoMajority::Unavailable => ClaimError::NoMajority {
                 reasons: self.reasons("no response yet"),
             },
         }
@@ -180,7 +180,7 @@ impl Writer {
     /// Advances to the next step and returns `true` if the current step is complete. Returns
     /// `false` if the step is still pending or the claim has succeeded.
     fn advance_claim(&mut self) -> Result<bool, ClaimError> {
-        let enough = self.majority();
+        let quorum = self.majority();
         let Phase::Claiming(claim) = &mut self.phase else {
             return Ok(false);
         };
@@ -190,7 +190,7 @@ impl Writer {
         }
         claim.step = match claim.step {
             Step::States => {
-                if count(&claim.states) < enough {
+                if count(&claim.states) < quorum {
                     return Ok(false);
                 }
                 self.epoch = self.highest.max(claim.highest_promised()).next();
@@ -198,7 +198,7 @@ impl Writer {
                 Step::Promises
             }
             Step::Promises => {
-                if count(&claim.promises) < enough {
+                if count(&claim.promises) < quorum {
                     return Ok(false);
                 }
                 let Some(first) = claim.newest_segment() else {
@@ -213,19 +213,19 @@ impl Writer {
                 claim.follow_newest_segment();
                 // A response may have revealed that a node was wiped after making its promise. In
                 // that case, the promise was dropped and must be requested again.
-                if count(&claim.promises) < enough {
+                if count(&claim.promises) < quorum {
                     return Ok(false);
                 }
                 return self.decide_segment();
             }
             Step::Accept => {
-                if claim.accepted.iter().filter(|done| **done).count() < enough {
+                if claim.accepted.iter().filter(|done| **done).count() < quorum {
                     return Ok(false);
                 }
                 Step::Finalize
             }
             Step::Finalize => {
-                if claim.finalized.iter().filter(|done| **done).count() < enough {
+                if claim.finalized.iter().filter(|done| **done).count() < quorum {
                     return Ok(false);
                 }
                 let (segment, _) = claim
@@ -250,15 +250,15 @@ impl Writer {
         let Phase::Claiming(claim) = &mut self.phase else {
             return Ok(false);
         };
-        let answers = claim.prepared.iter().enumerate();
-        let answers: Vec<(Jn, &Prepared)> = answers
+        let responses = claim.prepared.iter().enumerate();
+        let responses: Vec<(Jn, &Prepared)> = responses
             .filter_map(|(jn, prepared)| Some((jn, prepared.as_ref()?)))
             .collect();
         let unanswered = claim.prepared.iter().zip(&self.links);
         let unanswered = unanswered.filter(|(prepared, _)| prepared.is_none());
         let troubles: Vec<_> = unanswered.map(|(_, link)| link.trouble.as_ref()).collect();
         let learners = troubles.iter().flatten().filter(|it| it.is_learner).count();
-        match decide(claim.first, nodes, &answers, learners) {
+        match decide(claim.first, nodes, &responses, learners) {
             Decision::Keep { segment, sources } => {
                 claim.target = Some((segment, sources));
                 claim.step = Step::Accept;
@@ -359,7 +359,12 @@ impl Writer {
         }
     }
 
-    pub(super) fn claim_answered(&mut self, jn: Jn, pending_call: CallKind, response: Response) {
+    pub(super) fn handle_claim_response(
+        &mut self,
+        jn: Jn,
+        pending_call: CallKind,
+        response: Response,
+    ) {
         let Phase::Claiming(claim) = &mut self.phase else {
             return;
         };
@@ -368,10 +373,10 @@ impl Writer {
             (CallKind::GetState, Response::State { state }) => {
                 if let Some(message) = ineligible_reason(&state, self.info.namespace_id) {
                     let is_learner = state.info.is_none() || state.standing == Standing::Learner;
-                    self.links[jn].trouble = Some(super::Trouble {
+                    self.links[jn].trouble = Some(super::LinkError {
                         foreign: !is_learner,
                         is_learner,
-                        ..super::Trouble::new(message)
+                        ..super::LinkError::new(message)
                     });
                     return;
                 }
@@ -397,7 +402,7 @@ impl Writer {
                     "unexpected response to {pending_call:?}: {}",
                     response.name()
                 );
-                self.links[jn].trouble = Some(super::Trouble::new(message));
+                self.links[jn].trouble = Some(super::LinkError::new(message));
             }
         }
     }

@@ -35,7 +35,7 @@ impl Writer {
         match (pending_call, fault.class) {
             (CallKind::EndLearning, FaultClass::Learner) => {
                 link.announced = true;
-                link.ask_to_vote_at = Some(now.after_ms(LEARNER_RETRY_MS));
+                link.end_learning_at = Some(now.after_ms(LEARNER_RETRY_MS));
             }
             // The learner was restored from an old disk image that already holds part of the
             // segment. Open the stream anyway. If the node rejects a batch, its fault will say
@@ -45,18 +45,18 @@ impl Writer {
             {
                 link.stage = Stage::Open;
             }
-            (_, FaultClass::Learner) => self.learner_found(now, jn),
+            (_, FaultClass::Learner) => self.handle_learner_detected(now, jn),
             _ => return false,
         }
         true
     }
 
     /// Handles a JournalNode reporting that it is a learner or is not ready for the stream yet.
-    pub(super) fn learner_found(&mut self, now: Tick, jn: Jn) {
+    pub(super) fn handle_learner_detected(&mut self, now: Tick, jn: Jn) {
         let link = &mut self.links[jn];
         link.retry_at = Some(now.after_ms(LEARNER_RETRY_MS));
         // The node may have restarted, in which case it no longer knows this writer.
-        (link.announced, link.ask_to_vote_at) = (false, None);
+        (link.announced, link.end_learning_at) = (false, None);
         if link.become_learner() {
             // The learner copies older segments from its peers.
             self.skip_to_newest(jn);
@@ -66,7 +66,7 @@ impl Writer {
     /// Sends `EndLearning` to a learner. The first call announces that this writer knows the node
     /// is a learner. Later calls, sent once the node has caught up, ask it to start voting. Returns
     /// `false` if there is nothing to send.
-    pub(super) fn ask_to_vote(&mut self, jn: Jn) -> bool {
+    pub(super) fn send_end_learning(&mut self, jn: Jn) -> bool {
         let Phase::Writing(log) = &self.phase else {
             return false;
         };
@@ -82,8 +82,8 @@ impl Writer {
         }
         let upto = *link.goal.get_or_insert(log.appended.txid);
         let open = link.segment == newest && link.stage == Stage::Open;
-        let has_all = open && link.acked.max(segment.before.txid) >= upto;
-        if link.ask_to_vote_at.is_some() || (link.announced && !has_all) {
+        let is_caught_up = open && link.acked.max(segment.before.txid) >= upto;
+        if link.end_learning_at.is_some() || (link.announced && !is_caught_up) {
             return false;
         }
         let call = Call::EndLearning {

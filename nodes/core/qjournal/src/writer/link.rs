@@ -9,7 +9,7 @@ use hadal_types::{Epoch, Tick, TxId};
 /// A problem with a JournalNode. The writer sends it nothing until it reconnects or the next
 /// segment starts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Trouble {
+pub(super) struct LinkError {
     /// The newer epoch that caused the node to reject this writer.
     pub(super) fenced_by: Option<Epoch>,
     /// Whether the node belongs to a different namespace.
@@ -20,7 +20,7 @@ pub(super) struct Trouble {
     pub(super) message: String,
 }
 
-impl Trouble {
+impl LinkError {
     pub(super) fn new(message: impl Into<String>) -> Self {
         Self {
             fenced_by: None,
@@ -86,7 +86,7 @@ pub(super) struct Link {
     pub(super) pending_call: Option<(RequestId, CallKind)>,
     /// The earliest time at which anything may be sent to the node.
     pub(super) retry_at: Option<Tick>,
-    pub(super) trouble: Option<Trouble>,
+    pub(super) trouble: Option<LinkError>,
     /// Whether the node has promised the current epoch.
     pub(super) promised: bool,
     /// The sequence number of the segment that the node is receiving.
@@ -117,7 +117,7 @@ pub(super) struct Link {
     /// its acks.
     pub(super) announced: bool,
     /// The earliest time at which to ask the node to vote.
-    pub(super) ask_to_vote_at: Option<Tick>,
+    pub(super) end_learning_at: Option<Tick>,
 }
 
 impl Link {
@@ -167,7 +167,7 @@ impl Link {
         self.stage = Stage::Unstarted;
         (self.sent, self.acked) = (TxId(0), TxId(0));
         self.finalized = 0;
-        (self.goal, self.announced, self.ask_to_vote_at) = (None, false, None);
+        (self.goal, self.announced, self.end_learning_at) = (None, false, None);
         true
     }
 

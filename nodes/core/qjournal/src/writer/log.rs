@@ -1,6 +1,6 @@
 //! The writing phase, which manages segments, in-flight batches, commits and rolls.
 
-use super::link::{CallKind, Link, Stage, Trouble};
+use super::link::{CallKind, Link, LinkError, Stage};
 use super::window::{Window, last_of};
 use super::{
     AppendError, EditBatch, Event, Jn, NoMajority, Output, Phase, StreamId, Writer, WriterConfig,
@@ -189,7 +189,7 @@ impl Log {
         }
         let batch = self
             .window
-            .holding(txid)
+            .batch_containing(txid)
             .expect("uncommitted batches are never evicted");
         assert_eq!(last_of(batch), txid, "acks must fall on batch boundaries");
         let digest = batch.digest_end;
@@ -197,7 +197,7 @@ impl Log {
     }
 
     /// Drops batches and segments that no JournalNode needs anymore.
-    fn forget(&mut self, links: &[Link], window_bytes: usize) {
+    fn evict_unneeded(&mut self, links: &[Link], window_bytes: usize) {
         let acked_by_all = links.iter().map(|link| link.acked).min();
         let acked_by_all = acked_by_all.unwrap_or_default();
         self.window
@@ -231,7 +231,7 @@ impl Log {
 impl Writer {
     /// Notes that a JournalNode may have missed edits on a broken connection or stream. Without
     /// catch-up, the node is left out of the current segment.
-    pub(super) fn may_have_missed_edits(&mut self, jn: Jn) {
+    pub(super) fn note_possible_gap(&mut self, jn: Jn) {
         if matches!(self.phase, Phase::Writing(_)) && !self.config.catch_up {
             self.links[jn].out_of_sync = true;
         }
@@ -253,7 +253,7 @@ impl Writer {
         };
         let event = match reason {
             NoMajority::Fenced { by } => Event::Fenced { by },
-            NoMajority::InTrouble => Event::QuorumFailed {
+            NoMajority::Unavailable => Event::QuorumFailed {
                 reasons: self.reasons("no response yet"),
             },
         };
@@ -265,7 +265,7 @@ impl Writer {
     /// Advances the commit mark, reports newly started segments, and drops data that no node needs
     /// anymore.
     fn advance_log(&mut self, now: Tick) {
-        let enough = if Planted::CommitOnOne.is_on() {
+        let quorum = if Planted::CommitOnOne.is_on() {
             1
         } else {
             self.majority()
@@ -273,23 +273,23 @@ impl Writer {
         let Phase::Writing(log) = &mut self.phase else {
             return;
         };
-        let mut moved = false;
-        if let Some(mark) = log.next_mark(&self.links, enough) {
+        let mut progressed = false;
+        if let Some(mark) = log.next_mark(&self.links, quorum) {
             log.committed = mark;
             self.outputs
                 .push_back(Output::Event(Event::Committed { mark }));
             log.mark_at = Some(now.after_ms(self.config.mark_idle_ms));
-            moved = true;
+            progressed = true;
         }
         loop {
             let number = log.finalized;
             let voters = self.links.iter().filter(|link| !link.learner);
             let holders = voters.filter(|link| link.finalized > number);
-            if number >= log.to_finalize() || holders.count() < enough {
+            if number >= log.to_finalize() || holders.count() < quorum {
                 break;
             }
             log.finalized += 1;
-            moved = true;
+            progressed = true;
             // Give nodes that had problems in the previous segment another chance in the new one.
             for (jn, link) in self.links.iter_mut().enumerate() {
                 link.trouble = None;
@@ -316,7 +316,7 @@ impl Writer {
         let started = voters.filter(|link| {
             link.segment > number || (link.segment == number && link.stage == Stage::Open)
         });
-        if number <= log.newest() && started.count() >= enough {
+        if number <= log.newest() && started.count() >= quorum {
             let first = log
                 .segment(number)
                 .expect("unreported segments are never dropped")
@@ -324,16 +324,16 @@ impl Writer {
             log.reported += 1;
             self.outputs
                 .push_back(Output::Event(Event::SegmentStarted { first }));
-            moved = true;
+            progressed = true;
         }
-        if moved {
+        if progressed {
             log.progress_at = now;
             if log.slow_reported {
                 log.slow_reported = false;
                 self.outputs.push_back(Output::Event(Event::QuorumBack));
             }
         }
-        log.forget(&self.links, self.config.window_bytes);
+        log.evict_unneeded(&self.links, self.config.window_bytes);
     }
 
     /// Sends a JournalNode as much as it can accept.
@@ -354,7 +354,7 @@ impl Writer {
             if log.finishing && link.segment > log.newest() {
                 return;
             }
-            if link.learner && self.ask_to_vote(jn) {
+            if link.learner && self.send_end_learning(jn) {
                 return;
             }
             let Phase::Writing(log) = &self.phase else {
@@ -402,7 +402,7 @@ impl Writer {
             if position >= log.appended.txid || is_full {
                 return;
             }
-            if log.window.holding(position.next()).is_none() {
+            if log.window.batch_containing(position.next()).is_none() {
                 if number < log.newest() && number < log.finalized {
                     self.skip_to_newest(jn);
                     continue;
@@ -410,7 +410,7 @@ impl Writer {
                 if self.roll_for_learner(now, jn) {
                     return;
                 }
-                self.links[jn].trouble = Some(Trouble::new(format!(
+                self.links[jn].trouble = Some(LinkError::new(format!(
                     "missing edits starting at txid {}, which are no longer in memory; it will rejoin at the next segment",
                     position.next()
                 )));
@@ -431,7 +431,7 @@ impl Writer {
         }
     }
 
-    fn stream_of(&mut self, jn: Jn) -> StreamId {
+    fn get_or_open_stream(&mut self, jn: Jn) -> StreamId {
         if let Some(stream) = self.links[jn].stream {
             return stream;
         }
@@ -447,13 +447,13 @@ impl Writer {
     }
 
     fn send_batch(&mut self, jn: Jn, segment: TxId, next: TxId) {
-        let stream = self.stream_of(jn);
+        let stream = self.get_or_open_stream(jn);
         let Phase::Writing(log) = &self.phase else {
             return;
         };
         let batch = log
             .window
-            .holding(next)
+            .batch_containing(next)
             .expect("the caller checked that the batch is in the window");
         let head = BatchHead {
             epoch: self.epoch,
@@ -513,7 +513,7 @@ impl Writer {
                 continue;
             }
             let first = link.sent.max(segment.before.txid).next();
-            let stream = self.stream_of(jn);
+            let stream = self.get_or_open_stream(jn);
             let head = BatchHead {
                 epoch: self.epoch,
                 segment: segment.first(),
@@ -554,7 +554,7 @@ impl Writer {
             .push_back(Output::Event(Event::QuorumSlow { silent }));
     }
 
-    pub(super) fn log_answered(
+    pub(super) fn handle_log_response(
         &mut self,
         now: Tick,
         jn: Jn,
@@ -581,7 +581,7 @@ impl Writer {
             }
             (pending_call, _) if pending_call.is_part_of_claim() => {}
             (pending_call, response) => {
-                link.trouble = Some(Trouble::new(format!(
+                link.trouble = Some(LinkError::new(format!(
                     "unexpected response to {pending_call:?}: {}",
                     response.name()
                 )));
@@ -593,7 +593,7 @@ impl Writer {
     /// Handles a rejection on an append stream.
     pub(super) fn handle_stream_rejection(&mut self, now: Tick, jn: Jn, fault: &Fault) {
         match fault.class {
-            FaultClass::Learner => self.learner_found(now, jn),
+            FaultClass::Learner => self.handle_learner_detected(now, jn),
             FaultClass::OutOfSync if self.config.catch_up && fault.value > 0 => {
                 let expected = TxId(fault.value);
                 let link = &mut self.links[jn];
@@ -602,7 +602,7 @@ impl Writer {
                     link.sent = TxId(expected.0 - 1);
                     link.retry_at = Some(now.after_ms(super::RETRY_MS));
                 } else {
-                    link.trouble = Some(Trouble::new(format!(
+                    link.trouble = Some(LinkError::new(format!(
                         "it acknowledged txid {} but now expects {expected}, so its disk has lost edits",
                         link.acked
                     )));
@@ -613,13 +613,13 @@ impl Writer {
             }
             _ if fault.is_retriable() => {
                 self.links[jn].retry_at = Some(now.after_ms(super::RETRY_MS));
-                self.may_have_missed_edits(jn);
+                self.note_possible_gap(jn);
             }
             _ => {
                 if fault.class == FaultClass::Fenced {
                     self.highest = self.highest.max(hadal_types::Epoch(fault.value));
                 }
-                self.links[jn].trouble = Some(Trouble::from_fault(fault));
+                self.links[jn].trouble = Some(LinkError::from_fault(fault));
             }
         }
     }

@@ -30,7 +30,7 @@ use hadal_proto::frame::Ack;
 use hadal_proto::qjournal::{Call, CommitMark, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, NamespaceInfo, Random, Tick, TxId};
-use link::{CallKind, Link, Trouble};
+use link::{CallKind, Link, LinkError};
 use log::Log;
 
 /// Delay before retrying a JournalNode after a transient rejection, in milliseconds.
@@ -42,7 +42,7 @@ enum NoMajority {
     /// A node has promised this higher epoch and rejects all lower ones.
     Fenced { by: Epoch },
     /// Too many nodes have failed, are missing edits, or cannot vote.
-    InTrouble,
+    Unavailable,
 }
 
 /// The writer's current phase.
@@ -281,7 +281,7 @@ impl Writer {
         self.links[jn].disconnect();
         self.purges.retain(|_, other| *other != jn);
         if was_connected {
-            self.may_have_missed_edits(jn);
+            self.note_possible_gap(jn);
         }
         self.drive(now);
     }
@@ -306,8 +306,8 @@ impl Writer {
         }
         self.links[jn].pending_call = None;
         match outcome {
-            Ok(response) => self.answered(now, jn, pending_call, response),
-            Err(fault) => self.refused(now, jn, pending_call, &fault),
+            Ok(response) => self.dispatch_response(now, jn, pending_call, response),
+            Err(fault) => self.handle_call_rejection(now, jn, pending_call, &fault),
         }
         self.drive(now);
     }
@@ -337,7 +337,7 @@ impl Writer {
         }
         self.links[jn].close_stream();
         self.links[jn].retry_at = Some(now.after_ms(RETRY_MS));
-        self.may_have_missed_edits(jn);
+        self.note_possible_gap(jn);
         self.resend_mark(now);
         self.drive(now);
     }
@@ -348,8 +348,8 @@ impl Writer {
             if link.retry_at.is_some_and(|at| at <= now) {
                 link.retry_at = None;
             }
-            if link.ask_to_vote_at.is_some_and(|at| at <= now) {
-                link.ask_to_vote_at = None;
+            if link.end_learning_at.is_some_and(|at| at <= now) {
+                link.end_learning_at = None;
             }
         }
         self.drive(now);
@@ -369,7 +369,7 @@ impl Writer {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         let retries = self.links.iter().filter_map(|link| link.retry_at);
-        let learners = self.links.iter().filter_map(|link| link.ask_to_vote_at);
+        let learners = self.links.iter().filter_map(|link| link.end_learning_at);
         let phase = match &self.phase {
             Phase::Claiming(claim) => Some(claim.deadline),
             Phase::Writing(log) => log.next_timeout(&self.config),
@@ -490,10 +490,10 @@ impl Writer {
         }
     }
 
-    fn answered(&mut self, now: Tick, jn: Jn, pending_call: CallKind, response: Response) {
+    fn dispatch_response(&mut self, now: Tick, jn: Jn, pending_call: CallKind, response: Response) {
         match self.phase {
-            Phase::Claiming(_) => self.claim_answered(jn, pending_call, response),
-            Phase::Writing(_) => self.log_answered(now, jn, pending_call, response),
+            Phase::Claiming(_) => self.handle_claim_response(jn, pending_call, response),
+            Phase::Writing(_) => self.handle_log_response(now, jn, pending_call, response),
             Phase::Recovered(_) => {
                 if matches!(
                     (pending_call, response),
@@ -506,13 +506,13 @@ impl Writer {
         }
     }
 
-    fn refused(&mut self, now: Tick, jn: Jn, pending_call: CallKind, fault: &Fault) {
+    fn handle_call_rejection(&mut self, now: Tick, jn: Jn, pending_call: CallKind, fault: &Fault) {
         if fault.class == FaultClass::Fenced {
             self.highest = self.highest.max(Epoch(fault.value));
         }
-        let left_over =
+        let from_finished_claim =
             pending_call.is_part_of_claim() && !matches!(self.phase, Phase::Claiming(_));
-        if left_over && pending_call != CallKind::NewEpoch {
+        if from_finished_claim && pending_call != CallKind::NewEpoch {
             return;
         }
         if self.handle_learner_rejection(now, jn, pending_call, fault) {
@@ -522,7 +522,7 @@ impl Writer {
             self.links[jn].retry_at = Some(now.after_ms(RETRY_MS));
             return;
         }
-        self.links[jn].trouble = Some(Trouble::from_fault(fault));
+        self.links[jn].trouble = Some(LinkError::from_fault(fault));
     }
 
     /// Lists each JournalNode with its problem, for error messages. Nodes with no known problem are
@@ -542,19 +542,19 @@ impl Writer {
 
     /// Returns why a majority of JournalNodes is no longer available, or `None` if one still is.
     fn majority_lost(&self) -> Option<NoMajority> {
-        let troubled = self
+        let unavailable = self
             .links
             .iter()
             .filter(|link| link.trouble.is_some() || link.out_of_sync || link.learner)
             .count();
-        (self.links.len() - troubled < self.majority()).then(|| self.no_majority_reason())
+        (self.links.len() - unavailable < self.majority()).then(|| self.no_majority_reason())
     }
 
     fn no_majority_reason(&self) -> NoMajority {
         let troubles = self.links.iter().filter_map(|link| link.trouble.as_ref());
         match troubles.filter_map(|trouble| trouble.fenced_by).max() {
             Some(by) => NoMajority::Fenced { by },
-            None => NoMajority::InTrouble,
+            None => NoMajority::Unavailable,
         }
     }
 }

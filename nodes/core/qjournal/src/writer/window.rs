@@ -35,22 +35,22 @@ impl Window {
     }
 
     /// Returns the batch that contains `txid`, unless it has been evicted or not yet pushed.
-    pub(super) fn holding(&self, txid: TxId) -> Option<&EditBatch> {
-        let behind = self
+    pub(super) fn batch_containing(&self, txid: TxId) -> Option<&EditBatch> {
+        let position = self
             .batches
-            .partition_point(|kept| last_of(&kept.batch) < txid);
+            .partition_point(|retained| last_of(&retained.batch) < txid);
         self.batches
-            .get(behind)
-            .map(|kept| &kept.batch)
+            .get(position)
+            .map(|retained| &retained.batch)
             .filter(|batch| batch.first <= txid)
     }
 
     /// Returns the total size of the batches after `txid`.
     pub(super) fn bytes_after(&self, txid: TxId) -> usize {
-        let behind = self
+        let position = self
             .batches
-            .partition_point(|kept| last_of(&kept.batch) <= txid);
-        let before = match behind.checked_sub(1) {
+            .partition_point(|retained| last_of(&retained.batch) <= txid);
+        let before = match position.checked_sub(1) {
             Some(index) => self.batches[index].end,
             None => self.evicted,
         };
@@ -63,8 +63,8 @@ impl Window {
     pub(super) fn trim(&mut self, acked_by_all: TxId, committed: TxId, cap: usize) {
         while let Some(oldest) = self.batches.front() {
             let last = last_of(&oldest.batch);
-            let held = self.pushed - self.evicted;
-            if last > acked_by_all && (last > committed || held <= cap as u64) {
+            let retained_bytes = self.pushed - self.evicted;
+            if last > acked_by_all && (last > committed || retained_bytes <= cap as u64) {
                 return;
             }
             self.evicted = oldest.end;
@@ -95,9 +95,9 @@ mod tests {
                 digest_end: LogDigest::default(),
             });
         }
-        assert_eq!(window.holding(TxId(3)).unwrap().first, TxId(1));
-        assert_eq!(window.holding(TxId(9)).unwrap().first, TxId(5));
-        assert!(window.holding(TxId(10)).is_none());
+        assert_eq!(window.batch_containing(TxId(3)).unwrap().first, TxId(1));
+        assert_eq!(window.batch_containing(TxId(9)).unwrap().first, TxId(5));
+        assert!(window.batch_containing(TxId(10)).is_none());
         assert_eq!(window.bytes_after(TxId(3)), 200);
         window.trim(TxId(0), TxId(4), 1000);
         assert_eq!(
@@ -111,7 +111,7 @@ mod tests {
             1,
             "uncommitted batches must be kept regardless of the cap"
         );
-        assert!(window.holding(TxId(4)).is_none());
+        assert!(window.batch_containing(TxId(4)).is_none());
         window.trim(TxId(9), TxId(9), 1000);
         assert_eq!(window.len(), 0);
     }

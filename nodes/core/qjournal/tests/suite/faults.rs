@@ -145,13 +145,13 @@ fn nothing_is_lost_with_any_pair_of_crashes() {
     };
     for at in first..end {
         for cut in [Cut::Before, Cut::Torn, Cut::After] {
-            for died in (0..messages).step_by(2) {
+            for writer_crash_at in (0..messages).step_by(2) {
                 let mut world = World::new(3);
                 world.nodes[0].cut = Some((at, cut));
                 let mut seen = 0;
                 world.delivery = Some(Box::new(move |_: &Message, _| {
                     seen += 1;
-                    if seen > died {
+                    if seen > writer_crash_at {
                         Delivery::Swallow
                     } else {
                         Delivery::Deliver

@@ -108,7 +108,7 @@ fn promised_epochs_only_increase() {
 
 /// A claimant whose response was lost may retry, and gets the same promise.
 #[test]
-fn promise_is_repeated_to_its_claimant_only() {
+fn only_the_original_claim_can_retry_a_promised_epoch() {
     let mut world = World::new(1);
     let call = |claim| Call::NewEpoch {
         info: info(),
@@ -124,7 +124,7 @@ fn promise_is_repeated_to_its_claimant_only() {
 }
 
 #[test]
-fn a_lower_epoch_writes_nothing() {
+fn writes_from_a_lower_epoch_are_rejected() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
@@ -160,12 +160,15 @@ fn commit_mark_is_adopted_only_if_its_digest_matches() {
     };
     send(&mut world, 1, 1, 4, 3, mark).unwrap();
     assert_eq!(world.acceptor(0).committed(), mark);
-    let wrong = CommitMark {
+    let mismatched_mark = CommitMark {
         txid: TxId(6),
         digest: LogDigest([1; 16]),
     };
     let epoch = Epoch(1);
-    let call = Call::CommitMark { epoch, mark: wrong };
+    let call = Call::CommitMark {
+        epoch,
+        mark: mismatched_mark,
+    };
     world.call(0, call).unwrap();
     assert_eq!(
         world.acceptor(0).committed(),
@@ -183,7 +186,7 @@ fn commit_mark_is_adopted_only_if_its_digest_matches() {
 }
 
 #[test]
-fn a_restart_keeps_promises() {
+fn promises_survive_a_restart() {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
     start(&mut world, 1, 1).unwrap();
@@ -319,8 +322,8 @@ fn the_newest_segment_is_never_purged() {
     for _ in 0..2 {
         world.call(0, Call::Purge { epoch, below }).unwrap();
         world.restart(0);
-        let left: Vec<_> = world.acceptor(0).segments().map(|s| s.first).collect();
-        assert_eq!(left, [TxId(5)]);
+        let remaining: Vec<_> = world.acceptor(0).segments().map(|s| s.first).collect();
+        assert_eq!(remaining, [TxId(5)]);
     }
     let promise = new_epoch(&mut world, 2).unwrap();
     assert_eq!(promise.last_segment, Some(TxId(5)));
@@ -458,16 +461,16 @@ fn corrupt_batches_are_rejected() {
         digest_end,
     };
     for at in 0..records.len() {
-        let mut damaged = records.to_vec();
-        damaged[at] ^= 0x10;
+        let mut corrupted = records.to_vec();
+        corrupted[at] ^= 0x10;
         let fault = world
-            .frame(0, StreamKey(1), &head, damaged.into())
+            .frame(0, StreamKey(1), &head, corrupted.into())
             .unwrap_err();
         assert_eq!(fault.class, FaultClass::Corrupt);
     }
-    let fewer = BatchHead { count: 2, ..head };
+    let wrong_count = BatchHead { count: 2, ..head };
     world
-        .frame(0, StreamKey(1), &fewer, records.clone())
+        .frame(0, StreamKey(1), &wrong_count, records.clone())
         .unwrap_err();
     let other = BatchHead {
         digest_end: LogDigest([1; 16]),

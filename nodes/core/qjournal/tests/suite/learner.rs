@@ -17,14 +17,14 @@ fn finalized(world: &World, jn: usize) -> Vec<(u64, u64)> {
 }
 
 /// Advances the clock by `ms` milliseconds.
-fn pass(world: &mut World, ms: u64) {
+fn advance_clock(world: &mut World, ms: u64) {
     let end = world.now.after_ms(ms);
     world.run(|world| world.now >= end);
 }
 
 /// Creates five finalized segments of three edits each on every node, and leaves the writer active
 /// in a sixth segment.
-fn written() -> (World, usize) {
+fn world_with_segments() -> (World, usize) {
     let mut world = World::with(3, true);
     let w = world.active();
     for _ in 0..5 {
@@ -42,7 +42,7 @@ fn all_segments() -> Vec<(u64, u64)> {
 /// Finalized segments are deleted from one, two or three nodes, but never the same segment from all
 /// of them. Every segment is restored.
 #[test]
-fn deleted_segments_come_back_from_peers() {
+fn deleted_segments_are_restored_from_peers() {
     let choices: [&[(usize, u64)]; 5] = [
         &[(0, 1)],
         &[(0, 4), (0, 7)],
@@ -50,9 +50,9 @@ fn deleted_segments_come_back_from_peers() {
         &[(0, 4), (1, 4)],
         &[(0, 1), (1, 4), (2, 7), (2, 13)],
     ];
-    for gone in choices {
-        let (mut world, w) = written();
-        for (jn, first) in gone {
+    for deleted in choices {
+        let (mut world, w) = world_with_segments();
+        for (jn, first) in deleted {
             world.crash(*jn);
             let found = world.nodes[*jn].disk.segments.remove(&TxId(*first));
             assert!(found.is_some());
@@ -60,8 +60,8 @@ fn deleted_segments_come_back_from_peers() {
         }
         let is_incomplete = |world: &World| (0..3).any(|jn| finalized(world, jn) != all_segments());
         assert!(is_incomplete(&world));
-        pass(&mut world, 30_000);
-        assert!(!is_incomplete(&world), "{gone:?}");
+        advance_clock(&mut world, 30_000);
+        assert!(!is_incomplete(&world), "{deleted:?}");
         assert!(world.write(w, 1), "the writer should be unaffected");
     }
 }
@@ -79,7 +79,7 @@ fn missed_segments_are_copied_from_peers() {
     }
     world.set_up(2, true);
     assert!(world.write(w, 1));
-    pass(&mut world, 30_000);
+    advance_clock(&mut world, 30_000);
     assert_eq!(finalized(&world, 2), finalized(&world, 0));
     assert_eq!(finalized(&world, 2).len(), 8);
     assert!(world.acceptor(2).segments_synced() >= 6);
@@ -96,7 +96,7 @@ fn missed_segments_are_copied_from_peers() {
 /// Purged segments are not copied back from a peer that missed the purge, even after a restart.
 #[test]
 fn purged_segments_do_not_come_back() {
-    let (mut world, w) = written();
+    let (mut world, w) = world_with_segments();
     world.set_up(2, false);
     world.writers[w]
         .purge(TxId(10))
@@ -104,12 +104,12 @@ fn purged_segments_do_not_come_back() {
     world.drain_writer(w);
     world.quiesce();
     world.set_up(2, true);
-    pass(&mut world, 20_000);
+    advance_clock(&mut world, 20_000);
     assert_eq!(finalized(&world, 0), [(10, 12), (13, 15)]);
     assert_eq!(finalized(&world, 2).len(), 5);
     world.crash(0);
     world.start(0);
-    pass(&mut world, 20_000);
+    advance_clock(&mut world, 20_000);
     assert_eq!(finalized(&world, 0), [(10, 12), (13, 15)]);
 }
 
@@ -118,7 +118,7 @@ fn purged_segments_do_not_come_back() {
 #[test]
 fn rot_is_repaired_from_a_peer() {
     for (first, bad) in [(1, 1), (4, 5), (13, 15)] {
-        let (mut world, _) = written();
+        let (mut world, _) = world_with_segments();
         world.crash(1);
         let segments = &mut world.nodes[1].disk.segments;
         segments
@@ -127,7 +127,7 @@ fn rot_is_repaired_from_a_peer() {
             .bad = Some(TxId(bad));
         world.start(1);
         assert_ne!(finalized(&world, 1), all_segments());
-        pass(&mut world, 20_000);
+        advance_clock(&mut world, 20_000);
         assert_eq!(finalized(&world, 1), all_segments(), "{first} {bad}");
     }
 }
@@ -139,7 +139,7 @@ fn rot_is_repaired_from_a_peer() {
 fn wiped_node_votes_again_after_catching_up() {
     for jn in 0..3 {
         for other in (0..3).filter(|other| *other != jn) {
-            let (mut world, w) = written();
+            let (mut world, w) = world_with_segments();
             world.wipe(jn);
             assert_eq!(world.acceptor(jn).standing(), Standing::Unformatted);
             assert!(
@@ -180,7 +180,7 @@ fn node_restored_from_an_old_image_votes_again_after_catching_up() {
         if edits_behind > 0 {
             assert!(world.write(w, edits_behind));
         }
-        pass(&mut world, 2_500);
+        advance_clock(&mut world, 2_500);
         world.crash(2);
         world.nodes[2].disk = image;
         world.start(2);
@@ -203,8 +203,8 @@ fn node_restored_from_an_old_image_votes_again_after_catching_up() {
 /// Without a writer, a learner never becomes a voter. A claim without a majority of voters fails
 /// and lists the learners.
 #[test]
-fn claims_without_enough_voters_name_the_learners() {
-    let (mut world, w) = written();
+fn no_majority_error_lists_the_learners() {
+    let (mut world, w) = world_with_segments();
     world.kill_writer(w);
     for jn in [0, 1] {
         world.wipe(jn);
@@ -217,7 +217,7 @@ fn claims_without_enough_voters_name_the_learners() {
             .call(jn, call)
             .expect("the node should join as a learner");
     }
-    pass(&mut world, 10_000);
+    advance_clock(&mut world, 10_000);
     let w = world.writer();
     let error = world.claim(w).unwrap_err();
     let ClaimError::NoMajority { reasons } = &error else {
@@ -240,16 +240,16 @@ fn claims_without_enough_voters_name_the_learners() {
 /// again.
 #[test]
 fn edits_discarded_by_a_rollback_do_not_return() {
-    let (mut world, w) = written();
+    let (mut world, w) = world_with_segments();
     world.kill_writer(w);
     world.crash(2);
-    let later = NamespaceInfo {
+    let rolled_back_info = NamespaceInfo {
         created_ms: info().created_ms + 1,
         ..info()
     };
     for jn in [0, 1] {
         let call = Call::Format {
-            info: later.clone(),
+            info: rolled_back_info.clone(),
             initial: true,
             force: true,
         };
@@ -258,11 +258,11 @@ fn edits_discarded_by_a_rollback_do_not_return() {
     world.acked.clear();
     world.decided.clear();
     world.start(2);
-    pass(&mut world, 30_000);
+    advance_clock(&mut world, 30_000);
     assert_eq!(finalized(&world, 2), all_segments());
     assert!(finalized(&world, 0).is_empty() && finalized(&world, 1).is_empty());
     let request = Request {
-        namespace_id: later.history(),
+        namespace_id: rolled_back_info.history(),
         call: Call::AwaitCommitted {
             after: TxId(0),
             wait_ms: 0,
@@ -272,11 +272,14 @@ fn edits_discarded_by_a_rollback_do_not_return() {
     let read = world.call_as(2, &namenode(), request);
     assert_eq!(read.unwrap_err().class, FaultClass::IdentityMismatch);
     let outdated = world.writer();
-    let refused = world.claim(outdated).unwrap_err().to_string();
-    assert!(refused.contains("-bootstrapStandby -force"), "{refused}");
+    let claim_error = world.claim(outdated).unwrap_err().to_string();
+    assert!(
+        claim_error.contains("-bootstrapStandby -force"),
+        "{claim_error}"
+    );
 
     let config = WriterConfig::new(world.names());
-    let w = world.writer_of(later.clone(), config.clone());
+    let w = world.writer_of(rolled_back_info.clone(), config.clone());
     assert_eq!(
         world.claim(w).expect("a majority is available").txid,
         TxId(0)
@@ -290,7 +293,7 @@ fn edits_discarded_by_a_rollback_do_not_return() {
     world.set_up(0, false);
     assert!(world.write(w, 2), "the node should count toward the quorum");
     world.kill_writer(w);
-    let w = world.writer_of(later, config);
+    let w = world.writer_of(rolled_back_info, config);
     let end = (0..3).find_map(|_| world.recover(w).ok());
     assert_eq!(end.expect("a majority is available").txid, TxId(4));
 }

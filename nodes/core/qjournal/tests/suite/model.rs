@@ -102,7 +102,7 @@ fn a_restarted_node_votes_with_one_peer_missing() {
 
 /// Builds a world in which a dead writer wrote edits 1 and 2, and edit 1 is committed. `bad`
 /// specifies which edit each node cannot read.
-fn rotted(lengths: [u64; 3], bad: [Option<u64>; 3]) -> World {
+fn world_with_corrupt_edits(lengths: [u64; 3], bad: [Option<u64>; 3]) -> World {
     let mut world = World::with(3, false);
     let w = world.active();
     for txid in 1..=2 {
@@ -128,7 +128,7 @@ fn rotted(lengths: [u64; 3], bad: [Option<u64>; 3]) -> World {
 /// responded. The segment can then be restarted.
 #[test]
 fn torn_tails_do_not_block_recovery() {
-    let mut world = rotted([1, 0, 0], [Some(1), None, None]);
+    let mut world = world_with_corrupt_edits([1, 0, 0], [Some(1), None, None]);
     world.nodes[2].disk.segments = world.nodes[0].disk.segments.clone();
     world.restart(2);
     world.only(&[0, 2]);
@@ -149,7 +149,7 @@ fn torn_tails_do_not_block_recovery() {
 #[test]
 fn edits_after_an_unreadable_edit_are_also_doubtful() {
     // JN0 and JN1 acked edits 1 and 2, and JN2 has only edit 1. Edit 1 is corrupt on JN1.
-    let mut world = rotted([2, 2, 1], [None, Some(1), None]);
+    let mut world = world_with_corrupt_edits([2, 2, 1], [None, Some(1), None]);
     world.only(&[1, 2]);
     let w = world.writer();
     let _ = world.recover(w);
@@ -163,7 +163,7 @@ fn edits_after_an_unreadable_edit_are_also_doubtful() {
 
 /// Builds a world in which a dead writer wrote edits 1 to 3. `lengths` gives the number of edits on
 /// each node, and JN2 cannot read edit `bad`.
-fn torn(lengths: [u64; 3], bad: u64) -> World {
+fn world_with_torn_edit(lengths: [u64; 3], bad: u64) -> World {
     let mut world = World::with(3, true);
     let w = world.active();
     for txid in 1..=3 {
@@ -191,7 +191,7 @@ fn torn(lengths: [u64; 3], bad: u64) -> World {
 #[test]
 fn doubt_bound_allows_recovery_with_a_torn_node_and_a_learner() {
     for bad in 1..=3 {
-        let mut world = torn([3, 3, 3], bad);
+        let mut world = world_with_torn_edit([3, 3, 3], bad);
         join_as_learner(&mut world, 1);
         let w = world.writer();
         assert_eq!(
@@ -212,7 +212,7 @@ fn doubt_bound_allows_recovery_with_a_torn_node_and_a_learner() {
 /// were one edit too low, edit 3 would be lost.
 #[test]
 fn doubt_bound_never_drops_an_acknowledged_edit() {
-    let mut world = torn([2, 3, 3], 2);
+    let mut world = world_with_torn_edit([2, 3, 3], 2);
     join_as_learner(&mut world, 1);
     let w = world.writer();
     assert!(world.recover(w).is_err());
@@ -220,7 +220,7 @@ fn doubt_bound_never_drops_an_acknowledged_edit() {
     // bound. A lost write could have made the bound too low, and the node that is down may have the
     // missing edits.
     for lengths in [[2, 3, 3], [3, 3, 3]] {
-        let mut world = torn(lengths, 2);
+        let mut world = world_with_torn_edit(lengths, 2);
         world.only(&[0, 2]);
         let w = world.writer();
         assert!(world.recover(w).is_err());
@@ -233,7 +233,7 @@ fn doubt_bound_never_drops_an_acknowledged_edit() {
 /// An unreadable edit stays doubtful until its replacement is on disk.
 #[test]
 fn edit_stays_doubtful_after_an_interrupted_repair() {
-    let mut world = rotted([2, 2, 2], [None, None, Some(1)]);
+    let mut world = world_with_corrupt_edits([2, 2, 2], [None, None, Some(1)]);
     let doubtful = |world: &World| {
         let segment = world
             .acceptor(2)
@@ -333,7 +333,7 @@ fn recovery_compares_content_and_not_length() {
 /// A node that missed a recovery may hold an edit that was later replaced. When the node learns
 /// that the edit's txid is committed, it must not serve its outdated version.
 #[test]
-fn marks_are_compared_before_edits_are_served() {
+fn edits_are_served_only_if_they_match_the_commit_mark() {
     let mut world = World::with(3, false);
     let w = world.active();
     assert!(world.write(w, 1));
@@ -373,7 +373,7 @@ fn marks_are_compared_before_edits_are_served() {
 
 /// The longest log does not always win. A shorter log from a newer writer takes precedence.
 #[test]
-fn longest_log_of_an_older_epoch_loses() {
+fn newer_epoch_wins_over_a_longer_log() {
     let mut world = World::with(3, false);
     let w = world.active();
     world.quiesce();
@@ -437,7 +437,7 @@ fn acceptance_is_durable() {
 /// Bit rot in a committed, finalized segment is reported, and the data is served from another
 /// node's copy instead.
 #[test]
-fn rot_is_reported_and_another_node_serves() {
+fn corrupt_segment_is_reported_and_read_from_another_node() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 4) && world.roll(w) && world.write(w, 1));
@@ -490,7 +490,7 @@ fn node_whose_count_increases_during_a_claim_is_queried_again() {
         let started = world.now;
         world.now = world.now.after_ms(1_500);
         let before = world.acceptor(0).state().incarnation.count;
-        world.pass_time(0);
+        world.fire_timer(0);
         assert!(world.acceptor(0).state().incarnation.count > before);
         let mut end = None;
         world.run(|world| {
@@ -521,7 +521,7 @@ mod planted {
 
     #[test]
     fn every_rule_is_needed() {
-        let histories: [(Planted, fn()); 8] = [
+        let scenarios: [(Planted, fn()); 8] = [
             (
                 Planted::CountOldIncarnations,
                 super::promises_do_not_outlive_a_wipe,
@@ -540,19 +540,19 @@ mod planted {
             ),
             (
                 Planted::TrustMarks,
-                super::marks_are_compared_before_edits_are_served,
+                super::edits_are_served_only_if_they_match_the_commit_mark,
             ),
             (
                 Planted::LongestWins,
-                super::longest_log_of_an_older_epoch_loses,
+                super::newer_epoch_wins_over_a_longer_log,
             ),
             (Planted::LearnerVotes, super::learners_do_not_vote),
             (Planted::ForgetAcceptance, super::acceptance_is_durable),
         ];
-        for (fault, history) in histories {
+        for (fault, scenario) in scenarios {
             let _planted = plant(&[fault]);
             assert!(
-                catch_unwind(history).is_err(),
+                catch_unwind(scenario).is_err(),
                 "{fault:?} did not cause a failure"
             );
         }

@@ -185,14 +185,14 @@ fn lagging_node_rejoins_the_segment_only_with_catch_up() {
         world.catch_up = catch_up;
         let w = world.active();
         assert!(world.write(w, 3));
-        let mut left = BTreeSet::from(["FinalizeSegment", "StartSegment", "Frame"]);
+        let mut pending_faults = BTreeSet::from(["FinalizeSegment", "StartSegment", "Frame"]);
         world.delivery = Some(Box::new(move |message: &Message, _| {
             let (jn, kind) = match &message.wire {
                 Wire::Call(_, request) => (0, request.call.name()),
                 Wire::Frame(_, _, head, _) if head.count > 0 => (1, "Frame"),
                 _ => return Delivery::Deliver,
             };
-            if message.jn == jn && left.remove(kind) {
+            if message.jn == jn && pending_faults.remove(kind) {
                 Delivery::Break
             } else {
                 Delivery::Deliver
@@ -370,10 +370,10 @@ fn committed_reads_end_at_the_commit_mark() {
         world.run(|_| false);
         world.only(&[2]);
         assert!(!world.write(w, 1), "one node is not a majority");
-        let holder = world.ends();
+        let log_ends = world.ends();
         world.only(&[0, 1, 2]);
         if !catch_up {
-            assert_eq!(holder[..2], [5, 5]);
+            assert_eq!(log_ends[..2], [5, 5]);
             let (log, _) = world.read(TxId(0), Until::Committed).unwrap();
             assert_eq!(log.len(), 5);
         } else {
@@ -441,7 +441,7 @@ fn a_segment_starts_with_one_failing_node_but_not_with_two() {
 }
 
 #[test]
-fn one_silent_node_delays_nothing() {
+fn one_unresponsive_node_does_not_delay_commits() {
     let mut world = World::new(3);
     let w = world.active();
     world.delivery = Some(Box::new(|message: &Message, _| {
@@ -573,7 +573,7 @@ fn a_majority_of_journalnodes_is_enough() {
 /// committed edits. From then on, the first writer cannot commit, no matter how many nodes it
 /// reaches, and only the second writer's edits are added to the log.
 #[test]
-fn a_new_writer_takes_the_journal_from_the_old_one() {
+fn new_writer_fences_the_old_writer() {
     for up in [[0, 1], [1, 2], [0, 2]] {
         let mut world = World::new(3);
         let old = world.active();
@@ -608,7 +608,7 @@ fn a_new_writer_takes_the_journal_from_the_old_one() {
 /// The writer reports once that a majority has stopped responding, and once that it is back.
 /// Nothing is lost in the meantime.
 #[test]
-fn a_silent_majority_is_reported_once() {
+fn quorum_outage_is_reported_once() {
     let mut world = World::new(3);
     let w = world.active();
     world.only(&[2]);
@@ -633,14 +633,14 @@ fn window_is_bounded() {
     world.recover(w).unwrap();
     assert!(world.begin(w));
     world.only(&[]);
-    let mut taken = 0;
+    let mut appended = 0;
     while world.append(w, 1) {
-        taken += 1;
-        assert!(taken < 100);
+        appended += 1;
+        assert!(appended < 100);
     }
     assert!(!world.writers[w].can_append());
     world.only(&[0, 1, 2]);
-    world.run(|world| world.writers[w].committed().unwrap().txid == TxId(taken));
+    world.run(|world| world.writers[w].committed().unwrap().txid == TxId(appended));
     assert!(world.writers[w].can_append());
     // If a node needs batches that were already evicted from the window, it rejoins at the next
     // segment.
@@ -660,7 +660,7 @@ fn window_is_bounded() {
     );
     assert!(world.roll(w) && world.write(w, 1));
     world.quiesce();
-    assert_eq!(world.ends()[0], taken + 101);
+    assert_eq!(world.ends()[0], appended + 101);
 }
 
 /// A claim that cannot reach a majority fails with an error that lists the unavailable nodes.

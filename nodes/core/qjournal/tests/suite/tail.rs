@@ -12,19 +12,19 @@ use hadal_types::{Tick, TxId};
 #[test]
 fn the_last_edit_of_an_idle_writer_is_seen_within_5_ms() {
     let mut world = World::new(3);
-    world.follow();
+    world.add_standby();
     let w = world.active();
     let mut edits = 0;
     for count in [1, 3, 1, 1] {
         assert!(world.write(w, count));
         edits += count;
         let committed = world.now;
-        assert!(world.followed(edits));
+        assert!(world.run_until_standby_reaches(edits));
         assert!(world.now.ms_since(committed) <= 5);
     }
     // The same holds across a roll.
     assert!(world.roll(w) && world.write(w, 2));
-    assert!(world.followed(edits + 2));
+    assert!(world.run_until_standby_reaches(edits + 2));
     let (log, _) = world.read(TxId(0), Until::Held).unwrap();
     assert_eq!(world.standby.as_ref().unwrap().read, log);
 }
@@ -34,9 +34,9 @@ fn the_last_edit_of_an_idle_writer_is_seen_within_5_ms() {
 #[test]
 fn a_standby_never_sees_uncommitted_edits() {
     let mut world = World::new(3);
-    world.follow();
+    world.add_standby();
     let w = world.active();
-    assert!(world.write(w, 2) && world.followed(2));
+    assert!(world.write(w, 2) && world.run_until_standby_reaches(2));
     world.only(&[0]);
     world.append(w, 1);
     world.run(|world| world.now.ms_since(Tick::from_ms(1)) > 8_000);
@@ -46,9 +46,9 @@ fn a_standby_never_sees_uncommitted_edits() {
     world.kill_writer(w);
     world.only(&[1, 2]);
     let w = world.active();
-    assert!(world.write(w, 1) && world.followed(3));
+    assert!(world.write(w, 1) && world.run_until_standby_reaches(3));
     world.only(&[0, 1, 2]);
-    assert!(world.write(w, 1) && world.followed(4));
+    assert!(world.write(w, 1) && world.run_until_standby_reaches(4));
 }
 
 /// If the node being tailed dies, lags, or is cut off from the writer, another node takes over.
@@ -56,14 +56,14 @@ fn a_standby_never_sees_uncommitted_edits() {
 fn standby_switches_to_a_healthy_journalnode() {
     let mut world = World::new(3);
     world.auto_restart = false;
-    world.follow();
+    world.add_standby();
     let w = world.active();
     let mut edits = 0;
     for round in 0..12 {
         assert!(world.write(w, 2));
         edits += 2;
-        assert!(world.followed(edits), "round {round}");
-        let last = *world.standby.as_ref().unwrap().asked.last().unwrap();
+        assert!(world.run_until_standby_reaches(edits), "round {round}");
+        let last = *world.standby.as_ref().unwrap().called_nodes.last().unwrap();
         match round % 3 {
             // The node dies with the tail's call in flight.
             0 => world.crash(last),
@@ -76,7 +76,7 @@ fn standby_switches_to_a_healthy_journalnode() {
         edits += 1;
         let before = world.now;
         assert!(
-            world.followed(edits),
+            world.run_until_standby_reaches(edits),
             "round {round}: another node should have served the edit"
         );
         assert!(world.now.ms_since(before) < 2_000);
@@ -100,9 +100,13 @@ fn commit_mark_is_resent_to_restarted_nodes() {
         world.restart(jn);
         assert_eq!(world.acceptor(jn).committed().txid, TxId(0), "cold");
     }
-    world.follow();
+    world.add_standby();
     let before = world.now;
-    assert!(world.followed(5), "{:?}", world.writers[w].lags());
+    assert!(
+        world.run_until_standby_reaches(5),
+        "{:?}",
+        world.writers[w].lags()
+    );
     assert!(world.now.ms_since(before) < 1_000);
 }
 
@@ -120,8 +124,8 @@ fn standby_is_not_caught_up_until_a_writer_confirms_the_commit_mark() {
         world.restart(jn);
         assert_eq!(world.acceptor(jn).committed().txid, TxId(3));
     }
-    world.follow();
-    assert!(world.followed(3));
+    world.add_standby();
+    assert!(world.run_until_standby_reaches(3));
     let later = world.now.after_ms(5_000);
     assert!(world.run(|world| world.now >= later));
     let has_caught_up = |world: &World| world.standby.as_ref().unwrap().tail.is_caught_up();
@@ -134,7 +138,7 @@ fn standby_is_not_caught_up_until_a_writer_confirms_the_commit_mark() {
 /// A standby that starts below the purge point is notified, so that it can load an image and
 /// continue from the start of the log.
 #[test]
-fn a_standby_is_told_that_edits_were_purged() {
+fn standby_is_notified_of_purged_edits() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 3) && world.roll(w) && world.write(w, 3));
@@ -143,7 +147,7 @@ fn a_standby_is_told_that_edits_were_purged() {
         .expect("the writer should be in the writing phase");
     world.drain_writer(w);
     world.quiesce();
-    world.follow();
+    world.add_standby();
     world.run(|world| world.standby.as_ref().unwrap().missing > 0);
     let standby = world.standby.as_ref().unwrap();
     assert_eq!((standby.missing, standby.read.len()), (1, 0));
@@ -165,10 +169,10 @@ fn divergent_logs_and_corrupt_responses_are_skipped() {
             max_bytes: 1 << 20,
         },
     };
-    let Ok(answer) = world.call_as(0, &namenode(), request) else {
+    let Ok(response) = world.call_as(0, &namenode(), request) else {
         panic!("the node should return edits");
     };
-    let hadal_proto::qjournal::Response::Edits { edits } = answer.clone() else {
+    let hadal_proto::qjournal::Response::Edits { edits } = response.clone() else {
         panic!("expected an edits response");
     };
     let damage: [fn(&mut hadal_proto::qjournal::Edits); 5] = [
@@ -200,12 +204,12 @@ fn divergent_logs_and_corrupt_responses_are_skipped() {
         };
         // A response to a call that has timed out is ignored.
         tail.handle_timeout(now.after_ms(10_000));
-        tail.handle_reply(now, id, Ok(answer.clone()));
+        tail.handle_reply(now, id, Ok(response.clone()));
         assert_eq!(tail.position(), CommitMark::default());
         let Some(Output::Call { jn: 2, id, .. }) = tail.poll_output() else {
             panic!("expected a call to the third node");
         };
-        tail.handle_reply(now.after_ms(10_000), id, Ok(answer.clone()));
+        tail.handle_reply(now.after_ms(10_000), id, Ok(response.clone()));
         assert_eq!(tail.position().txid, TxId(2));
         assert!(matches!(tail.poll_output(), Some(Output::Edits(_))));
     }
@@ -247,7 +251,7 @@ fn waits_are_bounded() {
             <= cap
     );
     world.now = cap;
-    world.pass_time(0);
+    world.fire_timer(0);
     assert!(
         wait(&mut world, 1, 0).is_ok(),
         "all waiting calls should have been answered"

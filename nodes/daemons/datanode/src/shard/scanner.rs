@@ -7,7 +7,7 @@
 
 use super::Shard;
 use futures_util::future::select;
-use hadal_blockpool::scanner::{Cursor, Reading, ScanStep, Verdict};
+use hadal_blockpool::scanner::{CheckResult, Cursor, ScanStep, Verdict};
 use hadal_blockpool::{BlockScanner, ScannerConfig, WorkClass};
 use hadal_env::{Disk, Env};
 use hadal_proto::datanode::ChangeKind;
@@ -191,19 +191,19 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
         // Verification may have stopped in the middle of a part.
         reads.end_turn(shard.env.now());
         let reading = match verified {
-            Ok(VerifyOutcome::Ok { .. }) => Reading::Sound,
+            Ok(VerifyOutcome::Ok { .. }) => CheckResult::Sound,
             Ok(VerifyOutcome::Corrupt { chunk }) => {
                 tracing::warn!(
                     "chunk {chunk} of {} failed checksum verification",
                     info.block
                 );
-                Reading::Bad
+                CheckResult::Bad
             }
-            Ok(VerifyOutcome::Gone) => Reading::Unknown,
+            Ok(VerifyOutcome::Gone) => CheckResult::Unknown,
             Err(error) => {
                 tracing::warn!("cannot check {}: {error}", info.block);
                 shard.suspect_volumes();
-                Reading::Unknown
+                CheckResult::Unknown
             }
         };
         let verdict = with_scanner(shard, storage, |scanner| scanner.handle_reading(reading));

@@ -112,7 +112,7 @@ async fn follow_then_serve<E: Env>(
     };
     if let Some(reason) = stopped_because {
         tracing::warn!("abandoned the claim of epoch {epoch} while catching up: {reason}");
-        give_up_claim(node);
+        abandon_claim(node);
         return Ok(Tree::Clean);
     }
     if !start_serving(node, epoch, end) {
@@ -202,7 +202,7 @@ pub(crate) async fn claim<E: Env>(node: &Rc<Node<E>>) -> Option<(Epoch, CommitMa
         }
         Err(reason) => {
             tracing::warn!("abandoned the claim: {reason}");
-            give_up_claim(node);
+            abandon_claim(node);
             None
         }
     }
@@ -214,7 +214,7 @@ fn claim_failed<E: Env>(node: &Rc<Node<E>>, reason: &str) {
     controller.handle_claim_failed(node.env.now(), reason);
 }
 
-fn give_up_claim<E: Env>(node: &Rc<Node<E>>) {
+fn abandon_claim<E: Env>(node: &Rc<Node<E>>) {
     node.edit_log.resign();
     let mut controller = node.role.controller.update();
     controller.handle_resigned(node.env.now());

@@ -52,7 +52,7 @@ impl World {
                 jn,
                 promised,
             } => {
-                let Some(claim) = self.claim_of(nn, number) else {
+                let Some(claim) = self.current_claim(nn, number) else {
                     return;
                 };
                 claim.states.insert(jn, promised);
@@ -88,11 +88,12 @@ impl World {
                 if !it.reachable[nn] {
                     return;
                 }
-                let who = (nn, process, number);
-                let ok = epoch > it.promised || (epoch == it.promised && it.promised_to == who);
+                let claimant = (nn, process, number);
+                let ok =
+                    epoch > it.promised || (epoch == it.promised && it.promised_to == claimant);
                 if ok {
                     it.promised = epoch;
-                    it.promised_to = who;
+                    it.promised_to = claimant;
                 }
                 self.send(Event::Promised {
                     nn,
@@ -112,7 +113,7 @@ impl World {
                 ok,
             } => {
                 let fail = self.claims_fail[nn];
-                let Some(claim) = self.claim_of(nn, number) else {
+                let Some(claim) = self.current_claim(nn, number) else {
                     return;
                 };
                 if !ok {
@@ -131,8 +132,8 @@ impl World {
                     // A majority has promised, so no older writer can commit and the log ends here.
                     self.namenodes[nn].driver.applied = self.committed;
                     self.with(nn, |it, now| it.handle_claimed(now, Epoch(epoch)));
-                    let longest = self.network.long_delay_ms + 1;
-                    let after = self.rng.below(longest) * MS;
+                    let max_delay_ms = self.network.long_delay_ms + 1;
+                    let after = self.rng.below(max_delay_ms) * MS;
                     self.at(
                         after,
                         Event::Applied {
@@ -145,14 +146,14 @@ impl World {
                 }
             }
             Event::ClaimTimeout { nn, number, .. } => {
-                if self.claim_of(nn, number).is_some() {
+                if self.current_claim(nn, number).is_some() {
                     self.end_claim(nn, "a majority did not respond in time");
                 }
             }
             Event::Applied {
                 nn, number, epoch, ..
             } => {
-                if self.claim_of(nn, number).is_none() {
+                if self.current_claim(nn, number).is_none() {
                     return;
                 }
                 self.namenodes[nn].driver.claim = None;
@@ -173,7 +174,7 @@ impl World {
         self.with(nn, |it, now| it.handle_claim_failed(now, reason));
     }
 
-    fn claim_of(&mut self, nn: usize, number: u64) -> Option<&mut Claim> {
+    fn current_claim(&mut self, nn: usize, number: u64) -> Option<&mut Claim> {
         let claim = self.namenodes[nn].driver.claim.as_mut()?;
         (claim.number == number).then_some(claim)
     }

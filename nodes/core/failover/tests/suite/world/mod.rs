@@ -84,8 +84,8 @@ impl Clock {
 
     /// Returns the earliest real time at which this clock reads `local`.
     fn real(self, local: Tick) -> u64 {
-        let passed = local.0.saturating_sub(self.offset);
-        (passed.div_ceil(self.rate)).saturating_mul(1000)
+        let elapsed = local.0.saturating_sub(self.offset);
+        (elapsed.div_ceil(self.rate)).saturating_mul(1000)
     }
 }
 
@@ -137,7 +137,7 @@ pub struct NetworkConditions {
 }
 
 impl NetworkConditions {
-    pub const FINE: Self = Self {
+    pub const HEALTHY: Self = Self {
         loss: 0,
         repeat: 0,
         delay_ms: 4,
@@ -218,7 +218,7 @@ impl World {
         let mut world = Self {
             now: 0,
             rng,
-            network: NetworkConditions::FINE,
+            network: NetworkConditions::HEALTHY,
             automatic,
             namenodes,
             journalnodes,
@@ -396,7 +396,7 @@ impl World {
 
     /// Sends a message under the current network conditions.
     fn send(&mut self, event: Event) {
-        let slow = match &event {
+        let extra_delay = match &event {
             Event::Reply { nn, .. } => self.extra_reply_delay_ms[*nn] * MS,
             _ => 0,
         };
@@ -406,20 +406,20 @@ impl World {
             if self.rng.percent(network.loss) {
                 continue;
             }
-            let longest = match self.rng.below(8) {
+            let max_delay_ms = match self.rng.below(8) {
                 0 => network.long_delay_ms,
                 _ => network.delay_ms,
             };
-            let delay = self.rng.below(longest * 1000 + 1) * 1000;
-            self.at(slow + delay, event.clone());
+            let delay = self.rng.below(max_delay_ms * 1000 + 1) * 1000;
+            self.at(extra_delay + delay, event.clone());
         }
     }
 
-    fn with(&mut self, nn: usize, act: impl FnOnce(&mut Controller, Tick)) {
+    fn with(&mut self, nn: usize, action: impl FnOnce(&mut Controller, Tick)) {
         let it = &mut self.namenodes[nn];
         let now = it.clock.local(self.now);
         if let Some(controller) = &mut it.controller {
-            act(controller, now);
+            action(controller, now);
         }
         self.pump(nn);
     }
@@ -470,13 +470,13 @@ impl World {
                         continue;
                     }
                     for jn in 0..3 {
-                        let ask = Event::AskState {
+                        let query = Event::AskState {
                             nn,
                             process,
                             number,
                             jn,
                         };
-                        self.send(ask);
+                        self.send(query);
                     }
                     self.at(
                         3000 * MS,
@@ -547,15 +547,15 @@ impl World {
         }
     }
 
-    /// Runs until `wanted` is true, for at most `ms` milliseconds. Returns whether it became true.
-    pub fn run_until(&mut self, ms: u64, wanted: impl Fn(&Self) -> bool) -> bool {
+    /// Runs until `condition` is true, for at most `ms` milliseconds. Returns whether it became true.
+    pub fn run_until(&mut self, ms: u64, condition: impl Fn(&Self) -> bool) -> bool {
         for _ in 0..ms {
-            if wanted(self) {
+            if condition(self) {
                 return true;
             }
             self.run_for(1);
         }
-        wanted(self)
+        condition(self)
     }
 
     fn check(&mut self) {
@@ -731,8 +731,8 @@ impl World {
     fn write(&mut self, nn: usize) {
         let driver = &mut self.namenodes[nn].driver;
         let Some(epoch) = driver.writes else { return };
-        let takes = |it: &&Journalnode| it.reachable[nn] && it.promised == epoch.0;
-        if self.journalnodes.iter().filter(takes).count() >= 2 {
+        let accepts = |it: &&Journalnode| it.reachable[nn] && it.promised == epoch.0;
+        if self.journalnodes.iter().filter(accepts).count() >= 2 {
             self.committed += 1;
             driver.applied = self.committed;
         }

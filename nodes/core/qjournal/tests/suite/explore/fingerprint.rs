@@ -6,9 +6,9 @@ use hadal_proto::qjournal::Response;
 use std::hash::{Hash, Hasher};
 
 /// A fast, non-cryptographic 128-bit hasher.
-pub(super) struct Wide(pub(super) u128);
+pub(super) struct Hasher128(pub(super) u128);
 
-impl Hasher for Wide {
+impl Hasher for Hasher128 {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];

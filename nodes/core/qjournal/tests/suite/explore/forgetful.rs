@@ -34,7 +34,7 @@ pub(super) enum Action {
     /// A writer's retry timers fire.
     Tick(u8),
     /// Two nodes are partitioned from each other.
-    Part(u8, u8),
+    Partition(u8, u8),
     /// The partition heals.
     Heal,
 }
@@ -57,8 +57,8 @@ impl Explorer {
             if budget.images > 0 && state.image.is_none() && !has_lost_state(state, jn) {
                 add(Action::Image(jn));
             }
-            if let Some((of, image)) = &state.image
-                && *of == jn
+            if let Some((image_jn, image)) = &state.image
+                && *image_jn == jn
                 && may_forget
                 && is_older_than_known(state, jn, image)
             {
@@ -67,13 +67,13 @@ impl Explorer {
             if state.nodes[usize::from(jn)].acceptor.standing() != Standing::Voter {
                 add(Action::RunTimers(jn));
                 if budget.crashes > 0 {
-                    (0..6).for_each(|left| add(Action::RunTimersAndCut(jn, left)));
+                    (0..6).for_each(|remaining| add(Action::RunTimersAndCut(jn, remaining)));
                 }
-            } else if budget.raises > 0 {
+            } else if budget.voter_ticks > 0 {
                 add(Action::RunTimers(jn));
             }
             if budget.partitions > 0 && state.partition.is_none() {
-                (jn + 1..3).for_each(|other| add(Action::Part(jn, other)));
+                (jn + 1..3).for_each(|other| add(Action::Partition(jn, other)));
             }
         }
         if state.partition.is_some() {
@@ -108,12 +108,15 @@ impl Explorer {
             }
             Action::RunTimers(jn) => {
                 let votes = state.nodes[usize::from(jn)].acceptor.standing() == Standing::Voter;
-                state.budget.raises -= u8::from(votes);
+                state.budget.voter_ticks -= u8::from(votes);
                 run_timers(state, jn)?;
             }
-            Action::RunTimersAndCut(jn, left) => {
+            Action::RunTimersAndCut(jn, remaining) => {
                 state.budget.crashes -= 1;
-                let fuse = Fuse::After { left, torn: false };
+                let fuse = Fuse::After {
+                    remaining,
+                    torn: false,
+                };
                 Rc::make_mut(&mut state.nodes[usize::from(jn)]).fuse = fuse;
                 run_timers(state, jn)?;
                 return self.blown(state, jn);
@@ -124,7 +127,7 @@ impl Explorer {
                 writer.handle_timeout(pause());
                 state.drain(w)?;
             }
-            Action::Part(a, b) => {
+            Action::Partition(a, b) => {
                 state.budget.partitions -= 1;
                 state.partition = Some((a, b));
             }
@@ -319,7 +322,7 @@ fn run_timers(state: &mut State, jn: u8) -> Result<(), String> {
         }
         hasher.finish()
     };
-    let (mut before, mut still) = (all(state), 0);
+    let (mut before, mut stable_rounds) = (all(state), 0);
     for _ in 0..40 {
         let node = Rc::make_mut(&mut state.nodes[usize::from(jn)]);
         node.now = node.now.after_ms(NODE_PAUSE_MS);
@@ -329,9 +332,13 @@ fn run_timers(state: &mut State, jn: u8) -> Result<(), String> {
             return Ok(());
         }
         let after = all(state);
-        still = if after == before { still + 1 } else { 0 };
+        stable_rounds = if after == before {
+            stable_rounds + 1
+        } else {
+            0
+        };
         // Two rounds without a change mean that both peers have been queried.
-        if still == 2 {
+        if stable_rounds == 2 {
             return Ok(());
         }
         before = after;
@@ -369,7 +376,7 @@ fn no_order_of_events_breaks_the_log_with_wiped_or_restored_nodes() {
             explorer.writing(1),
             Budget {
                 images: 1,
-                raises: 1,
+                voter_ticks: 1,
                 ..base
             },
         ),
@@ -452,7 +459,7 @@ fn no_order_of_events_breaks_the_log_with_wiped_or_restored_nodes() {
         state.budget = budget;
         let (states, all) = explorer
             .explore(state, limit)
-            .unwrap_or_else(|what| panic!("{name}: {what}"));
+            .unwrap_or_else(|violation| panic!("{name}: {violation}"));
         println!(
             "{name}: {states} states{}",
             if all { ", exhausted" } else { "" }
@@ -464,7 +471,7 @@ fn no_order_of_events_breaks_the_log_with_wiped_or_restored_nodes() {
 /// Checks that the exploration is not vacuous: it finds a violation whenever a rule is disabled.
 #[cfg(planted_faults)]
 mod planted {
-    use super::super::planted::{Case, finds};
+    use super::super::planted::{Case, assert_finds_violations};
     use super::{Budget, Explorer};
     use hadal_types::Planted;
 
@@ -488,6 +495,6 @@ mod planted {
             (Planted::CountOldIncarnations, Explorer::rivals, ticking),
             (Planted::LearnerVotes, |e| e.writing(0), wiping),
         ];
-        finds(&Explorer { peers: true }, &cases);
+        assert_finds_violations(&Explorer { peers: true }, &cases);
     }
 }

@@ -30,12 +30,12 @@ enum Caller {
     Peer,
 }
 
-/// Schedules a power failure after `left` more disk operations. If `torn` is set, the next
+/// Schedules a power failure after `remaining` more disk operations. If `torn` is set, the next
 /// operation leaves a torn record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fuse {
     None,
-    After { left: usize, torn: bool },
+    After { remaining: usize, torn: bool },
     Blown,
 }
 
@@ -69,7 +69,7 @@ struct Budget {
     /// Timer expirations on writers.
     ticks: u8,
     /// Timer expirations on voting nodes.
-    raises: u8,
+    voter_ticks: u8,
     /// Network partitions between two nodes.
     partitions: u8,
 }
@@ -166,8 +166,8 @@ impl Explorer {
             }
             actions.push(Action::Deliver(w, jn, request));
             if request && state.budget.crashes > 0 {
-                for kept in 0..3 {
-                    actions.push(Action::DeliverAndCut(w, jn, kept, false));
+                for completed_ops in 0..3 {
+                    actions.push(Action::DeliverAndCut(w, jn, completed_ops, false));
                 }
                 actions.push(Action::DeliverAndCut(w, jn, 0, true));
             }
@@ -196,10 +196,11 @@ impl Explorer {
                 let wire = next.pop(w, jn, request);
                 self.deliver(&mut next, w, jn, wire)?;
             }
-            Action::DeliverAndCut(w, jn, left, torn) => {
+            Action::DeliverAndCut(w, jn, remaining, torn) => {
                 next.budget.crashes -= 1;
                 let wire = next.pop(w, jn, true);
-                Rc::make_mut(&mut next.nodes[usize::from(jn)]).fuse = Fuse::After { left, torn };
+                Rc::make_mut(&mut next.nodes[usize::from(jn)]).fuse =
+                    Fuse::After { remaining, torn };
                 self.deliver(&mut next, w, jn, wire)?;
                 if !self.blown(&mut next, jn)? {
                     return Ok(None);
@@ -231,14 +232,14 @@ impl Explorer {
                 }
             }
         }
-        self.answer(&mut next)?;
+        self.deliver_responses(&mut next)?;
         next.check()?;
         Ok(Some(next))
     }
 
     /// Delivers all pending responses. Responses arrive immediately unless their connection is
     /// lost.
-    fn answer(&self, state: &mut State) -> Result<(), String> {
+    fn deliver_responses(&self, state: &mut State) -> Result<(), String> {
         while let Some(&(w, jn, _)) = state.wires.keys().find(|(_, _, request)| !request) {
             let wire = state.pop(w, jn, false);
             self.deliver(state, w, jn, wire)?;
@@ -320,7 +321,8 @@ impl Explorer {
             for action in self.actions(&state) {
                 let next = self.apply(&state, action);
                 let after = || format!("after {} states", seen.len());
-                let next = next.map_err(|what| format!("{what} (by {action:?}, {})", after()))?;
+                let next =
+                    next.map_err(|message| format!("{message} (by {action:?}, {})", after()))?;
                 let Some(next) = next else {
                     continue;
                 };
@@ -373,7 +375,7 @@ mod planted {
     /// A planted fault, the initial state for the exploration, and its bounds.
     pub(super) type Case = (Planted, fn(&Explorer) -> State, Budget);
 
-    pub(super) fn finds(explorer: &Explorer, cases: &[Case]) {
+    pub(super) fn assert_finds_violations(explorer: &Explorer, cases: &[Case]) {
         for (fault, start, budget) in cases {
             let _planted = plant(&[*fault]);
             let mut state = start(explorer);
@@ -402,6 +404,6 @@ mod planted {
                 budget(1, 0, 0, 1),
             ),
         ];
-        finds(&explorer, &cases);
+        assert_finds_violations(&explorer, &cases);
     }
 }

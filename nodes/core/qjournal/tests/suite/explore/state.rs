@@ -1,6 +1,6 @@
 //! State transitions for nodes and writers, and the invariants that must hold in every state.
 
-use super::fingerprint::{Wide, hash_wire};
+use super::fingerprint::{Hasher128, hash_wire};
 use super::{Caller, Fuse, NOW, State};
 use crate::world::disk::DiskSegment;
 use crate::world::{Wire, framing, name};
@@ -36,15 +36,15 @@ impl State {
             };
             match output {
                 acceptor::Output::Store { write, op } => {
-                    if let Fuse::After { left, torn } = &mut node.fuse {
-                        if *left == 0 {
+                    if let Fuse::After { remaining, torn } = &mut node.fuse {
+                        if *remaining == 0 {
                             if *torn {
                                 node.disk.tear(op);
                             }
                             node.fuse = Fuse::Blown;
                             return Ok(());
                         }
-                        *left -= 1;
+                        *remaining -= 1;
                     }
                     node.disk.apply(op);
                     node.acceptor.handle_stored(write, Ok(()));
@@ -80,14 +80,14 @@ impl State {
                     });
                     node.acceptor.handle_fetched(now, fetch, outcome);
                 }
-                acceptor::Output::Ask {
-                    ask,
+                acceptor::Output::QueryPeer {
+                    query,
                     peer: name,
                     request,
                 } => {
                     let outcome = self.call_peer(jn, peer(&name), request)?;
                     let node = Rc::make_mut(&mut self.nodes[index]);
-                    node.acceptor.handle_answer(now, ask, outcome);
+                    node.acceptor.handle_answer(now, query, outcome);
                 }
                 acceptor::Output::Exchange {
                     peer: name,
@@ -178,8 +178,9 @@ impl State {
         self.wires.remove(&(w, jn, true));
         self.wires.remove(&(w, jn, false));
         let node = Rc::make_mut(&mut self.nodes[usize::from(jn)]);
-        let theirs = |caller: &Caller| matches!(caller, Caller::Writer(writer, _) if *writer == w);
-        node.callers.retain(|_, caller| !theirs(caller));
+        let is_from_writer =
+            |caller: &Caller| matches!(caller, Caller::Writer(writer, _) if *writer == w);
+        node.callers.retain(|_, caller| !is_from_writer(caller));
         node.streams.retain(|(writer, _)| *writer != w);
         let writer = Rc::make_mut(&mut self.writers[usize::from(w)]);
         writer.handle_disconnected(NOW, usize::from(jn));
@@ -346,7 +347,7 @@ impl State {
     }
 
     pub(super) fn fingerprint(&self) -> u128 {
-        let mut hasher = Wide(0);
+        let mut hasher = Hasher128(0);
         for node in &self.nodes {
             node.acceptor.fingerprint(&mut hasher);
             node.disk.hash(&mut hasher);

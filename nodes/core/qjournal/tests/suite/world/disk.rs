@@ -162,12 +162,12 @@ impl Disk {
             StoreOp::Purge { below } => {
                 while let Some((&first, segment)) = self.segments.first_key_value() {
                     let next = self.segments.range(first.next()..).next();
-                    let over = if segment.finalized {
+                    let purgeable = if segment.finalized {
                         segment.last() < below
                     } else {
                         next.is_some_and(|(next, _)| *next <= below)
                     };
-                    if !over {
+                    if !purgeable {
                         break;
                     }
                     self.segments.remove(&first);

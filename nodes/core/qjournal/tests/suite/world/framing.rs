@@ -28,17 +28,17 @@ pub fn frame(epoch: Epoch, txid: TxId, op: &[u8]) -> Bytes {
 pub fn digest(before: LogDigest, first: TxId, records: &Bytes) -> Option<(TxId, LogDigest)> {
     let mut at = before;
     let mut next = first;
-    let mut high = Epoch(0);
+    let mut highest_epoch = Epoch(0);
     for record in Records::new(records.clone()) {
         let record = record.ok()?;
         let crc = mix(
             mix(record.epoch.0, &record.txid.0.to_le_bytes()),
             &record.op,
         ) as u32;
-        if crc != record.crc || record.txid != next || record.epoch < high {
+        if crc != record.crc || record.txid != next || record.epoch < highest_epoch {
             return None;
         }
-        high = record.epoch;
+        highest_epoch = record.epoch;
         let mut link = at.0.to_vec();
         link.extend_from_slice(&record.epoch.0.to_le_bytes());
         link.extend_from_slice(&record.txid.0.to_le_bytes());
@@ -61,7 +61,7 @@ pub fn split(records: &Bytes) -> Vec<Bytes> {
     let mut start = 0;
     while let Some(record) = walk.next() {
         record.expect("the record should be well-formed");
-        let end = records.len() - walk.left();
+        let end = records.len() - walk.remaining();
         out.push(records.slice(start..end));
         start = end;
     }

@@ -319,7 +319,9 @@ impl World {
                     let acceptor = node.acceptor.as_mut().expect("the node should be running");
                     acceptor.handle_stored(write, Ok(()));
                 }
-                acceptor::Output::Reply { ticket, outcome } => self.answer(jn, ticket, outcome),
+                acceptor::Output::Reply { ticket, outcome } => {
+                    self.route_reply(jn, ticket, outcome)
+                }
                 acceptor::Output::Ack { stream, ack } => {
                     let found = self.nodes[jn]
                         .streams
@@ -362,7 +364,7 @@ impl World {
                         committed,
                         held,
                     };
-                    self.answer(jn, ticket, Ok(Response::Edits { edits }));
+                    self.route_reply(jn, ticket, Ok(Response::Edits { edits }));
                 }
                 acceptor::Output::Fetch {
                     fetch,
@@ -379,7 +381,11 @@ impl World {
                         acceptor.handle_fetched(self.now, fetch, outcome);
                     }
                 }
-                acceptor::Output::Ask { ask, peer, request } => {
+                acceptor::Output::QueryPeer {
+                    query,
+                    peer,
+                    request,
+                } => {
                     let other = (0..self.nodes.len())
                         .find(|other| name(*other) == peer)
                         .expect("the peer is known");
@@ -389,7 +395,7 @@ impl World {
                     };
                     let outcome = self.call_as(other, &from, request);
                     if let Some(acceptor) = self.nodes[jn].acceptor.as_mut() {
-                        acceptor.handle_answer(self.now, ask, outcome);
+                        acceptor.handle_answer(self.now, query, outcome);
                     }
                 }
                 acceptor::Output::Exchange { peer, request } => {
@@ -454,7 +460,7 @@ impl World {
         }
     }
 
-    fn answer(&mut self, jn: usize, ticket: Ticket, outcome: Result<Response, Fault>) {
+    fn route_reply(&mut self, jn: usize, ticket: Ticket, outcome: Result<Response, Fault>) {
         match self.nodes[jn].callers.remove(&ticket) {
             Some(Caller::Writer(writer, id)) => self.wire.push_back(Message {
                 writer,
@@ -659,7 +665,7 @@ impl World {
     }
 
     /// Fires a JournalNode's timer.
-    pub fn pass_time(&mut self, jn: usize) {
+    pub fn fire_timer(&mut self, jn: usize) {
         if let Some(acceptor) = self.nodes[jn].acceptor.as_mut() {
             acceptor.handle_timeout(self.now);
             self.run_acceptor(jn);

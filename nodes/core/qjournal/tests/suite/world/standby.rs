@@ -15,19 +15,19 @@ pub struct Standby {
     /// The number of times the tail reported missing edits.
     pub missing: usize,
     /// The JournalNodes that the standby called, in order.
-    pub asked: Vec<usize>,
+    pub called_nodes: Vec<usize>,
     pub(super) replies: VecDeque<(TailCallId, Result<Response, Fault>)>,
 }
 
 impl World {
     /// Adds a standby that has not applied any edits yet.
-    pub fn follow(&mut self) {
+    pub fn add_standby(&mut self) {
         let config = TailConfig::new(self.names(), info().namespace_id, framing::digest);
         self.standby = Some(Standby {
             tail: Tail::new(config, CommitMark::default()),
             read: Vec::new(),
             missing: 0,
-            asked: Vec::new(),
+            called_nodes: Vec::new(),
             replies: VecDeque::new(),
         });
     }
@@ -46,7 +46,7 @@ impl World {
             match standby.tail.poll_output() {
                 None => return,
                 Some(Output::Call { jn, id, request }) => {
-                    standby.asked.push(jn);
+                    standby.called_nodes.push(jn);
                     let node = &mut self.nodes[jn];
                     match node.acceptor.as_mut().filter(|_| node.up) {
                         Some(acceptor) => {
@@ -98,7 +98,7 @@ impl World {
     }
 
     /// Runs until the standby has read up to `last`. Returns false if it never gets that far.
-    pub fn followed(&mut self, last: u64) -> bool {
+    pub fn run_until_standby_reaches(&mut self, last: u64) -> bool {
         self.run(|world| {
             let standby = world
                 .standby

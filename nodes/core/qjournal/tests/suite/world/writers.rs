@@ -207,9 +207,9 @@ impl World {
             return false;
         }
         let batch = self.batch(w, count);
-        let taken = self.writers[w].append(self.now, batch).is_ok();
+        let accepted = self.writers[w].append(self.now, batch).is_ok();
         self.drain_writer(w);
-        taken
+        accepted
     }
 
     /// Appends records and waits. Returns true if they were committed.
@@ -265,16 +265,16 @@ impl World {
         let digest = (after == TxId(0)).then(LogDigest::default);
         let namespace_id = info().namespace_id;
         let verify = framing::digest;
-        let mut pass = Reader::new(self.names(), namespace_id, after, digest, until, verify);
+        let mut log_reader = Reader::new(self.names(), namespace_id, after, digest, until, verify);
         let mut records = Vec::new();
         loop {
-            match pass
+            match log_reader
                 .poll_output()
                 .expect("a read pass always ends with Done or Failed")
             {
                 reader::Output::Call { jn, request } => {
                     let outcome = self.call_as(jn, &namenode(), request);
-                    pass.handle_reply(jn, outcome);
+                    log_reader.handle_reply(jn, outcome);
                 }
                 reader::Output::Edits(edits) => records.extend(framing::split(&edits.records)),
                 reader::Output::Done(end) => return Ok((records, end)),

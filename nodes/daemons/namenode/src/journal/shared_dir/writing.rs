@@ -229,7 +229,7 @@ impl<E: Env> Writing<E> {
                 // stop. The acceptor reports this once and produces no further outputs, so keep the
                 // reason for all later calls.
                 Output::Stop { reason } => *self.failed.borrow_mut() = Some(reason),
-                Output::Fetch { .. } | Output::Ask { .. } | Output::Exchange { .. } => {
+                Output::Fetch { .. } | Output::QueryPeer { .. } | Output::Exchange { .. } => {
                     unreachable!("a quorum of one has no peers")
                 }
             }
