@@ -17,7 +17,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { FRAME_BYTES = 1514, CAPACITY = 16384, FRAMES_PER_TURN = 8, READS_IN_A_ROW = 64 };
+enum { FRAME_BYTES = 1514, CAPACITY = 16384, FRAMES_PER_TURN = 8, CONSECUTIVE_READS_MAX = 64 };
 
 struct strand {
   struct frame {
@@ -69,7 +69,7 @@ int main(int argc, char **argv) {
   for (;;) {
     long wait_us = 100000;
     for (int side = 0; side < 2; side++) {
-      for (int reads = 0; reads < READS_IN_A_ROW; reads++) {
+      for (int reads = 0; reads < CONSECUTIVE_READS_MAX; reads++) {
         int number = skew_us > 0 ? sent[side] / FRAMES_PER_TURN % 2 : 0;
         struct strand *strand = &strands[side][number];
         struct frame *frame = &strand->frames[strand->end % CAPACITY];

@@ -47,7 +47,7 @@ pub struct AuditLines {
     log: AuditLog,
     files: Files,
     text: AuditText,
-    stamps: TimestampFormatter,
+    timestamps: TimestampFormatter,
     /// Number of lines lost since the last successful write.
     missing: u64,
     is_failing: bool,
@@ -65,7 +65,7 @@ impl AuditLines {
                 old_max: settings.old_files.max(1),
             },
             text: AuditText::default(),
-            stamps: TimestampFormatter::default(),
+            timestamps: TimestampFormatter::default(),
             missing: 0,
             is_failing: false,
         }
@@ -83,7 +83,7 @@ impl AuditLines {
             return false;
         };
         for (at_ms, time) in self.text.times() {
-            time.copy_from_slice(self.stamps.text(at_ms));
+            time.copy_from_slice(self.timestamps.text(at_ms));
         }
         match self.write() {
             Ok(()) => {
@@ -114,7 +114,8 @@ impl AuditLines {
             return self.files.append(&[self.text.text()]);
         }
         let (missing, first) = (self.missing, self.text.times().next());
-        let time = String::from_utf8_lossy(self.stamps.text(first.map_or(0, |(at_ms, _)| at_ms)));
+        let time =
+            String::from_utf8_lossy(self.timestamps.text(first.map_or(0, |(at_ms, _)| at_ms)));
         let warning = format!(
             "{time} WARN FSNamesystem.audit: {missing} lines are missing before this one\n"
         );
@@ -172,8 +173,8 @@ impl Files {
     /// tools such as `logrotate` can rename or remove it.
     fn append(&self, parts: &[&[u8]]) -> io::Result<()> {
         let (mut file, mut length) = self.open()?;
-        let more: usize = parts.iter().map(|lines| lines.len()).sum();
-        if length > 0 && length + more as u64 > self.bytes_max {
+        let additional: usize = parts.iter().map(|lines| lines.len()).sum();
+        if length > 0 && length + additional as u64 > self.bytes_max {
             self.rotate()?;
             (file, length) = self.open()?;
         }
@@ -200,7 +201,7 @@ impl Files {
 
     fn rotate(&self) -> io::Result<()> {
         for number in (0..self.old_max).rev() {
-            match rename(self.old(number), self.old(number + 1)) {
+            match rename(self.rotated_path(number), self.rotated_path(number + 1)) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 renamed => renamed?,
             }
@@ -209,7 +210,7 @@ impl Files {
     }
 
     /// Returns the path of the file that is `number` rotations old.
-    fn old(&self, number: u32) -> PathBuf {
+    fn rotated_path(&self, number: u32) -> PathBuf {
         let mut path = self.path.clone().into_os_string();
         if number > 0 {
             path.push(format!(".{number}"));
@@ -250,11 +251,11 @@ mod tests {
         ] {
             files.append(&[line.as_bytes()]).unwrap();
         }
-        let read = |number| read_to_string(files.old(number)).unwrap();
+        let read = |number| read_to_string(files.rotated_path(number)).unwrap();
         assert_eq!(read(0), "six\n");
         assert_eq!(read(1), "five, long\n");
         assert_eq!(read(2), "four\n");
-        assert!(!files.old(3).exists());
+        assert!(!files.rotated_path(3).exists());
     }
 
     #[test]
@@ -268,7 +269,7 @@ mod tests {
     }
 
     /// Records a completed call in the log.
-    fn note(log: &AuditLog) {
+    fn record_call(log: &AuditLog) {
         let (clock, address) = (ShardClock::new(), [127, 0, 0, 1].into());
         let ann = Principal {
             role: Role::Client,
@@ -302,12 +303,12 @@ mod tests {
         let log = AuditLog::new(1, OnFull::Wait);
         let mut lines = AuditLines::new(log.clone(), &settings, "nn1");
         for _ in 0..2 {
-            note(&log);
+            record_call(&log);
             assert!(lines.write_next());
         }
         assert_eq!(log.lost(), 2);
         remove_file(&settings.dir).unwrap();
-        note(&log);
+        record_call(&log);
         assert!(lines.write_next());
         let written = read_to_string(settings.dir.join("nn1-audit.log")).unwrap();
         let [missing, third] = written.lines().collect::<Vec<_>>()[..] else {
@@ -319,10 +320,10 @@ mod tests {
 
     #[test]
     fn timestamps_match_the_log4j_format() {
-        let mut stamps = TimestampFormatter::default();
+        let mut timestamps = TimestampFormatter::default();
         let at = Local.with_ymd_and_hms(2020, 8, 15, 4, 8, 44).unwrap();
         let at_ms = u64::try_from(at.timestamp_millis()).unwrap();
-        assert_eq!(stamps.text(at_ms + 462), b"2020-08-15 04:08:44,462");
-        assert_eq!(stamps.text(at_ms + 1_007), b"2020-08-15 04:08:45,007");
+        assert_eq!(timestamps.text(at_ms + 462), b"2020-08-15 04:08:44,462");
+        assert_eq!(timestamps.text(at_ms + 1_007), b"2020-08-15 04:08:45,007");
     }
 }

@@ -52,13 +52,13 @@ pub fn client_options(config: &Config) -> Result<ClientOptions> {
         .unwrap_or(u32::MAX)
         .max(300);
     options.mtu = (config.cluster.mtu > 0).then_some(config.cluster.mtu);
-    options.host = own_address(first.address);
+    options.host = local_address_for(first.address);
     Ok(options)
 }
 
 /// Returns the local address that this host uses to reach `peer`. DataNodes on this host are known
 /// by the same address.
-fn own_address(peer: SocketAddr) -> Option<IpAddr> {
+fn local_address_for(peer: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = if peer.is_ipv6() {
         Ipv6Addr::UNSPECIFIED.into()
     } else {

@@ -24,35 +24,38 @@ use store_replica::StoreOptions;
 /// nameservice's subdirectory within it.
 pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
     let config = load(args)?;
-    let known = &config.datanode.dirs;
+    let configured = &config.datanode.dirs;
     let names = config.cluster.of_each_nameservice();
     for dir in dirs {
         let dir = std::path::absolute(dir)?;
         let mut empty = Vec::new();
-        for known in known {
+        for configured in configured {
             for name in names.iter().map(|view| &view.nameservice) {
-                let nameservice_dir = config.cluster.dir_of(name, known);
+                let nameservice_dir = config.cluster.dir_of(name, configured);
                 let matches_dir =
-                    |known: &Path| std::path::absolute(known).is_ok_and(|it| it == dir);
-                if matches_dir(known) || matches_dir(&nameservice_dir) {
+                    |configured: &Path| std::path::absolute(configured).is_ok_and(|it| it == dir);
+                if matches_dir(configured) || matches_dir(&nameservice_dir) {
                     empty.push(nameservice_dir);
                 }
             }
         }
         if empty.is_empty() {
-            let known: Vec<String> = known.iter().map(|dir| dir.display().to_string()).collect();
+            let configured: Vec<String> = configured
+                .iter()
+                .map(|dir| dir.display().to_string())
+                .collect();
             bail!(
                 "{} is not listed in datanode.dirs ({})",
                 dir.display(),
-                known.join(", ")
+                configured.join(", ")
             );
         }
         let accepted = empty.iter().map(|dir| hadal_datanode::accept_volume(dir));
-        let (accepted, refused): (Vec<_>, Vec<_>) = accepted.partition(Result::is_ok);
+        let (accepted, rejected): (Vec<_>, Vec<_>) = accepted.partition(Result::is_ok);
         // With several nameservices, the directory may still contain volumes for some of them, and
         // those volumes are rejected because they are not new. Fail only if every volume was
         // rejected.
-        if let Some(Err(reason)) = refused.into_iter().next().filter(|_| accepted.is_empty()) {
+        if let Some(Err(reason)) = rejected.into_iter().next().filter(|_| accepted.is_empty()) {
             return Err(anyhow::Error::msg(reason));
         }
         println!(
@@ -166,10 +169,10 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
                 "nameservice {new} is new: restart this DataNode to start serving it"
             ));
         }
-        let own = all
+        let matching = all
             .iter()
             .find(|view| view.cluster.nameservice == nameservice);
-        own.map(peers).ok_or_else(|| {
+        matching.map(peers).ok_or_else(|| {
             format!(
                 "nameservice {nameservice} is no longer in the configuration: restart this DataNode to stop serving it"
             )
@@ -182,7 +185,7 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
 fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<DatanodeConfig> {
     let section = &config.datanode;
     let nameservice = &view.cluster.nameservice;
-    let place = |dir: &PathBuf| config.cluster.dir_of(nameservice, dir);
+    let nameservice_dir_of = |dir: &PathBuf| config.cluster.dir_of(nameservice, dir);
     let state_dir = Some(&section.state_dir).filter(|dir| !dir.as_os_str().is_empty());
     let scanner = scanner_config(section);
     // The configured scan rate is per disk, so divide it among the nameservices that share the
@@ -191,8 +194,8 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
     Ok(DatanodeConfig {
         name: id.to_owned(),
         nameservice: nameservice.clone(),
-        dirs: section.dirs.iter().map(place).collect(),
-        state_dir: state_dir.map(place),
+        dirs: section.dirs.iter().map(nameservice_dir_of).collect(),
+        state_dir: state_dir.map(nameservice_dir_of),
         address: section.address,
         shards,
         http_address: Some(section.http),
@@ -270,7 +273,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         },
     };
     let (first, others) = hadal_datanode::federated_shards(settings);
-    let mut front_ends = hadoop::of_datanode(&config, shards)?.into_iter();
+    let mut front_ends = hadoop::datanode_front_ends(&config, shards)?.into_iter();
     let mut next_front_end = || front_ends.next().unwrap_or_else(|| Box::new(drop));
     let first_front_end = next_front_end();
     let mut side_shards: Vec<SideShard> = Vec::new();

@@ -57,12 +57,12 @@ fn bind(name: &str) -> Result<tokio::net::UnixListener> {
 
 async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixListener) {
     let readers = Rc::new(Cell::new(0));
-    let left = Rc::new(hadal_env::Notify::new());
+    let slot_freed = Rc::new(hadal_env::Notify::new());
     let refusal_limit = Rc::new(LogLimit::default());
     loop {
-        let mark = left.mark();
+        let mark = slot_freed.mark();
         if readers.get() >= READERS_MAX {
-            left.changed(mark).await;
+            slot_freed.changed(mark).await;
             continue;
         }
         let stream = match listener.accept().await {
@@ -76,19 +76,19 @@ async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixList
             }
         };
         readers.set(readers.get() + 1);
-        let (served, gone) = (Rc::clone(&readers), Rc::clone(&left));
+        let (reader_count, notifier) = (Rc::clone(&readers), Rc::clone(&slot_freed));
         let (reads, clock, limit) = (reads.clone(), env.clone(), Rc::clone(&refusal_limit));
         env.spawn("local reader", async move {
-            let handed =
+            let outcome =
                 tokio::time::timeout(TICKET_TIMEOUT, send_descriptors(&clock, &reads, stream))
                     .await;
-            if let Ok(Err(error)) = handed
+            if let Ok(Err(error)) = outcome
                 && let Some(suppressed) = limit.admit(clock.now())
             {
                 tracing::info!("rejected a local reader: {error:#}{suppressed}");
             }
-            served.set(served.get() - 1);
-            gone.notify();
+            reader_count.set(reader_count.get() - 1);
+            notifier.notify();
         });
     }
 }
@@ -128,9 +128,9 @@ mod tests {
     use hadal_types::{Block, BlockId, GenerationStamp, StorageUuid, Tick};
     use tokio::io::AsyncWriteExt;
 
-    struct At(Tick);
+    struct FixedClock(Tick);
 
-    impl Clock for At {
+    impl Clock for FixedClock {
         fn now(&self) -> Tick {
             self.0
         }
@@ -158,10 +158,10 @@ mod tests {
                 generation_stamp: GenerationStamp(1),
                 length: 0,
             };
-            let (path, of) = (file.clone(), (StorageUuid(1), block));
-            reads.issue(Tick(0), ticket, path, of).unwrap();
+            let (path, replica) = (file.clone(), (StorageUuid(1), block));
+            reads.issue(Tick(0), ticket, path, replica).unwrap();
         }
-        for (case, ms, ticket, is_good) in [
+        for (case, ms, ticket, is_valid) in [
             ("never issued", 1, 9, false),
             ("good", 1, 7, true),
             ("used", 1, 7, false),
@@ -169,12 +169,12 @@ mod tests {
         ] {
             let (mut reader, stream) = UnixStream::pair().unwrap();
             reader.write_u128_le(ticket).await.unwrap();
-            let handed = send_descriptors(&At(Tick::from_ms(ms)), &reads, stream).await;
-            assert_eq!(handed.is_ok(), is_good, "{case}");
+            let outcome = send_descriptors(&FixedClock(Tick::from_ms(ms)), &reads, stream).await;
+            assert_eq!(outcome.is_ok(), is_valid, "{case}");
             // Read the byte that accompanies the descriptors.
-            let mut got = Vec::new();
-            reader.read_to_end(&mut got).await.unwrap();
-            assert_eq!(got.len(), usize::from(is_good), "{case}");
+            let mut received = Vec::new();
+            reader.read_to_end(&mut received).await.unwrap();
+            assert_eq!(received.len(), usize::from(is_valid), "{case}");
         }
     }
 }

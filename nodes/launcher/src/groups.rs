@@ -47,7 +47,7 @@ pub fn lookup(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
     });
     let refreshed = Arc::clone(&groups);
     Ok((
-        Arc::new(move |user| groups.of(user)),
+        Arc::new(move |user| groups.groups_for(user)),
         Arc::new(move || refreshed.refresh()),
     ))
 }
@@ -69,7 +69,7 @@ struct GroupsFile {
 }
 
 impl GroupsFile {
-    fn of(&self, user: &str) -> Vec<String> {
+    fn groups_for(&self, user: &str) -> Vec<String> {
         let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
         users.get(user).cloned().unwrap_or_default()
     }
@@ -123,25 +123,25 @@ type Cache = HashMap<String, (Instant, Vec<String>)>;
 fn from_os() -> (GroupLookup, GroupRefresh) {
     let cache = Arc::new(Mutex::new(Cache::new()));
     let refreshes = Arc::new(AtomicU64::new(0));
-    let (refreshed, counted) = (Arc::clone(&cache), Arc::clone(&refreshes));
+    let (refreshed, refresh_count) = (Arc::clone(&cache), Arc::clone(&refreshes));
     let refresh = Arc::new(move || {
         let mut cache = refreshed.lock().unwrap_or_else(PoisonError::into_inner);
         cache.clear();
-        counted.fetch_add(1, Ordering::Relaxed);
+        refresh_count.fetch_add(1, Ordering::Relaxed);
         Ok::<(), String>(())
     });
     let lookup = Arc::new(move |user: &str| {
-        let known = |cache: &Cache| {
+        let get_cached = |cache: &Cache| {
             let (at, groups) = cache.get(user)?;
-            let keep = if groups.is_empty() {
+            let ttl = if groups.is_empty() {
                 NEGATIVE_CACHE_TTL
             } else {
                 CACHE_TTL
             };
-            (at.elapsed() < keep).then(|| groups.clone())
+            (at.elapsed() < ttl).then(|| groups.clone())
         };
         let locked = || cache.lock().unwrap_or_else(PoisonError::into_inner);
-        let cached = known(&locked());
+        let cached = get_cached(&locked());
         if let Some(groups) = cached {
             return groups;
         }

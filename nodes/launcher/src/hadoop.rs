@@ -23,7 +23,7 @@ pub(crate) type DatanodeFrontEnd = Box<dyn FnOnce(LocalShard<Env>) + Send>;
 
 /// Creates one front end for each of the `shards` that serve clients, or none if the Hadoop
 /// protocols are disabled.
-pub(crate) fn of_namenode(
+pub(crate) fn namenode_front_ends(
     config: &Config,
     member: &Member,
     groups: GroupLookup,
@@ -33,7 +33,7 @@ pub(crate) fn of_namenode(
         return Ok(Vec::new());
     }
     let options = hadal_hadoop_namenode::Options {
-        host_name: host_names::of_address(member.address.ip()),
+        host_name: host_names::for_address(member.address.ip()),
         access: access(&config.hadoop),
         groups,
         ..Default::default()
@@ -54,7 +54,7 @@ pub(crate) fn of_namenode(
 
 /// Creates one front end for each of the DataNode's `shards`, or none if the Hadoop protocols are
 /// disabled.
-pub(crate) fn of_datanode(config: &Config, shards: u16) -> Result<Vec<DatanodeFrontEnd>> {
+pub(crate) fn datanode_front_ends(config: &Config, shards: u16) -> Result<Vec<DatanodeFrontEnd>> {
     if !config.hadoop.enabled {
         return Ok(Vec::new());
     }

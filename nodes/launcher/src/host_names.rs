@@ -7,7 +7,7 @@ use std::net::IpAddr;
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
 /// Returns the host name to use for a node that listens on `address`.
-pub(crate) fn of_address(address: IpAddr) -> String {
+pub(crate) fn for_address(address: IpAddr) -> String {
     if address.is_loopback() {
         return "localhost".into();
     }
@@ -15,32 +15,32 @@ pub(crate) fn of_address(address: IpAddr) -> String {
 }
 
 /// Returns the names that browsers may use to reach this host: the system host name, its aliases,
-/// and the configured names in `more`.
-pub(crate) fn of_this_host(more: &[String]) -> Hosts {
+/// and the configured names in `extra`.
+pub(crate) fn local_names(extra: &[String]) -> Hosts {
     let read = |file| read_to_string(file).unwrap_or_default();
-    let (own, hosts) = (read(HOST_NAME_FILE), read("/etc/hosts"));
-    let names = names(own.trim(), &hosts, &read("/etc/resolv.conf"));
-    Hosts::new(names.into_iter().chain(more.iter().cloned()))
+    let (host_name, hosts) = (read(HOST_NAME_FILE), read("/etc/hosts"));
+    let names = names(host_name.trim(), &hosts, &read("/etc/resolv.conf"));
+    Hosts::new(names.into_iter().chain(extra.iter().cloned()))
 }
 
 /// Returns the host name, its aliases in hosts(5), and the host name qualified with each domain in
 /// resolv.conf(5).
-fn names(own: &str, hosts: &str, resolver: &str) -> Vec<String> {
-    if own.is_empty() {
+fn names(host_name: &str, hosts: &str, resolver: &str) -> Vec<String> {
+    if host_name.is_empty() {
         return Vec::new();
     }
-    let mut names = vec![own.to_owned()];
+    let mut names = vec![host_name.to_owned()];
     for line in hosts.lines() {
         let line = line.split('#').next().unwrap_or_default();
         let known: Vec<&str> = line.split_whitespace().skip(1).collect();
-        if known.contains(&own) {
+        if known.contains(&host_name) {
             names.extend(known.into_iter().map(str::to_owned));
         }
     }
     for line in resolver.lines() {
         let mut words = line.split_whitespace();
         if matches!(words.next(), Some("search" | "domain")) {
-            names.extend(words.map(|domain| format!("{own}.{domain}")));
+            names.extend(words.map(|domain| format!("{host_name}.{domain}")));
         }
     }
     names

@@ -92,7 +92,7 @@ fn parse_maintenance(text: &str, now_ms: u64) -> Result<BTreeMap<String, Option<
             .unwrap_or_default()
             .split_whitespace();
         let Some(name) = words.next() else { continue };
-        let left_ms = match (words.next(), words.next()) {
+        let remaining_ms = match (words.next(), words.next()) {
             (None, _) => None,
             (Some(end), None) => match end.parse::<u64>() {
                 Ok(end) => Some(end.saturating_sub(now_ms)),
@@ -100,7 +100,7 @@ fn parse_maintenance(text: &str, now_ms: u64) -> Result<BTreeMap<String, Option<
             },
             _ => return Err(bad_line(line)),
         };
-        list.insert(canonical(name), left_ms);
+        list.insert(canonical(name), remaining_ms);
     }
     Ok(list)
 }
@@ -146,13 +146,13 @@ mod tests {
     fn lists_are_reread_on_every_call() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("exclude");
-        let nothing = Path::new("");
+        let no_file = Path::new("");
         assert!(
-            lookup(nothing, &file, nothing).is_err(),
+            lookup(no_file, &file, no_file).is_err(),
             "a missing file must be an error"
         );
         std::fs::write(&file, "# leaving\n dn1 10.0.0.2:9866\n\ndn3 # soon\n").unwrap();
-        let lookup = lookup(nothing, &file, nothing).unwrap();
+        let lookup = lookup(no_file, &file, no_file).unwrap();
         let lists = lookup().unwrap();
         assert!(lists.include.is_empty());
         let names: Vec<_> = lists.exclude.into_iter().collect();
@@ -173,7 +173,10 @@ mod tests {
             ("dn1", None),
             ("dn3", Some(0)),
         ];
-        assert_eq!(list, expected.map(|(name, left)| (name.to_owned(), left)));
+        assert_eq!(
+            list,
+            expected.map(|(name, remaining)| (name.to_owned(), remaining))
+        );
         for bad in ["dn1 tomorrow", "dn1 5 6"] {
             let reason = parse_maintenance(bad, 0).unwrap_err();
             assert!(reason.contains(bad), "{reason}");

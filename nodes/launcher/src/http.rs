@@ -27,12 +27,12 @@ pub(crate) fn start_for_namenode(
         return Ok(());
     };
     let access = access(&config.hadoop);
-    let page = console_options(config, identity, &access)?;
+    let ui = console_options(config, identity, &access)?;
     let cluster = hadal_console::Cluster {
         namenodes: members(&config.cluster.namenodes),
         journalnodes: members(&config.cluster.journalnodes),
     };
-    let own = console_member(member);
+    let local_member = console_member(member);
     let web = web(config, identity, access)?;
     let namenode = NamenodeAddress {
         name: member.id.clone(),
@@ -50,10 +50,10 @@ pub(crate) fn start_for_namenode(
             let files = hadoop
                 .then(|| hadal_webhdfs::namenode(web, namenode, data))
                 .transpose()?;
-            let page = console
-                .then(|| hadal_console::namenode(page, own, cluster))
+            let ui = console
+                .then(|| hadal_console::namenode(ui, local_member, cluster))
                 .transpose()?;
-            Ok(files.unwrap_or_default().merge(page.unwrap_or_default()))
+            Ok(files.unwrap_or_default().merge(ui.unwrap_or_default()))
         },
     )
 }
@@ -66,9 +66,9 @@ pub(crate) fn start_for_datanode(config: &Config, id: &str, identity: &Identity)
     }
     let section = &config.datanode;
     let access = access(&config.hadoop);
-    let page = console_options(config, identity, &access)?;
+    let ui = console_options(config, identity, &access)?;
     let namenodes = config.cluster.all_namenodes().map(console_member).collect();
-    let own = hadal_console::Member {
+    let local_member = hadal_console::Member {
         name: id.to_owned(),
         address: section.address,
         http: Some(section.http),
@@ -84,10 +84,10 @@ pub(crate) fn start_for_datanode(config: &Config, id: &str, identity: &Identity)
         (config.hadoop.listen, section.http.port()).into(),
         move || {
             let files = hadoop.then(|| hadal_webhdfs::datanode(web));
-            let page = console
-                .then(|| hadal_console::datanode(page, own, namenodes))
+            let ui = console
+                .then(|| hadal_console::datanode(ui, local_member, namenodes))
                 .transpose()?;
-            Ok(files.unwrap_or_default().merge(page.unwrap_or_default()))
+            Ok(files.unwrap_or_default().merge(ui.unwrap_or_default()))
         },
     )
 }
@@ -101,14 +101,14 @@ pub(crate) fn start_for_journalnode(
     let Some(http) = member.http.filter(|_| config.console.enabled) else {
         return Ok(());
     };
-    let page = console_options(config, identity, &access(&config.hadoop))?;
-    let (own, namenodes) = (console_member(member), members(&config.cluster.namenodes));
+    let ui = console_options(config, identity, &access(&config.hadoop))?;
+    let (local_member, namenodes) = (console_member(member), members(&config.cluster.namenodes));
     let nameservice = config.cluster.nameservice.clone();
     let address = SocketAddr::new(config.hadoop.listen, http.port());
     start(&member.id, address, move || {
         Ok(hadal_console::journalnode(
-            page,
-            own,
+            ui,
+            local_member,
             namenodes,
             nameservice,
         )?)
@@ -142,7 +142,7 @@ fn console_options(
         client: client_options(config)?,
         identity: identity.in_process(),
         access: access.clone(),
-        hosts: host_names::of_this_host(&config.hadoop.host_names),
+        hosts: host_names::local_names(&config.hadoop.host_names),
         configuration: settings.collect(),
         has_webhdfs: config.hadoop.enabled,
     })
@@ -161,7 +161,7 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
         identity: identity.in_process(),
         authority,
         access,
-        hosts: host_names::of_this_host(&config.hadoop.host_names),
+        hosts: host_names::local_names(&config.hadoop.host_names),
     })
 }
 

@@ -76,22 +76,22 @@ impl Journal {
 pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
     let all = config.of_each_nameservice();
-    let is_named = |view: &&Config| {
+    let lists_this_node = |view: &&Config| {
         let mut members = view.cluster.journalnodes.iter();
         members.any(|member| Some(&member.id) == args.id.as_ref())
     };
     // If no ID was given, use the first nameservice, which must then list exactly one JournalNode.
     // An unknown ID also falls back to the first nameservice, where the lookup below reports the
     // error.
-    let first = all.iter().find(is_named).unwrap_or(&config);
+    let first = all.iter().find(lists_this_node).unwrap_or(&config);
     let members = &first.cluster.journalnodes;
     let id = &member(members, args.id.as_deref(), "journalnode")?.id;
     let identity = identity(&config, Role::Journalnode, id)?;
     warn_about_unknown_nameservices(&config.cluster, &config.journalnode.dir);
     let mut journals = Vec::new();
     for view in &all {
-        let own = view.cluster.journalnodes.iter().find(|it| it.id == *id);
-        if let Some(member) = own {
+        let matching = view.cluster.journalnodes.iter().find(|it| it.id == *id);
+        if let Some(member) = matching {
             journals.push(Journal::new(&config, view, member, &identity)?);
         }
     }
@@ -101,7 +101,7 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
         .context("this JournalNode has no journal to serve")?;
     let side_shards: Result<Vec<SideShard>> = journals.map(Journal::spawn_side_shard).collect();
     let side_shards = side_shards?;
-    let ended = run_daemon(
+    let result = run_daemon(
         ShardOptions::new(id),
         &identity,
         || journal.endpoints.listening(0),
@@ -112,5 +112,5 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
         },
     );
     drop(side_shards);
-    ended
+    result
 }

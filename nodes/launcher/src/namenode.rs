@@ -49,20 +49,20 @@ fn shared_edits_dir(config: &Config) -> Result<Option<PathBuf>> {
     if dir.as_os_str().is_empty() {
         return Ok(None);
     }
-    let shown = dir.display();
+    let display_path = dir.display();
     if !config.cluster.journalnodes.is_empty() {
         bail!(
-            "cluster.shared_edits_dir = {shown} and cluster.journalnodes are both set, but edits can only be stored in one place. Remove one of these settings"
+            "cluster.shared_edits_dir = {display_path} and cluster.journalnodes are both set, but edits can only be stored in one place. Remove one of these settings"
         );
     }
     if config.fence.command.is_empty() {
         bail!(
-            "cluster.shared_edits_dir = {shown} needs a fencing method, because nothing else stops a deposed NameNode from writing to the directory. Set fence.command"
+            "cluster.shared_edits_dir = {display_path} needs a fencing method, because nothing else stops a deposed NameNode from writing to the directory. Set fence.command"
         );
     }
     if config.ha.automatic {
         bail!(
-            "cluster.shared_edits_dir = {shown} conflicts with ha.automatic = true: a shared directory only supports manual failover with `haadmin'. Set ha.automatic = false"
+            "cluster.shared_edits_dir = {display_path} conflicts with ha.automatic = true: a shared directory only supports manual failover with `haadmin'. Set ha.automatic = false"
         );
     }
     Ok(Some(dir.clone()))
@@ -76,7 +76,7 @@ fn boot_id() -> String {
 }
 
 /// The minimum lifetime of a block token (HDFS: `dfs.block.access.token.lifetime`).
-const TOKEN_LIFE_MS: u64 = 10 * 3_600_000;
+const TOKEN_LIFETIME_MS: u64 = 10 * 3_600_000;
 
 fn block_config(config: &Config) -> BlockConfig {
     let section = &config.namenode;
@@ -169,7 +169,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         },
         namesystem: namesystem_config(config)?,
         blocks: block_config(config),
-        token_life_ms: config.cluster.block_tokens.then_some(TOKEN_LIFE_MS),
+        token_life_ms: config.cluster.block_tokens.then_some(TOKEN_LIFETIME_MS),
         groups,
         refreshes: Refreshes {
             groups: Some(refresh_groups),
@@ -206,7 +206,7 @@ const DEFAULT_SHARDS_MAX: usize = 8;
 /// Maximum number of streams queued for the namespace shard.
 const ARRIVALS_MAX: usize = 1024;
 /// Buffer pool size for shards that do no disk I/O, in bytes.
-const NO_DISK: usize = 1 << 20;
+const DISKLESS_POOL_BYTES: usize = 1 << 20;
 
 type Arrivals = async_channel::Receiver<Arrival<<QuicNet as Net>::Conn>>;
 
@@ -225,7 +225,8 @@ fn start_network_shards(
     let (sender, arrivals) = async_channel::bounded(ARRIVALS_MAX);
     let mut running = Vec::new();
     for (shard, lane) in (1..).zip(endpoints.lanes(shards)?) {
-        let options = ShardOptions::new(format!("{name} net{shard}")).buffer_pool_bytes(NO_DISK);
+        let options =
+            ShardOptions::new(format!("{name} net{shard}")).buffer_pool_bytes(DISKLESS_POOL_BYTES);
         let (endpoint, to) = (move || Ok(lane.listen()?), sender.clone());
         let front_end = front_ends.pop();
         let receive = move |env| {
@@ -238,21 +239,21 @@ fn start_network_shards(
 }
 
 /// A dedicated thread for one NameNode component, with its own connections.
-struct Thread {
+struct ComponentThread {
     name: String,
     endpoints: Endpoints,
     running: Rc<RefCell<Vec<SideShard>>>,
 }
 
-impl Thread {
+impl ComponentThread {
     /// Returns a function that starts the thread once the component has been created.
     fn start<Keeper: Send + 'static, F: Future<Output = ()> + 'static>(
         self,
         run: impl FnOnce(Keeper, ShardEnv<QuicNet>) -> F + Send + 'static,
     ) -> Start<Keeper> {
         Box::new(move |keeper| {
-            let options = ShardOptions::new(self.name).buffer_pool_bytes(NO_DISK);
-            let endpoint = move || self.endpoints.dialling();
+            let options = ShardOptions::new(self.name).buffer_pool_bytes(DISKLESS_POOL_BYTES);
+            let endpoint = move || self.endpoints.dialing();
             let started = spawn_side_shard(options, endpoint, move |env| run(keeper, env));
             let started = started.map_err(|error| format!("{error:#}"))?;
             self.running.borrow_mut().push(started);
@@ -284,7 +285,8 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let extra_shards = u8::try_from(shards.saturating_sub(1))
         .unwrap_or(u8::MAX)
         .min(NETWORK_SHARDS_MAX);
-    let mut front_ends = hadoop::of_namenode(&config, member, groups, extra_shards.max(1).into())?;
+    let mut front_ends =
+        hadoop::namenode_front_ends(&config, member, groups, extra_shards.max(1).into())?;
     let (network, arrivals) = match NonZeroU8::new(extra_shards) {
         None => (Vec::new(), None),
         Some(network_shards) => {
@@ -294,13 +296,13 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
             (running, Some(arrivals))
         }
     };
-    let own = || match &arrivals {
-        Some(_) => endpoints.dialling(),
+    let make_endpoint = || match &arrivals {
+        Some(_) => endpoints.dialing(),
         None => endpoints.listening(0),
     };
     // These threads outlive the NameNode.
     let keepers = Rc::new(RefCell::new(Vec::new()));
-    let thread = |name: &str| Thread {
+    let thread = |name: &str| ComponentThread {
         name: format!("{} {name}", member.id),
         endpoints: endpoints.clone(),
         running: Rc::clone(&keepers),
@@ -314,11 +316,11 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         arrivals: arrivals.clone(),
         front_end: None,
     };
-    let (shard, known_as) = (ShardOptions::new(&member.id), &endpoints.identity);
-    let ended = run_daemon(
+    let (shard, node_identity) = (ShardOptions::new(&member.id), &endpoints.identity);
+    let result = run_daemon(
         shard,
-        known_as,
-        own,
+        node_identity,
+        make_endpoint,
         || false,
         |env| async {
             http::start_for_namenode(&config, member, &endpoints.identity)?;
@@ -328,7 +330,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         },
     );
     drop(network);
-    ended
+    result
 }
 
 #[cfg(test)]

@@ -140,12 +140,12 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
-    /// Creates an endpoint that listens on the configured port plus `above`.
-    pub(crate) fn listening(&self, above: u16) -> Result<QuicNet> {
+    /// Creates an endpoint that listens on the configured port plus `port_offset`.
+    pub(crate) fn listening(&self, port_offset: u16) -> Result<QuicNet> {
         let (ip, port) = (self.address.ip(), self.address.port());
-        let port = port.checked_add(above).with_context(|| {
+        let port = port.checked_add(port_offset).with_context(|| {
             format!(
-                "cannot add {above} to the port of {}: the result is out of range",
+                "cannot add {port_offset} to the port of {}: the result is out of range",
                 self.address
             )
         })?;
@@ -171,7 +171,7 @@ impl Endpoints {
     }
 
     /// Creates an endpoint for outgoing connections only.
-    pub(crate) fn dialling(&self) -> Result<QuicNet> {
+    pub(crate) fn dialing(&self) -> Result<QuicNet> {
         let any = (self.address.ip(), 0).into();
         endpoint(any, &self.identity, &self.transport, false)
     }
@@ -243,7 +243,7 @@ impl Drop for SideShard {
 pub(crate) fn spawn_side_shard<F>(
     shard: ShardOptions,
     endpoint: impl FnOnce() -> Result<QuicNet> + Send + 'static,
-    part: impl FnOnce(ShardEnv<QuicNet>) -> F + Send + 'static,
+    component: impl FnOnce(ShardEnv<QuicNet>) -> F + Send + 'static,
 ) -> Result<SideShard>
 where
     F: Future<Output = ()> + 'static,
@@ -258,7 +258,7 @@ where
         };
         drop(tx.send(Ok(())));
         tokio::select! {
-            () = part(shard.env(net.clone())) => {}
+            () = component(shard.env(net.clone())) => {}
             _ = stopped.changed() => {}
         }
         close_connections(&net).await;
@@ -331,16 +331,16 @@ where
         // spawned are running.
         let mut daemon = pin!(daemon(env));
         let signal = tokio::select! {
-            ended = &mut daemon => return ended,
+            result = &mut daemon => return result,
             never = refresh_on(hangup, identity) => match never {},
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
         tracing::info!("{name} is stopping: {signal}");
         if is_shutting_down()
-            && let Ok(ended) = tokio::time::timeout(SHUTDOWN_GRACE, &mut daemon).await
+            && let Ok(result) = tokio::time::timeout(SHUTDOWN_GRACE, &mut daemon).await
         {
-            return ended;
+            return result;
         }
         close_connections(&net).await;
         Ok(())

@@ -75,7 +75,7 @@ pub fn format(args: &NodeArgs, format: &FormatArgs) -> Result<i32> {
 
 /// Exit codes for `-bootstrapStandby`, matching those of HDFS.
 const NO_NAMENODE: i32 = 2;
-const OTHER_VERSION: i32 = 3;
+const VERSION_MISMATCH: i32 = 3;
 const ALREADY_FORMATTED: i32 = 5;
 const EDITS_UNAVAILABLE: i32 = 6;
 
@@ -87,14 +87,14 @@ pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) ->
         hadal_namenode::bootstrap_standby(env, &settings, force).await
     })?;
     let error = match outcome {
-        Ok(done) => {
+        Ok(report) => {
             println!(
                 "{} joined cluster {}, block pool {}: image {} from {}",
                 node.member.id,
-                done.info.cluster_id,
-                done.info.block_pool_id,
-                done.image,
-                done.from
+                report.info.cluster_id,
+                report.info.block_pool_id,
+                report.image,
+                report.from
             );
             return Ok(0);
         }
@@ -103,7 +103,7 @@ pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) ->
     eprintln!("namenode -bootstrapStandby: {error}");
     Ok(match error {
         BootstrapError::NoNamenode { .. } | BootstrapError::Fetch(_) => NO_NAMENODE,
-        BootstrapError::Run(RunError::Version { .. }) => OTHER_VERSION,
+        BootstrapError::Run(RunError::Version { .. }) => VERSION_MISMATCH,
         BootstrapError::Run(_) => 1,
         BootstrapError::Exists { .. } => ALREADY_FORMATTED,
         BootstrapError::MissingEdits { .. } => EDITS_UNAVAILABLE,
@@ -113,12 +113,12 @@ pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) ->
 /// Runs `hadal namenode -initializeSharedEdits`.
 pub fn initialize_shared_edits(args: &NodeArgs, force: bool) -> Result<i32> {
     let (node, settings) = OfflineNamenode::load(args)?;
-    let done = node.run("initialize", async move |env| {
+    let report = node.run("initialize", async move |env| {
         hadal_namenode::initialize_shared_edits(env, settings, force).await
     })??;
     println!(
         "the journal for cluster {}, block pool {}, now starts after txid {}; run -bootstrapStandby on the other NameNodes",
-        done.info.cluster_id, done.info.block_pool_id, done.behind
+        report.info.cluster_id, report.info.block_pool_id, report.behind
     );
     Ok(0)
 }
@@ -127,7 +127,7 @@ pub fn initialize_shared_edits(args: &NodeArgs, force: bool) -> Result<i32> {
 pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i32> {
     use std::io::IsTerminal;
     let (node, settings) = OfflineNamenode::load(args)?;
-    let can_ask = !non_interactive && std::io::stdin().is_terminal();
+    let can_prompt = !non_interactive && std::io::stdin().is_terminal();
     let confirm = move |damage: &Damage| {
         let (first, last) = damage.dropped;
         eprintln!("namenode -recover: {}", damage.reason);
@@ -135,12 +135,12 @@ pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i3
             "namenode -recover: the namespace can be read up to txid {}; recovery would drop edits {first} to {last} and start a new journal (back up the JournalNode directories first if you may need their remaining contents)",
             damage.applied
         );
-        force || (can_ask && prompt("Drop these edits?").unwrap_or(false))
+        force || (can_prompt && prompt("Drop these edits?").unwrap_or(false))
     };
-    let done = node.run("recover", async move |env| {
+    let report = node.run("recover", async move |env| {
         hadal_namenode::recover(env, settings, confirm).await
     })??;
-    match done {
+    match report {
         Recovered::Undamaged { end, .. } => {
             println!("the journal is readable through its last txid, {end}: nothing was changed");
             Ok(0)
@@ -165,12 +165,12 @@ pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i3
 /// Runs `hadal namenode -rollingUpgrade rollback`.
 pub fn roll_back(args: &NodeArgs) -> Result<i32> {
     let (node, settings) = OfflineNamenode::load(args)?;
-    let done = node.run("rollback", async move |env| {
+    let report = node.run("rollback", async move |env| {
         hadal_namenode::roll_back(env, settings).await
     })??;
     println!(
         "the rolling upgrade was rolled back: the namespace of cluster {}, block pool {}, is now at txid {}; start {}, then run -bootstrapStandby -force on the other NameNodes",
-        done.info.cluster_id, done.info.block_pool_id, done.behind, node.member.id
+        report.info.cluster_id, report.info.block_pool_id, report.behind, node.member.id
     );
     Ok(0)
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The interval between checks.
-const PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Identifies a version of a file. `None` means that the file does not exist.
 type Version = Option<(u64, u64, u64, i64, i64)>;
@@ -44,7 +44,7 @@ impl Watch {
         let poll = move || {
             let mut before = self.seen.clone();
             loop {
-                std::thread::sleep(PERIOD);
+                std::thread::sleep(POLL_INTERVAL);
                 let now: Vec<Version> = self.files.iter().map(|file| version(file)).collect();
                 if now != self.seen && now == before {
                     self.seen.clone_from(&now);

@@ -34,7 +34,7 @@ pub enum RunError {
     },
     /// More data directories have failed than the configuration tolerates.
     #[error(
-        "{failed} of {volumes} volumes failed, datanode.failed_volumes_tolerated is {tolerated}: {why}"
+        "{failed} of {volumes} volumes failed, datanode.failed_volumes_tolerated is {tolerated}: {details}"
     )]
     VolumesFailed {
         /// The number of failed volumes.
@@ -44,7 +44,7 @@ pub enum RunError {
         /// The configured number of failures to tolerate.
         tolerated: usize,
         /// Each failed directory and the reason it failed.
-        why: String,
+        details: String,
     },
     /// The configuration is invalid.
     #[error("{0}")]

@@ -166,9 +166,9 @@ impl<E: Env> FirstShard<E> {
         let configs: Vec<&DatanodeConfig> = self.parts.iter().map(|part| &part.config).collect();
         configs.iter().try_for_each(|config| check(config))?;
         let found = volumes::find(env.disk(), &configs).await?;
-        let fresh = (u128::from(env.random_u64()) << 64) | u128::from(env.random_u64());
-        let known = found.iter().find_map(|found| found.datanode);
-        let uuid = known.unwrap_or(DatanodeUuid(fresh));
+        let random_uuid = (u128::from(env.random_u64()) << 64) | u128::from(env.random_u64());
+        let existing_uuid = found.iter().find_map(|found| found.datanode);
+        let uuid = existing_uuid.unwrap_or(DatanodeUuid(random_uuid));
         let mut locks = Vec::new();
         let (mut shards, mut services) = (Vec::new(), Vec::new());
         for (part, mut found) in self.parts.into_iter().zip(found) {
@@ -246,7 +246,7 @@ impl<E: Env> OtherShard<E> {
 /// reports take priority because a starting cluster needs them first.
 async fn start_scanners<E: Env>(service: Rc<BlockPoolService<E>>) {
     loop {
-        let mark = service.answered.mark();
+        let mark = service.response_received.mark();
         let reported = service
             .slots()
             .iter()
@@ -254,7 +254,7 @@ async fn start_scanners<E: Env>(service: Rc<BlockPoolService<E>>) {
         if reported && service.first.is_open() {
             break;
         }
-        service.answered.changed(mark).await;
+        service.response_received.changed(mark).await;
     }
     service.on_each(scanner::scan_all);
 }

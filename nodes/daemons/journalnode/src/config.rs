@@ -58,14 +58,14 @@ pub enum RunError {
     },
     /// The promises file is no longer readable.
     #[error(
-        "{path}: this JournalNode's promises file is corrupt ({what}). Move the data directory aside, and the node will rejoin as a learner and catch up",
+        "{path}: this JournalNode's promises file is corrupt ({description}). Move the data directory aside, and the node will rejoin as a learner and catch up",
         path = .path.display()
     )]
     Damaged {
         /// The path of the corrupt file.
         path: PathBuf,
         /// A description of the corruption.
-        what: String,
+        description: String,
     },
     /// The directory was written by software that is too new or too old.
     #[error(

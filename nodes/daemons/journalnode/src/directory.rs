@@ -37,7 +37,7 @@ impl Version {
     }
 
     /// Returns the newer of this version and the version of the first record in `records`.
-    fn follow(self, records: &Bytes) -> Self {
+    fn raised_by(self, records: &Bytes) -> Self {
         let first = Records::new(records.clone()).next().and_then(Result::ok);
         let found = first.and_then(|record| peek_version(&record.op).ok());
         let found = found.map_or(self.present, |found| found.min(self.newest));
@@ -142,12 +142,14 @@ impl<D: Disk> Directory<D> {
             StoreOp::Format { namespace_id } => {
                 let dir = edits_dir(&self.dir);
                 // A sweep may still be working on the old journal's files.
-                self.until_swept().await;
+                self.wait_for_sweep().await;
                 *self.journal.borrow_mut() = None;
-                Journal::erase(&self.disk, &dir).await.map_err(text)?;
+                Journal::erase(&self.disk, &dir)
+                    .await
+                    .map_err(error_message)?;
                 let options = options(namespace_id, self.segment_bytes);
                 let journal = Journal::open(&self.disk, &dir, options, TxId(0)).await;
-                let journal = journal.map_err(text)?;
+                let journal = journal.map_err(error_message)?;
                 journal.set_version(self.version());
                 *self.journal.borrow_mut() = Some(Rc::new(journal));
                 Ok(())
@@ -165,7 +167,7 @@ impl<D: Disk> Directory<D> {
                 };
                 let journal = self.formatted()?;
                 let started = journal.start_segment(first, epoch, digest_before.0, start);
-                started.await.map_err(text).map(|_| ())
+                started.await.map_err(error_message).map(|_| ())
             }
             StoreOp::Append {
                 segment,
@@ -177,34 +179,42 @@ impl<D: Disk> Directory<D> {
             } => {
                 let journal = self.formatted()?;
                 if journal.tail().is_none_or(|tail| tail.first != segment) {
-                    journal.resume(segment).await.map_err(text)?;
+                    journal.resume(segment).await.map_err(error_message)?;
                 }
-                self.version.set(self.version.get().follow(&records));
+                self.version.set(self.version.get().raised_by(&records));
                 journal.set_version(self.version());
                 // The acceptor has already verified each record and the digest.
                 let batch = Batch::verified(records, first, digest_before.0, last, digest_end.0);
-                journal.append(batch).await.map_err(text).map(|_| ())
+                journal
+                    .append(batch)
+                    .await
+                    .map_err(error_message)
+                    .map(|_| ())
             }
             StoreOp::Finalize { first, last } => {
                 let journal = self.formatted()?;
                 let finalized = journal.finalize(first, last, None).await;
-                finalized.map_err(text).map(|_| ())
+                finalized.map_err(error_message).map(|_| ())
             }
             StoreOp::Install { fetch, segment } => {
                 let copy = self.copies.borrow_mut().remove(&fetch);
                 let copy = copy.ok_or_else(|| {
                     format!("the fetched copy of segment {} is missing", segment.first)
                 })?;
-                let place = if segment.finalized {
+                let install_as = if segment.finalized {
                     InstallAs::Finalized
                 } else {
                     InstallAs::InProgress
                 };
-                let installed = self.formatted()?.install(copy, place).await;
-                installed.map_err(text).map(|_| ())
+                let installed = self.formatted()?.install(copy, install_as).await;
+                installed.map_err(error_message).map(|_| ())
             }
             StoreOp::Purge { below } => {
-                let purged = self.formatted()?.purge(below).await.map_err(text)?;
+                let purged = self
+                    .formatted()?
+                    .purge(below)
+                    .await
+                    .map_err(error_message)?;
                 tracing::info!("purged {} segments below {below}", purged.segments.len());
                 Ok(())
             }
@@ -232,10 +242,10 @@ impl<D: Disk> Directory<D> {
             return Ok(());
         }
         let _sweeping = SweepGuard(self);
-        journal.sweep().await.map_err(text)
+        journal.sweep().await.map_err(error_message)
     }
 
-    async fn until_swept(&self) {
+    async fn wait_for_sweep(&self) {
         loop {
             let mark = self.swept.mark();
             if !self.sweeping.get() {
@@ -287,9 +297,9 @@ pub async fn store_record<D: Disk>(
     let mut record = record.ok_or("an earlier write to the directory was canceled")?;
     let stored = record.store(payload).await;
     *slot.borrow_mut() = Some(record);
-    stored.map_err(text)
+    stored.map_err(error_message)
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+fn error_message(error: impl std::fmt::Display) -> String {
     error.to_string()
 }

@@ -94,14 +94,14 @@ async fn copy<E: Env>(
     let client = peers::client(node, peer).await.map_err(retry)?;
     let journal = node.directory.journal().ok_or(FetchError::Replaced)?;
     // A fetch may repair a finalized segment, but must not change where it ends.
-    if let Some(own) = journal.segment(segment.first)
-        && own.finalized
-        && own.last != Some(segment.last)
+    if let Some(local_segment) = journal.segment(segment.first)
+        && local_segment.finalized
+        && local_segment.last != Some(segment.last)
     {
         let message = format!(
             "segment {} is finalized at txid {} on this node, but ends at txid {} on {source}",
             segment.first,
-            own.last.unwrap_or_default(),
+            local_segment.last.unwrap_or_default(),
             segment.last
         );
         return Err(FetchError::Peer(Fault::new(FaultClass::Corrupt, message)));

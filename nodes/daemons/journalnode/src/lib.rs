@@ -61,10 +61,10 @@ pub async fn run<E: Env>(env: E, config: JournalnodeConfig) -> Result<(), RunErr
     // rolling restart moved on to the next JournalNode too soon, the active NameNode would lose its
     // lease.
     let grants_at = env.now().after_ms(lease_ttl_ms.into());
-    let later = env.clone();
+    let task_env = env.clone();
     env.spawn("journalnode readiness", async move {
-        later.sleep_until(grants_at).await;
-        later.serves();
+        task_env.sleep_until(grants_at).await;
+        task_env.notify_ready();
     });
     serve::accept_connections(node).await;
     drop(lock);

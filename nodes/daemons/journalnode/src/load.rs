@@ -52,9 +52,9 @@ pub fn promises(
     contents: Contents,
     readable: FormatRange,
 ) -> Result<Option<Promises>, RunError> {
-    let damaged = |what: String| RunError::Damaged {
+    let damaged = |description: String| RunError::Damaged {
         path: promises_path(dir),
-        what,
+        description,
     };
     let payload = match contents {
         Contents::Empty => return Ok(None),
@@ -104,13 +104,13 @@ pub(crate) async fn open<E: Env>(
 
 /// How much of a segment file is zero-filled beyond its last record, in multiples of the initial
 /// segment size. This usually comes to 4 MiB.
-const RUNWAY_SEGMENTS: u64 = 4;
+const ZERO_AHEAD_SEGMENTS: u64 = 4;
 
 /// Returns the file layout options for a JournalNode's journal.
 pub(crate) fn options(namespace_id: u64, segment_bytes: u64) -> Options {
     Options {
         initial_bytes: segment_bytes,
-        zero_ahead_bytes: RUNWAY_SEGMENTS * segment_bytes,
+        zero_ahead_bytes: ZERO_AHEAD_SEGMENTS * segment_bytes,
         ..Options::new(namespace_id)
     }
 }

@@ -48,8 +48,8 @@ impl AckQueue {
             .borrow_mut()
             .retain(|(frame, _)| Some(*frame) > ack.sequence);
         let mut acks = self.acks.borrow_mut();
-        let last_refuses = acks.back().map(|last| last.fault.is_some());
-        match (last_refuses, &ack.fault) {
+        let last_is_rejection = acks.back().map(|last| last.fault.is_some());
+        match (last_is_rejection, &ack.fault) {
             // No ack may follow a rejection.
             (Some(true), _) => return,
             (Some(false), None) => drop(acks.pop_back()),
@@ -179,8 +179,12 @@ impl<E: Env> Node<E> {
                     let task = fetch::run(Rc::clone(self), fetch, source, segment);
                     self.env.spawn("journalnode fetch", task);
                 }
-                Output::QueryPeer { ask, peer, request } => {
-                    let peer_call = peers::ask(Rc::clone(self), ask, peer, request);
+                Output::QueryPeer {
+                    query,
+                    peer,
+                    request,
+                } => {
+                    let peer_call = peers::query(Rc::clone(self), query, peer, request);
                     self.env.spawn("journalnode question", peer_call);
                 }
                 Output::Exchange { peer, request } => {
@@ -253,7 +257,7 @@ mod tests {
 
     /// Only the newest queued ack is kept, and nothing is queued after a rejection.
     #[test]
-    fn waiting_acks_do_not_pile_up() {
+    fn queued_acks_are_coalesced() {
         let queue = AckQueue::default();
         for sequence in 1..=1_000 {
             queue.push(Ack::of_frame(sequence, sequence));
@@ -261,13 +265,13 @@ mod tests {
         let fenced = Fault::new(FaultClass::Fenced, "a newer writer");
         queue.push(Ack::of_frame(1_000, 1_000).with_fault(fenced));
         queue.push(Ack::of_frame(1_001, 1_001));
-        let left: Vec<(Option<u64>, bool)> = queue
+        let remaining: Vec<(Option<u64>, bool)> = queue
             .acks
             .borrow()
             .iter()
             .map(|ack| (ack.sequence, ack.fault.is_some()))
             .collect();
-        assert_eq!(left, [(Some(1_000), false), (Some(1_000), true)]);
-        assert_eq!(left.len(), ACKS_MAX);
+        assert_eq!(remaining, [(Some(1_000), false), (Some(1_000), true)]);
+        assert_eq!(remaining.len(), ACKS_MAX);
     }
 }

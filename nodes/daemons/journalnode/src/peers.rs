@@ -25,7 +25,7 @@ pub(crate) struct Peer {
     pending: RefCell<Option<Request>>,
     wake: Notify,
     /// Whether this node has already logged that the peer belongs to another namespace.
-    foreign: Cell<bool>,
+    mismatch_logged: Cell<bool>,
 }
 
 impl Peer {
@@ -36,7 +36,7 @@ impl Peer {
             client: RefCell::new(None),
             pending: RefCell::new(None),
             wake: Notify::new(),
-            foreign: Cell::new(false),
+            mismatch_logged: Cell::new(false),
         }
     }
 
@@ -57,8 +57,8 @@ pub(crate) async fn client<E: Env>(
     }
     let expect = Expect::node(Role::Journalnode, peer.name.clone());
     let unreachable = |error: hadal_env::NetError| format!("JournalNode {}: {error}", peer.name);
-    let dialled = CallClient::dial(node.env.net(), peer.address, &expect).await;
-    let (conn, client, driver) = dialled.map_err(unreachable)?;
+    let dialed = CallClient::dial(node.env.net(), peer.address, &expect).await;
+    let (conn, client, driver) = dialed.map_err(unreachable)?;
     node.env.spawn("journalnode peer calls", async move {
         let _conn = conn;
         driver.await;
@@ -88,16 +88,16 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, index: usize) {
 }
 
 /// Sends a call from the acceptor to a peer.
-pub(crate) async fn ask<E: Env>(node: Rc<Node<E>>, id: AskId, name: String, request: Request) {
-    let answer = within(&node.env, RESPONSE_TIMEOUT_MS, call(&node, &name, &request)).await;
+pub(crate) async fn query<E: Env>(node: Rc<Node<E>>, id: AskId, name: String, request: Request) {
+    let response = within(&node.env, RESPONSE_TIMEOUT_MS, call(&node, &name, &request)).await;
     let outcome =
-        answer.unwrap_or_else(|| Err(unanswered(&name, "timed out waiting for a response")));
+        response.unwrap_or_else(|| Err(peer_fault(&name, "timed out waiting for a response")));
     let now = node.env.now();
     node.acceptor.borrow_mut().handle_answer(now, id, outcome);
     node.pump();
 }
 
-fn unanswered(name: &str, reason: impl std::fmt::Display) -> Fault {
+fn peer_fault(name: &str, reason: impl std::fmt::Display) -> Fault {
     Fault::new(FaultClass::Retry, format!("JournalNode {name}: {reason}"))
 }
 
@@ -107,14 +107,14 @@ async fn call<E: Env>(
     request: &Request,
 ) -> Result<Response, Fault> {
     let peer = node.peers.iter().position(|peer| peer.name == name);
-    let peer = peer.ok_or_else(|| unanswered(name, "not a configured peer"))?;
+    let peer = peer.ok_or_else(|| peer_fault(name, "not a configured peer"))?;
     let client = client(node, peer)
         .await
-        .map_err(|reason| unanswered(name, reason))?;
+        .map_err(|reason| peer_fault(name, reason))?;
     match client.call(request).await {
         Ok(response) => Ok(response),
         Err(CallError::Fault(fault)) => Err(fault),
-        Err(error) => Err(unanswered(name, error)),
+        Err(error) => Err(peer_fault(name, error)),
     }
 }
 
@@ -132,7 +132,7 @@ async fn exchange_counts<E: Env>(
     };
     match client.call(request).await {
         Ok(Response::Counts { counts }) => {
-            node.peers[peer].foreign.set(false);
+            node.peers[peer].mismatch_logged.set(false);
             Some(counts)
         }
         Ok(other) => {
@@ -149,7 +149,7 @@ async fn exchange_counts<E: Env>(
             // This is not fatal, because JournalNodes briefly disagree while a cluster is being
             // reformatted.
             if fault == Some(FaultClass::IdentityMismatch)
-                && !node.peers[peer].foreign.replace(true)
+                && !node.peers[peer].mismatch_logged.replace(true)
             {
                 tracing::error!(
                     "{} belongs to a different cluster than JournalNode {name}: {error}; one of them has the wrong data directory, unless a rolling upgrade was just rolled back, in which case the next writer will fix this",

@@ -31,12 +31,12 @@ pub(crate) async fn answer<E: Env>(
         .is_err_and(|f| f.class == FaultClass::Corrupt);
     responder.answer(outcome.map(|edits| Response::Edits { edits }));
     if unreadable {
-        scan_again(&node, run.segment).await;
+        rescan(&node, run.segment).await;
     }
 }
 
 /// Rescans a segment after a read error and tells the acceptor which part is corrupt.
-async fn scan_again<E: Env>(node: &Rc<Node<E>>, first: TxId) {
+async fn rescan<E: Env>(node: &Rc<Node<E>>, first: TxId) {
     let Some(journal) = node.directory.journal() else {
         return;
     };

@@ -89,8 +89,8 @@ async fn serve_stream<E: Env>(
         .and_then(|header| node.acceptor.borrow().check_stream(&peer, &header));
     if let Err(fault) = admitted {
         node.count_if_fenced(&fault);
-        let refusal = Ack::of_stream(0).with_fault(fault);
-        if acks.send(&refusal).await.is_ok() {
+        let rejection = Ack::of_stream(0).with_fault(fault);
+        if acks.send(&rejection).await.is_ok() {
             acks.finish();
         }
         return;
@@ -177,11 +177,11 @@ async fn send_acks<C: Conn>(queue: &AckQueue, acks: &mut AckSender<C>) -> String
             queue.wake.changed(mark).await;
             continue;
         };
-        let refused = ack.fault.is_some();
+        let is_rejection = ack.fault.is_some();
         if let Err(error) = acks.send(&ack).await {
             return error.to_string();
         }
-        if refused {
+        if is_rejection {
             acks.finish();
             return "refused".into();
         }

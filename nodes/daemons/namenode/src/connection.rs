@@ -22,21 +22,21 @@ pub(crate) enum Change<C> {
     Unreachable(NetError),
 }
 
-/// Maintains a connection and call stream to a JournalNode forever, and calls `on` with each state
+/// Maintains a connection and call stream to a JournalNode forever, and calls `on_change` with each state
 /// change.
 pub(crate) async fn keep<E: Env, P: Protocol>(
     env: &E,
     peer: &JournalnodePeer,
-    mut on: impl FnMut(Change<(NetConn<E>, CallClient<P>)>),
+    mut on_change: impl FnMut(Change<(NetConn<E>, CallClient<P>)>),
 ) {
     let expect = Expect::node(Role::Journalnode, peer.name.clone());
     loop {
         match CallClient::dial(env.net(), peer.address, &expect).await {
             Ok((conn, client, ended)) => {
-                on(Change::Connected((conn, client)));
-                on(Change::Lost(ended.await));
+                on_change(Change::Connected((conn, client)));
+                on_change(Change::Lost(ended.await));
             }
-            Err(error) => on(Change::Unreachable(error)),
+            Err(error) => on_change(Change::Unreachable(error)),
         }
         pause(env, REDIAL_MS).await;
     }

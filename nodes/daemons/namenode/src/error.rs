@@ -58,13 +58,13 @@ pub enum RunError {
     },
     /// The identity file is unreadable.
     #[error(
-        "{path}: the namespace identity is corrupt ({what}); restore the file from a backup or from the other NameNode"
+        "{path}: the namespace identity is corrupt ({description}); restore the file from a backup or from the other NameNode"
     )]
     Damaged {
         /// The path of the corrupt file.
         path: String,
         /// A description of the corruption.
-        what: String,
+        description: String,
     },
     /// A record file could not be read or written.
     #[error(transparent)]
@@ -105,12 +105,12 @@ pub enum RunError {
         end: u64,
     },
     /// An image has invalid contents.
-    #[error("cannot load the image at txid {txid}: {what}")]
+    #[error("cannot load the image at txid {txid}: {description}")]
     BrokenImage {
         /// The txid of the image.
         txid: u64,
         /// A description of the problem.
-        what: String,
+        description: String,
     },
 }
 
@@ -155,7 +155,7 @@ pub enum FormatError {
 }
 
 /// An error from recovering a corrupt namespace. Nothing was changed unless the error is
-/// [`Self::NotBegun`]. In that case, the image has been saved, and running
+/// [`Self::JournalNotStarted`]. In that case, the image has been saved, and running
 /// `-initializeSharedEdits -force` completes the recovery.
 #[derive(Debug, Error)]
 pub enum RecoverError {
@@ -175,7 +175,7 @@ pub enum RecoverError {
     #[error(
         "the namespace was saved up to the point of corruption, but a new journal could not be started: {0}"
     )]
-    NotBegun(#[from] InitializeError),
+    JournalNotStarted(#[from] InitializeError),
 }
 
 /// An error from rolling back a rolling upgrade. The rollback can be retried.
@@ -203,7 +203,7 @@ pub enum RollbackError {
     #[error(
         "the rolling upgrade was already rolled back on another NameNode: start that NameNode, then run `hadal namenode -bootstrapStandby -force` for this one"
     )]
-    TakenBack,
+    AlreadyRolledBack,
     /// The journal is unreachable. Nothing was changed.
     #[error(transparent)]
     NoJournal(#[from] FormatError),
@@ -211,7 +211,7 @@ pub enum RollbackError {
     #[error(
         "a new journal could not be started, and the old one may be gone: {0}; run this command again"
     )]
-    NotBegun(#[from] InitializeError),
+    JournalNotStarted(#[from] InitializeError),
 }
 
 /// An error from starting a new journal that continues from an image. After the error, the journal
@@ -242,7 +242,7 @@ pub enum InitializeError {
     },
     /// The journal did not accept the first segment.
     #[error("cannot start the journal after txid {txid}: {reason}")]
-    NotBegun {
+    JournalNotStarted {
         /// The txid of the image.
         txid: u64,
         /// The reason the segment could not be started.

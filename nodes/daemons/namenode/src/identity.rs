@@ -61,9 +61,9 @@ pub(crate) async fn read<D: Disk>(
     if !disk.exists(&path).await? {
         return Ok(None);
     }
-    let damaged = |what: String| RunError::Damaged {
+    let damaged = |description: String| RunError::Damaged {
         path: path.display().to_string(),
-        what,
+        description,
     };
     let (_, contents) = Record::open(disk, &path).await?;
     let payload = match contents {

@@ -23,15 +23,19 @@ pub(crate) struct AccessControl {
     hosts: Hosts,
     /// The NameNodes' HTTP addresses. A web UI loaded from one NameNode may query the others, so
     /// that it keeps working if that NameNode goes down.
-    pages: Vec<SocketAddr>,
+    namenode_addresses: Vec<SocketAddr>,
     policy: HeaderValue,
-    refusal_limit: LogLimit,
+    rejection_log_limit: LogLimit,
 }
 
 impl AccessControl {
     pub(crate) fn new(access: Access, hosts: Hosts, namenodes: &[Member]) -> Arc<Self> {
-        let pages: Vec<SocketAddr> = namenodes.iter().filter_map(|member| member.http).collect();
-        let others: String = pages.iter().map(|page| format!(" http://{page}")).collect();
+        let namenode_addresses: Vec<SocketAddr> =
+            namenodes.iter().filter_map(|member| member.http).collect();
+        let others: String = namenode_addresses
+            .iter()
+            .map(|page| format!(" http://{page}"))
+            .collect();
         let policy = format!(
             "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; connect-src 'self'{others}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
         );
@@ -39,9 +43,9 @@ impl AccessControl {
         Arc::new(Self {
             access,
             hosts,
-            pages,
+            namenode_addresses,
             policy,
-            refusal_limit: LogLimit::default(),
+            rejection_log_limit: LogLimit::default(),
         })
     }
 
@@ -52,7 +56,7 @@ impl AccessControl {
             return false;
         };
         if let Ok(address) = site.parse() {
-            return self.pages.contains(&address);
+            return self.namenode_addresses.contains(&address);
         }
         // Users type host names, so the origin may contain one. A malicious website could make its
         // own name resolve to this host, but would only gain the access that the visitor's machine
@@ -62,7 +66,7 @@ impl AccessControl {
             return false;
         }
         match tokio::net::lookup_host(site).await {
-            Ok(mut found) => found.any(|address| self.pages.contains(&address)),
+            Ok(mut found) => found.any(|address| self.namenode_addresses.contains(&address)),
             Err(_) => false,
         }
     }
@@ -81,21 +85,21 @@ pub(crate) async fn guard(
     next: Next,
 ) -> Response {
     let client = origin_of(request.extensions());
-    let refuse = |reason: String| {
-        if let Some(suppressed) = access_control.refusal_limit.admit(uptime()) {
+    let reject = |reason: String| {
+        if let Some(suppressed) = access_control.rejection_log_limit.admit(uptime()) {
             let address = client.address;
             tracing::info!("rejected a request from {address}: {reason}{suppressed}");
         }
         (StatusCode::FORBIDDEN, format!("{reason}\n")).into_response()
     };
     if !may_connect(&access_control.access.networks, client.address) {
-        return refuse(format!("clients from {} are not allowed", client.address));
+        return reject(format!("clients from {} are not allowed", client.address));
     }
     let checked = access_control
         .hosts
         .check(request.method(), request.headers(), client);
     if let Err(reason) = checked {
-        return refuse(reason);
+        return reject(reason);
     }
     let page = text(request.headers(), ORIGIN).map(str::to_owned);
     let mut response = next.run(request).await;
@@ -131,7 +135,7 @@ mod tests {
             http: Some(([127, 0, 0, 1], 9870).into()),
         };
         let access_control = AccessControl::new(Access::default(), Hosts::default(), &[member]);
-        let local = Origin::of([127, 0, 0, 1].into(), [127, 0, 0, 1].into());
+        let local = Origin::from_addresses([127, 0, 0, 1].into(), [127, 0, 0, 1].into());
         assert!(
             access_control
                 .is_namenode_origin("http://127.0.0.1:9870", local)

@@ -1,9 +1,9 @@
 //! The JSON responses that the web UI is built from.
 
-use crate::history::{Work, quantile};
+use crate::history::{ThreadActivity, quantile};
 use crate::process::FIRST_THREAD;
 use crate::query::Query;
-use crate::snapshot::{Seen, Snapshot, count_dead, count_in};
+use crate::snapshot::{PollResult, Snapshot, count_dead, count_in};
 use hadal_namesystem::{NAMENODE_HOLDER, TRUNCATE_HOLDER};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, JournalStats};
 use hadal_proto::client::OpenFile;
@@ -15,9 +15,9 @@ const THREADS_MAX: usize = 40;
 
 /// Builds the overview, which covers everything except the long lists.
 pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> Value {
-    let own = snapshot.own.as_ref().ok();
-    let stats = own.map(|own| &own.stats);
-    let status = own.map(|own| &own.status);
+    let local = snapshot.local.as_ref().ok();
+    let stats = local.map(|local| &local.stats);
+    let status = local.map(|local| &local.status);
     let fs = &snapshot.report.stats;
     let nodes = &snapshot.report.nodes;
     let failed: u64 = nodes
@@ -28,18 +28,18 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
         "nowMs": now_ms,
         "name": snapshot.member.name,
         "hasWebhdfs": has_webhdfs,
-        "absent": snapshot.own.as_ref().err().map(|absent| absent.reason()),
-        "trouble": own.map(|own| &own.trouble),
+        "absent": snapshot.local.as_ref().err().map(|absent| absent.reason()),
+        "trouble": local.map(|local| &local.trouble),
         "software": status.map(|status| &status.software),
         "cluster": status.map(|status| status.info.cluster_id.to_string()),
         "pool": status.map(|status| status.info.block_pool_id.to_string()),
         "active": snapshot.active,
         "epoch": stats.map(|stats| stats.epoch.0),
         "leaseLeftMs": stats.and_then(|stats| stats.lease_left_ms),
-        "safeMode": own.filter(|own| own.stats.safe_mode).map(|own| json!({
-            "message": own.safe_mode,
-            "safe": own.stats.safe_blocks,
-            "total": own.stats.total_blocks,
+        "safeMode": local.filter(|local| local.stats.safe_mode).map(|local| json!({
+            "message": local.safe_mode,
+            "safe": local.stats.safe_blocks,
+            "total": local.stats.total_blocks,
         })),
         "upgrade": stats.and_then(|stats| {
             stats.upgrade.map(|upgrade| json!({
@@ -94,16 +94,16 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
 }
 
 fn namenodes(snapshot: &Snapshot) -> Vec<Value> {
-    let own = json!({
+    let local = json!({
         "name": snapshot.member.name,
         "page": snapshot.member.page(),
-        "state": match &snapshot.own {
+        "state": match &snapshot.local {
             Ok(_) => snapshot.state().to_string(),
             Err(_) => "starting".into(),
         },
     });
     let peers = snapshot.peers.iter().map(|seen| {
-        let state = match &seen.answer {
+        let state = match &seen.reply {
             Ok(HaState::Initializing) => "starting".into(),
             Ok(state) => state.to_string(),
             Err(_) => "silent".into(),
@@ -112,26 +112,29 @@ fn namenodes(snapshot: &Snapshot) -> Vec<Value> {
             "name": seen.member.name,
             "page": seen.member.page(),
             "state": state,
-            "why": seen.answer.as_ref().err(),
+            "why": seen.reply.as_ref().err(),
         })
     });
-    let mut all: Vec<Value> = std::iter::once(own).chain(peers).collect();
+    let mut all: Vec<Value> = std::iter::once(local).chain(peers).collect();
     all.sort_by_key(|node| node["name"].to_string());
     all
 }
 
-fn journalnode(snapshot: &Snapshot, seen: &Seen<JournalStats>) -> Value {
+fn journalnode(snapshot: &Snapshot, seen: &PollResult<JournalStats>) -> Value {
     let name = &seen.member.name;
-    let lags = snapshot.own.as_ref().map(|own| &own.stats.journal_lag);
+    let lags = snapshot
+        .local
+        .as_ref()
+        .map(|local| &local.stats.journal_lag);
     let behind = lags.ok().and_then(|lags| {
         let mut lags = lags.iter();
         lags.find(|lag| lag.name == *name)?.behind
     });
-    let stats = seen.answer.as_ref().ok();
+    let stats = seen.reply.as_ref().ok();
     json!({
         "name": name,
         "page": seen.member.page(),
-        "why": seen.answer.as_ref().err(),
+        "why": seen.reply.as_ref().err(),
         "behind": behind,
         "epoch": stats.map(|stats| stats.promised.0),
         "committed": stats.map(|stats| stats.committed.0),
@@ -195,11 +198,11 @@ pub(crate) fn open_files(files: &[OpenFile], next: Option<InodeId>) -> Value {
     })
 }
 
-/// Lists the activity of each thread during the last interval, busiest first. `own` is this
+/// Lists the activity of each thread during the last interval, busiest first. `local` is this
 /// NameNode's name.
-pub(crate) fn threads(own: &str, work: &Work) -> Value {
+pub(crate) fn threads(local: &str, work: &ThreadActivity) -> Value {
     let rows = work.loads.iter().take(THREADS_MAX).map(|(thread, load)| {
-        let name = thread.strip_prefix(own).unwrap_or(thread).trim_start();
+        let name = thread.strip_prefix(local).unwrap_or(thread).trim_start();
         // These are the thread names that `hadal-launcher` gives to the network shards.
         let shard = match name {
             FIRST_THREAD => Some(0),

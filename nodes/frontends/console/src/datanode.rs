@@ -2,7 +2,7 @@
 
 use crate::json::Json;
 use crate::metrics::{self, DatanodeMetrics};
-use crate::node::{Node, complete};
+use crate::node::{Node, build_router};
 use crate::options::{Member, Options};
 use crate::{assets, health, jmx};
 use axum::Router;
@@ -19,24 +19,24 @@ async fn fetch_info(node: &Node) -> Result<DatanodeInfo, ClientError> {
     node.dfs.datanode_info(*address, Some(name)).await
 }
 
-/// Builds the routes for a DataNode's console. `own` is the DataNode that the console reports on.
+/// Builds the routes for a DataNode's console. `local` is the DataNode that the console reports on.
 /// Must be called from the tokio runtime that serves the routes.
 ///
 /// # Errors
 /// Returns [`ClientError::Setup`] if a socket cannot be opened.
 pub fn datanode(
     options: Options,
-    own: Member,
+    local: Member,
     namenodes: Vec<Member>,
 ) -> Result<Router, ClientError> {
-    let node = Node::new(&options, own, namenodes)?;
+    let node = Node::new(&options, local, namenodes)?;
     let routes = Router::new()
         .route("/", get(assets::datanode))
         .route("/api/datanode", get(overview))
         .route("/metrics", get(serve_metrics))
         .route("/jmx", get(beans))
         .route("/healthz", get(is_healthy));
-    Ok(complete(routes, options, node))
+    Ok(build_router(routes, options, node))
 }
 
 async fn overview(State(node): State<Arc<Node>>) -> Json<Value> {
@@ -94,15 +94,15 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
 }
 
 async fn serve_metrics(State(node): State<Arc<Node>>) -> Response {
-    metrics::answer(
+    metrics::reply(
         DatanodeMetrics(fetch_info(&node).await.ok()),
         metrics::TransportMetrics::of(&node.identity),
     )
 }
 
-async fn beans(State(node): State<Arc<Node>>, Query(wanted): Query<jmx::QueryParams>) -> Response {
+async fn beans(State(node): State<Arc<Node>>, Query(params): Query<jmx::QueryParams>) -> Response {
     let info = fetch_info(&node).await.ok();
-    wanted.answer(jmx::datanode::beans(&node.member, info.as_ref()))
+    params.reply(jmx::datanode::beans(&node.member, info.as_ref()))
 }
 
 /// Reports the DataNode's health. A DataNode that has not registered with a NameNode yet counts as

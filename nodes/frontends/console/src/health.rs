@@ -1,6 +1,6 @@
 //! Health checks for load balancers and watchdogs. Each returns a status code and one line of text.
 
-use crate::snapshot::{Absent, Own};
+use crate::snapshot::{LocalState, Unavailable};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hadal_client::ClientError;
@@ -26,12 +26,12 @@ pub(crate) fn is_active(state: Result<HaState, ClientError>) -> Response {
 
 /// Reports the NameNode's health. A NameNode that is loading its namespace counts as healthy,
 /// because a restart would only make it start over.
-pub(crate) fn of_namenode(own: &Result<Own, Absent>) -> Response {
-    match own {
-        Ok(own) if own.trouble.is_empty() => "ok\n".into_response(),
-        Ok(own) => unhealthy(&own.trouble),
-        Err(Absent::Starting(reason)) => format!("starting: {reason}\n").into_response(),
-        Err(Absent::Silent(reason)) => unhealthy(reason),
+pub(crate) fn namenode_health(local: &Result<LocalState, Unavailable>) -> Response {
+    match local {
+        Ok(local) if local.trouble.is_empty() => "ok\n".into_response(),
+        Ok(local) => unhealthy(&local.trouble),
+        Err(Unavailable::Starting(reason)) => format!("starting: {reason}\n").into_response(),
+        Err(Unavailable::Unresponsive(reason)) => unhealthy(reason),
     }
 }
 

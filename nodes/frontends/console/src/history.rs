@@ -77,7 +77,7 @@ pub(crate) struct Sample {
 
 /// The activity of this NameNode's threads during the last interval.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct Work {
+pub(crate) struct ThreadActivity {
     /// The fraction of time that each thread was running, busiest first.
     pub(crate) loads: Vec<(String, f64)>,
     /// The requests per second accepted by each shard.
@@ -86,7 +86,7 @@ pub(crate) struct Work {
 
 /// A snapshot of the counters, used to compute the next sample.
 #[derive(Clone, Default, Debug)]
-struct Counts {
+struct Counters {
     at_ms: u64,
     reads: u64,
     writes: u64,
@@ -96,7 +96,7 @@ struct Counts {
     requests: Vec<ShardRequests>,
 }
 
-impl Counts {
+impl Counters {
     fn new(at_ms: u64, stats: &NamenodeStats, threads: Threads) -> Self {
         let mut counts = Self {
             at_ms,
@@ -111,8 +111,8 @@ impl Counts {
             } else {
                 counts.reads += call.count();
             }
-            for (sum, more) in counts.buckets.iter_mut().zip(&call.buckets) {
-                *sum += more;
+            for (sum, delta) in counts.buckets.iter_mut().zip(&call.buckets) {
+                *sum += delta;
             }
         }
         counts
@@ -123,8 +123,8 @@ impl Counts {
 #[derive(Default, Debug)]
 pub(crate) struct History {
     samples: VecDeque<Sample>,
-    last: Option<Counts>,
-    work: Work,
+    last: Option<Counters>,
+    work: ThreadActivity,
     changes: VecDeque<Change>,
     /// The last known active NameNode and the last time it was seen to be active.
     active: Option<(String, u64)>,
@@ -197,13 +197,13 @@ impl History {
         if since.is_some_and(|since| now_ms.saturating_sub(since) < SAMPLE_MS) {
             return;
         }
-        let counts = Counts::new(now_ms, stats, threads());
+        let counts = Counters::new(now_ms, stats, threads());
         if let Some(last) = self.last.replace(counts.clone()) {
             if self.samples.len() == SAMPLES_MAX {
                 self.samples.pop_front();
             }
             self.work = work(&last, &counts);
-            let mut sample = between(&last, &counts);
+            let mut sample = sample_between(&last, &counts);
             sample.load = self.work.loads.first().map_or(0.0, |(_, load)| *load);
             self.samples.push_back(sample);
         }
@@ -214,7 +214,7 @@ impl History {
     }
 
     /// Returns the threads' activity during the last interval.
-    pub(crate) fn work(&self) -> Work {
+    pub(crate) fn work(&self) -> ThreadActivity {
         self.work.clone()
     }
 
@@ -228,51 +228,53 @@ impl History {
     }
 }
 
-fn seconds(last: &Counts, now: &Counts) -> f64 {
+fn seconds(last: &Counters, now: &Counters) -> f64 {
     now.at_ms.saturating_sub(last.at_ms).max(1) as f64 / 1000.0
 }
 
-fn work(last: &Counts, now: &Counts) -> Work {
+fn work(last: &Counters, now: &Counters) -> ThreadActivity {
     let seconds = seconds(last, now);
-    let ran = now.threads.since(&last.threads).into_iter();
+    let cpu_time = now.threads.since(&last.threads).into_iter();
     let requests = now.requests.iter().map(|shard| {
         let mut before = last.requests.iter();
         let before = before.find(|before| before.shard == shard.shard);
         let before = before.map_or(0, |before| before.requests);
-        let more = shard.requests.saturating_sub(before) as f64;
-        (shard.shard, more / seconds)
+        let delta = shard.requests.saturating_sub(before) as f64;
+        (shard.shard, delta / seconds)
     });
-    Work {
-        loads: ran.map(|(thread, ran)| (thread, ran / seconds)).collect(),
+    ThreadActivity {
+        loads: cpu_time
+            .map(|(thread, cpu_time)| (thread, cpu_time / seconds))
+            .collect(),
         requests: requests.collect(),
     }
 }
 
 /// Computes the sample for the interval between two snapshots. The caller fills in the `load`
 /// field.
-fn between(last: &Counts, now: &Counts) -> Sample {
+fn sample_between(last: &Counters, now: &Counters) -> Sample {
     let seconds = seconds(last, now);
-    let more = |now: u64, last: u64| now.saturating_sub(last);
+    let delta = |now: u64, last: u64| now.saturating_sub(last);
     let mut buckets = [0; CALL_TIME_BUCKETS];
     for (at, bucket) in buckets.iter_mut().enumerate() {
-        *bucket = more(now.buckets[at], last.buckets[at]);
+        *bucket = delta(now.buckets[at], last.buckets[at]);
     }
     Sample {
         at_ms: now.at_ms,
-        reads: more(now.reads, last.reads) as f64 / seconds,
-        writes: more(now.writes, last.writes) as f64 / seconds,
-        edits: more(now.edits, last.edits) as f64 / seconds,
+        reads: delta(now.reads, last.reads) as f64 / seconds,
+        writes: delta(now.writes, last.writes) as f64 / seconds,
+        edits: delta(now.edits, last.edits) as f64 / seconds,
         median_us: quantile(&buckets, 0.5),
         slow_us: quantile(&buckets, 0.99),
         load: 0.0,
     }
 }
 
-/// Estimates a latency quantile in microseconds by interpolating within a histogram bucket. `share`
+/// Estimates a latency quantile in microseconds by interpolating within a histogram bucket. `fraction`
 /// selects the quantile and ranges from 0 to 1.
-pub(crate) fn quantile(buckets: &[u64], share: f64) -> Option<f64> {
+pub(crate) fn quantile(buckets: &[u64], fraction: f64) -> Option<f64> {
     let count: u64 = buckets.iter().sum();
-    let rank = share * count as f64;
+    let rank = fraction * count as f64;
     let mut below = 0.0;
     for (at, bucket) in buckets.iter().enumerate() {
         let in_bucket = *bucket as f64;

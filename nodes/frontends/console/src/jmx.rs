@@ -27,7 +27,7 @@ pub(crate) struct QueryParams {
 impl QueryParams {
     /// Selects the requested beans and builds the response, as HDFS does. Returns all beans if the
     /// query has no filter, and an empty list if the pattern matches none.
-    pub(crate) fn answer(&self, beans: Vec<Value>) -> Response {
+    pub(crate) fn reply(&self, beans: Vec<Value>) -> Response {
         let found = match (&self.get, &self.qry) {
             (Some(get), _) => match get.split_once("::") {
                 Some((bean, attribute)) => single_attribute(&beans, bean, attribute),
@@ -55,30 +55,30 @@ fn name(bean: &Value) -> &str {
 
 fn single_attribute(
     beans: &[Value],
-    wanted: &str,
+    bean_name: &str,
     attribute: &str,
 ) -> Result<Vec<Value>, StatusCode> {
-    let bean = beans.iter().find(|bean| name(bean) == wanted);
+    let bean = beans.iter().find(|bean| name(bean) == bean_name);
     let value = bean.and_then(|bean| bean.get(attribute));
     let value = value.ok_or(StatusCode::NOT_FOUND)?;
-    Ok(vec![json!({"name": wanted, attribute: value})])
+    Ok(vec![json!({"name": bean_name, attribute: value})])
 }
 
 /// Returns whether a name matches a pattern, in which `*` matches any text.
 fn matches(pattern: &str, name: &str) -> bool {
-    let Some((begin, rest)) = pattern.split_once('*') else {
+    let Some((prefix, rest)) = pattern.split_once('*') else {
         return pattern == name;
     };
-    let Some(mut left) = name.strip_prefix(begin) else {
+    let Some(mut remaining) = name.strip_prefix(prefix) else {
         return false;
     };
     let mut parts = rest.split('*').peekable();
     while let Some(part) = parts.next() {
         if parts.peek().is_none() {
-            return left.ends_with(part);
+            return remaining.ends_with(part);
         }
-        match left.find(part) {
-            Some(at) => left = &left[at + part.len()..],
+        match remaining.find(part) {
+            Some(at) => remaining = &remaining[at + part.len()..],
             None => return false,
         }
     }
@@ -157,10 +157,10 @@ fn started_ms(usage: &Usage) -> u64 {
     (usage.started * 1000.0) as u64
 }
 
-fn share(part: u64, whole: u64) -> f64 {
-    match whole {
+fn share(part: u64, total: u64) -> f64 {
+    match total {
         0 => 0.0,
-        whole => part as f64 * 100.0 / whole as f64,
+        total => part as f64 * 100.0 / total as f64,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::json::Json;
 use crate::metrics::{self, JournalnodeMetrics};
-use crate::node::{Node, complete};
+use crate::node::{Node, build_router};
 use crate::options::{Member, Options};
 use crate::{assets, health, jmx};
 use axum::Router;
@@ -27,7 +27,7 @@ impl Console {
     }
 }
 
-/// Builds the routes for a JournalNode's console. `own` is the JournalNode that the console reports
+/// Builds the routes for a JournalNode's console. `local` is the JournalNode that the console reports
 /// on, and `nameservice` is the cluster's name in URIs. Must be called from the tokio runtime that
 /// serves the routes.
 ///
@@ -35,12 +35,12 @@ impl Console {
 /// Returns [`ClientError::Setup`] if a socket cannot be opened.
 pub fn journalnode(
     options: Options,
-    own: Member,
+    local: Member,
     namenodes: Vec<Member>,
     nameservice: String,
 ) -> Result<Router, ClientError> {
     let console = Console {
-        node: Node::new(&options, own, namenodes)?,
+        node: Node::new(&options, local, namenodes)?,
         nameservice,
     };
     let routes = Router::new()
@@ -49,18 +49,18 @@ pub fn journalnode(
         .route("/metrics", get(serve_metrics))
         .route("/jmx", get(beans))
         .route("/healthz", get(is_healthy));
-    Ok(complete(routes, options, console))
+    Ok(build_router(routes, options, console))
 }
 
 async fn overview(State(console): State<Arc<Console>>) -> Json<Value> {
-    let mut answer = match console.fetch_state().await {
+    let mut reply = match console.fetch_state().await {
         Ok(state) => of(&state),
         Err(error) => json!({"absent": error.to_string()}),
     };
-    answer["name"] = json!(console.node.member.name);
-    answer["software"] = json!(env!("CARGO_PKG_VERSION"));
-    answer["pages"] = Member::pages(&console.node.namenodes);
-    Json(answer)
+    reply["name"] = json!(console.node.member.name);
+    reply["software"] = json!(env!("CARGO_PKG_VERSION"));
+    reply["pages"] = Member::pages(&console.node.namenodes);
+    Json(reply)
 }
 
 fn of(state: &JournalState) -> Value {
@@ -80,7 +80,7 @@ fn of(state: &JournalState) -> Value {
 }
 
 async fn serve_metrics(State(console): State<Arc<Console>>) -> Response {
-    metrics::answer(
+    metrics::reply(
         JournalnodeMetrics(console.fetch_state().await.ok()),
         metrics::TransportMetrics::of(&console.node.identity),
     )
@@ -88,11 +88,11 @@ async fn serve_metrics(State(console): State<Arc<Console>>) -> Response {
 
 async fn beans(
     State(console): State<Arc<Console>>,
-    Query(wanted): Query<jmx::QueryParams>,
+    Query(params): Query<jmx::QueryParams>,
 ) -> Response {
     let state = console.fetch_state().await.ok();
-    let (own, nameservice) = (&console.node.member, &console.nameservice);
-    wanted.answer(jmx::journalnode::beans(own, nameservice, state.as_ref()))
+    let (local, nameservice) = (&console.node.member, &console.nameservice);
+    params.reply(jmx::journalnode::beans(local, nameservice, state.as_ref()))
 }
 
 /// Reports the JournalNode's health. A JournalNode that cannot vote yet counts as healthy, because
@@ -128,22 +128,22 @@ pub(crate) mod tests {
 
     #[test]
     fn overview_shows_journal_progress() {
-        let answer = of(&state());
-        assert_eq!(answer["standing"], "voter");
+        let reply = of(&state());
+        assert_eq!(reply["standing"], "voter");
         assert_eq!(
-            (&answer["written"], &answer["committed"]),
+            (&reply["written"], &reply["committed"]),
             (&json!(90), &json!(88))
         );
     }
 
     #[test]
     fn beans_use_hadoop_names() {
-        let own = Member {
+        let local = Member {
             name: "jn1".into(),
             address: ([127, 0, 0, 1], 8485).into(),
             http: None,
         };
-        let beans = jmx::journalnode::beans(&own, "hadal", Some(&state()));
+        let beans = jmx::journalnode::beans(&local, "hadal", Some(&state()));
         let journal = beans
             .iter()
             .find(|bean| bean["name"] == "Hadoop:service=JournalNode,name=Journal-hadal");

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tracing::Level;
 
 /// The default number of lines in a response.
-const ROWS: usize = 100;
+const DEFAULT_ROWS: usize = 100;
 
 /// The query parameters sent by the web UI.
 #[derive(Deserialize, Default, Debug)]
@@ -43,11 +43,11 @@ impl MinLevel {
 }
 
 /// Returns the matching lines, newest first.
-pub(crate) async fn answer(Query(wanted): Query<QueryParams>) -> Json<Value> {
-    let search = wanted.search.to_lowercase();
+pub(crate) async fn reply(Query(params): Query<QueryParams>) -> Json<Value> {
+    let search = params.search.to_lowercase();
     let words: Vec<&str> = search.split_whitespace().collect();
-    let min_level = wanted.level.level();
-    let lines = recent_log(wanted.rows.unwrap_or(ROWS), |line| {
+    let min_level = params.level.level();
+    let lines = recent_log(params.rows.unwrap_or(DEFAULT_ROWS), |line| {
         // More verbose levels compare as greater.
         line.level <= min_level && {
             let text = line.text.to_lowercase();

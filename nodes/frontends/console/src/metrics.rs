@@ -17,31 +17,31 @@ use prometheus_client::registry::{Registry, Unit};
 use std::collections::BTreeMap;
 use std::fmt::Error;
 
-const TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const OPENMETRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Builds the response with the node, transport, and process metrics.
-pub(crate) fn answer(node: impl Collector, transport: TransportMetrics) -> Response {
-    let mut own = Registry::with_prefix("hadal");
-    own.register_collector(Box::new(node));
-    own.register_collector(Box::new(transport));
+pub(crate) fn reply(node: impl Collector, transport: TransportMetrics) -> Response {
+    let mut local = Registry::with_prefix("hadal");
+    local.register_collector(Box::new(node));
+    local.register_collector(Box::new(transport));
     let mut process = Registry::with_prefix("process");
     process.register_collector(Box::new(ProcessMetrics(Usage::now())));
     let mut text = String::new();
-    let written = encode_registry(&mut text, &own)
+    let written = encode_registry(&mut text, &local)
         .and_then(|()| encode_registry(&mut text, &process))
         .and_then(|()| encode_eof(&mut text));
     written.expect("writing to a String cannot fail");
-    ([(CONTENT_TYPE, TYPE)], text).into_response()
+    ([(CONTENT_TYPE, OPENMETRICS_CONTENT_TYPE)], text).into_response()
 }
 
 /// A helper for encoding metrics.
-struct Out<'a>(DescriptorEncoder<'a>);
+struct MetricWriter<'a>(DescriptorEncoder<'a>);
 
 /// A `(label value, metric value)` pair for a metric that has a single label.
 type Row<'r> = (&'r str, f64);
 
-impl Out<'_> {
-    fn one(
+impl MetricWriter<'_> {
+    fn scalar(
         &mut self,
         kind: MetricType,
         name: &str,
@@ -57,11 +57,11 @@ impl Out<'_> {
     }
 
     fn gauge(&mut self, name: &str, help: &str, value: u64) -> Result<(), Error> {
-        self.one(MetricType::Gauge, name, None, help, value as f64)
+        self.scalar(MetricType::Gauge, name, None, help, value as f64)
     }
 
     fn bytes(&mut self, name: &str, help: &str, value: u64) -> Result<(), Error> {
-        self.one(
+        self.scalar(
             MetricType::Gauge,
             name,
             Some(Unit::Bytes),
@@ -71,7 +71,7 @@ impl Out<'_> {
     }
 
     fn seconds(&mut self, name: &str, help: &str, value: f64) -> Result<(), Error> {
-        self.one(MetricType::Gauge, name, Some(Unit::Seconds), help, value)
+        self.scalar(MetricType::Gauge, name, Some(Unit::Seconds), help, value)
     }
 
     fn family<'r>(
@@ -114,11 +114,13 @@ impl Out<'_> {
 
     /// Encodes per-thread CPU time. Threads with the same name are summed.
     fn threads(&mut self, threads: &Threads) -> Result<(), Error> {
-        let mut ran: BTreeMap<String, f64> = BTreeMap::new();
+        let mut cpu_time: BTreeMap<String, f64> = BTreeMap::new();
         for (name, seconds) in threads.since(&Threads::default()) {
-            *ran.entry(name).or_default() += seconds;
+            *cpu_time.entry(name).or_default() += seconds;
         }
-        let rows = ran.iter().map(|(name, seconds)| (name.as_str(), *seconds));
+        let rows = cpu_time
+            .iter()
+            .map(|(name, seconds)| (name.as_str(), *seconds));
         let help = "CPU time per thread. Each shard is one thread, and its calls start to queue as the rate approaches 1";
         self.counters("thread_cpu", Some(Unit::Seconds), help, "thread", rows)
     }
@@ -137,7 +139,7 @@ pub(crate) struct NamenodeMetrics(pub(crate) Snapshot);
 
 impl Collector for NamenodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut Out(encoder);
+        let out = &mut MetricWriter(encoder);
         let snapshot = &self.0;
         let state = snapshot.state();
         let states = [
@@ -151,25 +153,25 @@ impl Collector for NamenodeMetrics {
         let rows = states.iter().map(|(name, is_set)| (name.as_str(), *is_set));
         out.family("namenode_state", None, help, "state", rows)?;
         let no_problems = snapshot
-            .own
+            .local
             .as_ref()
-            .is_ok_and(|own| own.trouble.is_empty());
+            .is_ok_and(|local| local.trouble.is_empty());
         let help = "1 if this NameNode is responding and reports no problems";
         out.gauge("namenode_healthy", help, no_problems.into())?;
-        let Ok(own) = &snapshot.own else {
+        let Ok(local) = &snapshot.local else {
             return Ok(());
         };
-        out.build(&own.status.software)?;
-        namespace_metrics(out, snapshot, &own.stats)?;
-        journal(out, snapshot, &own.stats)?;
-        out.one(
+        out.build(&local.status.software)?;
+        namespace_metrics(out, snapshot, &local.stats)?;
+        journal(out, snapshot, &local.stats)?;
+        out.scalar(
             MetricType::Counter,
             "namenode_lost_audit_lines",
             None,
             "Lines lost from the audit log",
-            own.stats.lost_audit_lines as f64,
+            local.stats.lost_audit_lines as f64,
         )?;
-        calls(out, &own.stats.calls)
+        calls(out, &local.stats.calls)
     }
 }
 
@@ -178,7 +180,7 @@ fn flag(is_set: bool) -> f64 {
 }
 
 fn namespace_metrics(
-    out: &mut Out<'_>,
+    out: &mut MetricWriter<'_>,
     snapshot: &Snapshot,
     stats: &NamenodeStats,
 ) -> Result<(), Error> {
@@ -302,7 +304,11 @@ fn namespace_metrics(
     )
 }
 
-fn journal(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Result<(), Error> {
+fn journal(
+    out: &mut MetricWriter<'_>,
+    snapshot: &Snapshot,
+    stats: &NamenodeStats,
+) -> Result<(), Error> {
     out.gauge(
         "namenode_epoch",
         "Epoch that this NameNode is writing in or following, which increases with every failover",
@@ -344,16 +350,16 @@ fn journal(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
         "How long this standby has been lagging",
         behind,
     )?;
-    if let Some(left_ms) = stats.lease_left_ms {
-        let left = left_ms as f64 / 1000.0;
+    if let Some(remaining_ms) = stats.lease_left_ms {
+        let remaining = remaining_ms as f64 / 1000.0;
         out.seconds(
             "namenode_lease_remaining",
             "Time remaining on the active lease, or 0 if this NameNode does not hold it",
-            left,
+            remaining,
         )?;
     }
     let up = snapshot.journalnodes.iter();
-    let up = up.map(|seen| (seen.member.name.as_str(), flag(seen.answer.is_ok())));
+    let up = up.map(|seen| (seen.member.name.as_str(), flag(seen.reply.is_ok())));
     let help = "1 if the JournalNode is responding to this NameNode";
     out.family("namenode_journalnode_up", None, help, "journalnode", up)?;
     let lags = stats.journal_lag.iter();
@@ -368,7 +374,7 @@ fn journal(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
     )
 }
 
-fn calls(out: &mut Out<'_>, calls: &[CallTimes]) -> Result<(), Error> {
+fn calls(out: &mut MetricWriter<'_>, calls: &[CallTimes]) -> Result<(), Error> {
     let help = "Client call latency, from arrival to response";
     let kind = MetricType::Histogram;
     let unit = Some(&Unit::Seconds);
@@ -396,7 +402,7 @@ pub(crate) struct DatanodeMetrics(pub(crate) Option<DatanodeInfo>);
 
 impl Collector for DatanodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut Out(encoder);
+        let out = &mut MetricWriter(encoder);
         let help = "1 if this DataNode is responding and serving a namespace";
         out.gauge("datanode_healthy", help, self.0.is_some().into())?;
         let Some(info) = &self.0 else {
@@ -482,7 +488,7 @@ pub(crate) struct JournalnodeMetrics(pub(crate) Option<JournalState>);
 
 impl Collector for JournalnodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut Out(encoder);
+        let out = &mut MetricWriter(encoder);
         let help = "1 if this JournalNode is responding";
         out.gauge("journalnode_healthy", help, self.0.is_some().into())?;
         out.build(env!("CARGO_PKG_VERSION"))?;
@@ -529,16 +535,16 @@ impl TransportMetrics {
         }
     }
 
-    fn by_peer(&self, figure: fn(&PathStats) -> f64) -> impl Iterator<Item = Row<'_>> {
+    fn by_peer(&self, metric: fn(&PathStats) -> f64) -> impl Iterator<Item = Row<'_>> {
         self.paths
             .iter()
-            .map(move |(peer, path)| (peer.as_str(), figure(path)))
+            .map(move |(peer, path)| (peer.as_str(), metric(path)))
     }
 }
 
 impl Collector for TransportMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut Out(encoder);
+        let out = &mut MetricWriter(encoder);
         let help = "Expiration time of the node's certificate, in seconds since the Unix epoch";
         out.seconds("certificate_expiry", help, self.expires_s as f64)?;
         let help = "Smoothed round-trip time to another node";
@@ -570,24 +576,24 @@ struct ProcessMetrics(Usage);
 
 impl Collector for ProcessMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut Out(encoder);
+        let out = &mut MetricWriter(encoder);
         let usage = &self.0;
         let counter = MetricType::Counter;
-        out.one(
+        out.scalar(
             counter,
             "cpu",
             Some(Unit::Seconds),
             "Total CPU time",
             usage.cpu_seconds,
         )?;
-        out.one(
+        out.scalar(
             counter,
             "disk_read",
             Some(Unit::Bytes),
             "Bytes read from disk",
             usage.disk_read_bytes as f64,
         )?;
-        out.one(
+        out.scalar(
             counter,
             "disk_written",
             Some(Unit::Bytes),

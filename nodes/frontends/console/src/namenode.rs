@@ -29,18 +29,18 @@ struct Console<S> {
     has_webhdfs: bool,
 }
 
-type Shared<S> = State<Arc<Console<S>>>;
+type ConsoleState<S> = State<Arc<Console<S>>>;
 
-/// Builds the routes for a NameNode's console. `own` is the NameNode that the console reports on.
+/// Builds the routes for a NameNode's console. `local` is the NameNode that the console reports on.
 /// Must be called from the tokio runtime that serves the routes.
 ///
 /// # Errors
 /// Returns [`ClientError::Setup`] if a socket cannot be opened.
-pub fn namenode(options: Options, own: Member, cluster: Cluster) -> Result<Router, ClientError> {
+pub fn namenode(options: Options, local: Member, cluster: Cluster) -> Result<Router, ClientError> {
     let (access, hosts) = (options.access.clone(), options.hosts.clone());
     let access_control = AccessControl::new(access, hosts, &cluster.namenodes);
     Ok(routes(Console {
-        source: Watch::start(&options, own, cluster)?,
+        source: Watch::start(&options, local, cluster)?,
         access_control,
         configuration: options.configuration,
         has_webhdfs: options.has_webhdfs,
@@ -58,7 +58,7 @@ fn routes<S: Source>(console: Console<S>) -> Router {
         .route("/api/calls", get(calls::<S>))
         .route("/api/threads", get(threads::<S>))
         .route("/api/settings", get(settings::<S>))
-        .route("/api/log", get(log::answer))
+        .route("/api/log", get(log::reply))
         .route("/api/open-files", get(open_files::<S>))
         .route("/api/broken-files", get(broken_files::<S>))
         .route("/metrics", get(serve_metrics::<S>))
@@ -69,77 +69,79 @@ fn routes<S: Source>(console: Console<S>) -> Router {
         .with_state(Arc::new(console))
 }
 
-async fn overview<S: Source>(State(console): Shared<S>) -> Json<Value> {
+async fn overview<S: Source>(State(console): ConsoleState<S>) -> Json<Value> {
     let snapshot = console.source.snapshot().await;
     Json(api::overview(&snapshot, wall_ms(), console.has_webhdfs))
 }
 
 async fn datanodes<S: Source>(
-    State(console): Shared<S>,
-    Query(wanted): Query<QueryParams>,
+    State(console): ConsoleState<S>,
+    Query(params): Query<QueryParams>,
 ) -> Json<Value> {
     let snapshot = console.source.snapshot().await;
-    Json(api::datanodes(&snapshot.report.nodes, &wanted))
+    Json(api::datanodes(&snapshot.report.nodes, &params))
 }
 
 /// A pagination cursor.
 #[derive(Deserialize, Default)]
 #[serde(default)]
-struct After {
+struct Cursor {
     after: u64,
 }
 
 async fn samples<S: Source>(
-    State(console): Shared<S>,
-    Query(After { after }): Query<After>,
+    State(console): ConsoleState<S>,
+    Query(Cursor { after }): Query<Cursor>,
 ) -> Json<Vec<Sample>> {
     Json(console.source.samples(after))
 }
 
-async fn calls<S: Source>(State(console): Shared<S>) -> Json<Value> {
-    let own = console.source.snapshot().await.own;
-    Json(api::calls(own.as_ref().map_or(&[], |own| &own.stats.calls)))
+async fn calls<S: Source>(State(console): ConsoleState<S>) -> Json<Value> {
+    let local = console.source.snapshot().await.local;
+    Json(api::calls(
+        local.as_ref().map_or(&[], |local| &local.stats.calls),
+    ))
 }
 
-async fn threads<S: Source>(State(console): Shared<S>) -> Json<Value> {
-    let own = console.source.snapshot().await.member;
-    Json(api::threads(&own.name, &console.source.work()))
+async fn threads<S: Source>(State(console): ConsoleState<S>) -> Json<Value> {
+    let local = console.source.snapshot().await.member;
+    Json(api::threads(&local.name, &console.source.work()))
 }
 
-async fn settings<S: Source>(State(console): Shared<S>) -> Json<Vec<Setting>> {
+async fn settings<S: Source>(State(console): ConsoleState<S>) -> Json<Vec<Setting>> {
     Json(console.configuration.clone())
 }
 
 /// Query parameters that select one page of a file list.
 #[derive(Deserialize, Default)]
 #[serde(default)]
-struct Part {
+struct PageParams {
     after: u64,
     /// Restricts the list to this directory. Empty means all files.
     path: String,
 }
 
 /// Sends a query as the user named in the request, applying the same rules as WebHDFS.
-async fn ask<S: Source>(
+async fn send_query<S: Source>(
     console: &Console<S>,
     request: Request,
-    build_request: impl FnOnce(Part) -> client::Request,
+    build_request: impl FnOnce(PageParams) -> client::Request,
 ) -> Result<client::Response, Response> {
     let query = |error: axum::extract::rejection::QueryRejection| error.into_response();
-    let Query(part) = Query::try_from_uri(request.uri()).map_err(query)?;
+    let Query(page) = Query::try_from_uri(request.uri()).map_err(query)?;
     let Query(User { name }) = Query::try_from_uri(request.uri()).map_err(query)?;
     let client = origin_of(request.extensions());
     let access = &console.access_control.access;
     let user = access.admit(client, HadoopProtocol::WebHdfs, &name, None);
-    let user = user.map_err(|refusal| refused(StatusCode::FORBIDDEN, &refusal))?;
-    let answer = console.source.ask(user, build_request(part)).await;
-    answer.map_err(|error| match &error {
-        ClientError::Fault(_) => refused(StatusCode::FORBIDDEN, &error),
-        _ => refused(StatusCode::SERVICE_UNAVAILABLE, &error),
+    let user = user.map_err(|refusal| error_response(StatusCode::FORBIDDEN, &refusal))?;
+    let reply = console.source.send_query(user, build_request(page)).await;
+    reply.map_err(|error| match &error {
+        ClientError::Fault(_) => error_response(StatusCode::FORBIDDEN, &error),
+        _ => error_response(StatusCode::SERVICE_UNAVAILABLE, &error),
     })
 }
 
-fn refused(status: StatusCode, reason: &dyn std::fmt::Display) -> Response {
+fn error_response(status: StatusCode, reason: &dyn std::fmt::Display) -> Response {
     (
         status,
         Json(serde_json::json!({"reason": reason.to_string()})),
@@ -159,59 +161,59 @@ fn nobody() -> String {
     "dr.who".into()
 }
 
-async fn open_files<S: Source>(State(console): Shared<S>, request: Request) -> Response {
-    let answer = ask(&console, request, |part| client::Request::ListOpenFiles {
-        after: InodeId(part.after),
-        path: part.path,
+async fn open_files<S: Source>(State(console): ConsoleState<S>, request: Request) -> Response {
+    let reply = send_query(&console, request, |page| client::Request::ListOpenFiles {
+        after: InodeId(page.after),
+        path: page.path,
     });
-    match answer.await {
+    match reply.await {
         Ok(client::Response::OpenFiles { files, next }) => {
             Json(api::open_files(&files, next)).into_response()
         }
-        Ok(other) => refused(StatusCode::BAD_GATEWAY, &other.name()),
+        Ok(other) => error_response(StatusCode::BAD_GATEWAY, &other.name()),
         Err(refusal) => refusal,
     }
 }
 
-async fn broken_files<S: Source>(State(console): Shared<S>, request: Request) -> Response {
-    let answer = ask(&console, request, |part| {
+async fn broken_files<S: Source>(State(console): ConsoleState<S>, request: Request) -> Response {
+    let reply = send_query(&console, request, |page| {
         client::Request::ListCorruptFileBlocks {
-            path: part.path,
-            cookie: part.after,
+            path: page.path,
+            cookie: page.after,
         }
     });
-    match answer.await {
+    match reply.await {
         Ok(client::Response::CorruptFiles { paths, cookie }) => {
             Json(serde_json::json!({"files": paths, "next": cookie})).into_response()
         }
-        Ok(other) => refused(StatusCode::BAD_GATEWAY, &other.name()),
+        Ok(other) => error_response(StatusCode::BAD_GATEWAY, &other.name()),
         Err(refusal) => refusal,
     }
 }
 
-async fn serve_metrics<S: Source>(State(console): Shared<S>) -> Response {
+async fn serve_metrics<S: Source>(State(console): ConsoleState<S>) -> Response {
     let snapshot = console.source.snapshot().await;
-    metrics::answer(NamenodeMetrics(snapshot), console.source.transport())
+    metrics::reply(NamenodeMetrics(snapshot), console.source.transport())
 }
 
 async fn beans<S: Source>(
-    State(console): Shared<S>,
-    Query(wanted): Query<jmx::QueryParams>,
+    State(console): ConsoleState<S>,
+    Query(params): Query<jmx::QueryParams>,
 ) -> Response {
     // Refresh first, because HDFS's beans are live and scripts read them right after making a
     // change.
     console.source.refresh().await;
     let snapshot = console.source.snapshot().await;
-    wanted.answer(jmx::namenode::beans(&snapshot))
+    params.reply(jmx::namenode::beans(&snapshot))
 }
 
-async fn is_active<S: Source>(State(console): Shared<S>) -> Response {
+async fn is_active<S: Source>(State(console): ConsoleState<S>) -> Response {
     health::is_active(console.source.state().await)
 }
 
-async fn is_healthy<S: Source>(State(console): Shared<S>) -> Response {
-    let own = console.source.snapshot().await.own;
-    health::of_namenode(&own)
+async fn is_healthy<S: Source>(State(console): ConsoleState<S>) -> Response {
+    let local = console.source.snapshot().await.local;
+    health::namenode_health(&local)
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ impl Node {
 }
 
 /// Adds the routes that every web UI needs, and applies access control to all routes.
-pub(crate) fn complete<C: Send + Sync + 'static>(
+pub(crate) fn build_router<C: Send + Sync + 'static>(
     routes: Router<Arc<C>>,
     options: Options,
     console: C,
@@ -47,7 +47,7 @@ pub(crate) fn complete<C: Send + Sync + 'static>(
     let access_control = AccessControl::new(options.access, options.hosts, &[]);
     routes
         .route("/assets/{name}", get(assets::asset))
-        .route("/api/log", get(log::answer))
+        .route("/api/log", get(log::reply))
         .layer(middleware::from_fn_with_state(access_control, guard))
         .with_state(Arc::new(console))
 }

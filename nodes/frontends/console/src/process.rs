@@ -13,7 +13,7 @@ pub(crate) const FIRST_THREAD: &str = "first shard";
 #[derive(Clone, Default, Debug)]
 struct Thread {
     name: String,
-    ran: u64,
+    cpu_time: u64,
 }
 
 /// All threads, keyed by thread ID.
@@ -28,28 +28,28 @@ impl Threads {
         let threads = tasks.filter_map(|task| {
             let id = task.file_name().into_string().ok()?;
             let times = read_to_string(task.path().join("schedstat")).ok()?;
-            let ran = times.split(' ').next()?.parse().ok()?;
+            let cpu_time = times.split(' ').next()?.parse().ok()?;
             let name = if id == first {
                 FIRST_THREAD.to_owned()
             } else {
                 read_to_string(task.path().join("comm")).ok()?
             };
             let name = name.trim_end().to_owned();
-            Some((id, Thread { name, ran }))
+            Some((id, Thread { name, cpu_time }))
         });
         Self(threads.collect())
     }
 
     /// Returns the CPU seconds that each thread has used since `before`, busiest first.
     pub(crate) fn since(&self, before: &Self) -> Vec<(String, f64)> {
-        let ran = self.0.iter().map(|(id, now)| {
-            let then = before.0.get(id).map_or(0, |then| then.ran);
-            let ran = now.ran.saturating_sub(then) as f64 / 1e9;
-            (now.name.clone(), ran)
+        let cpu_time = self.0.iter().map(|(id, now)| {
+            let then = before.0.get(id).map_or(0, |then| then.cpu_time);
+            let cpu_time = now.cpu_time.saturating_sub(then) as f64 / 1e9;
+            (now.name.clone(), cpu_time)
         });
-        let mut ran: Vec<(String, f64)> = ran.collect();
-        ran.sort_by(|a, b| b.1.total_cmp(&a.1));
-        ran
+        let mut cpu_time: Vec<(String, f64)> = cpu_time.collect();
+        cpu_time.sort_by(|a, b| b.1.total_cmp(&a.1));
+        cpu_time
     }
 }
 

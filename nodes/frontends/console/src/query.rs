@@ -33,7 +33,7 @@ enum Column {
 }
 
 /// Returns the fraction of a DataNode's replica space that is in use.
-fn used_share(node: &DatanodeStatus) -> f64 {
+fn used_fraction(node: &DatanodeStatus) -> f64 {
     let space = node.space();
     match space.used + space.remaining {
         0 => 0.0,
@@ -77,7 +77,7 @@ impl Query {
             } else {
                 order
             };
-            order.then_with(|| natural(&a.name, &b.name))
+            order.then_with(|| natural_cmp(&a.name, &b.name))
         });
         let count = found.len();
         let rows = self.rows.unwrap_or(ROWS_MAX).min(ROWS_MAX);
@@ -90,8 +90,8 @@ impl Query {
     fn compare(&self, a: &DatanodeStatus, b: &DatanodeStatus) -> Ordering {
         match self.sort {
             Column::State => urgency(b).cmp(&urgency(a)),
-            Column::Name => natural(&a.name, &b.name),
-            Column::Used => used_share(a).total_cmp(&used_share(b)),
+            Column::Name => natural_cmp(&a.name, &b.name),
+            Column::Used => used_fraction(a).total_cmp(&used_fraction(b)),
             Column::Blocks => a.space().blocks.cmp(&b.space().blocks),
             Column::Contact => a.last_contact_ms.cmp(&b.last_contact_ms),
             Column::Streams => a.streams.cmp(&b.streams),
@@ -100,7 +100,7 @@ impl Query {
 }
 
 /// Compares names by the value of their numeric suffix, so that `dn2` sorts before `dn10`.
-fn natural(a: &str, b: &str) -> Ordering {
+fn natural_cmp(a: &str, b: &str) -> Ordering {
     let split = |name: &str| {
         let digits = name.bytes().rev().take_while(u8::is_ascii_digit).count();
         let (word, number) = name.split_at(name.len() - digits);

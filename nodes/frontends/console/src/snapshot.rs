@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The state that a NameNode reports about itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Own {
+pub(crate) struct LocalState {
     pub(crate) status: NodeStatus,
     pub(crate) stats: NamenodeStats,
     /// What safe mode is waiting for, or empty if safe mode is off.
@@ -28,26 +28,26 @@ pub(crate) struct Report {
 
 /// The reason the NameNode's own state is unavailable.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Absent {
+pub(crate) enum Unavailable {
     /// The NameNode is loading its namespace.
     Starting(String),
     /// The NameNode is not responding.
-    Silent(String),
+    Unresponsive(String),
 }
 
-impl Absent {
+impl Unavailable {
     pub(crate) fn reason(&self) -> &str {
         match self {
-            Self::Starting(reason) | Self::Silent(reason) => reason,
+            Self::Starting(reason) | Self::Unresponsive(reason) => reason,
         }
     }
 }
 
 /// Another node and its last response, or the reason it did not respond.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen<T> {
+pub(crate) struct PollResult<T> {
     pub(crate) member: Member,
-    pub(crate) answer: Result<T, String>,
+    pub(crate) reply: Result<T, String>,
 }
 
 /// The combined latest responses from all nodes.
@@ -55,20 +55,20 @@ pub(crate) struct Seen<T> {
 pub(crate) struct Snapshot {
     /// This NameNode.
     pub(crate) member: Member,
-    pub(crate) own: Result<Own, Absent>,
+    pub(crate) local: Result<LocalState, Unavailable>,
     pub(crate) report: Arc<Report>,
     /// The active NameNode as far as this one knows, or empty if there is none.
     pub(crate) active: String,
     /// The other NameNodes.
-    pub(crate) peers: Vec<Seen<HaState>>,
-    pub(crate) journalnodes: Vec<Seen<JournalStats>>,
+    pub(crate) peers: Vec<PollResult<HaState>>,
+    pub(crate) journalnodes: Vec<PollResult<JournalStats>>,
     pub(crate) changes: Vec<Change>,
 }
 
 impl Snapshot {
     pub(crate) fn state(&self) -> HaState {
-        let own = self.own.as_ref();
-        own.map_or(HaState::Initializing, |own| own.status.state)
+        let local = self.local.as_ref();
+        local.map_or(HaState::Initializing, |local| local.status.state)
     }
 }
 

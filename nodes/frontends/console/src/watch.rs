@@ -1,10 +1,10 @@
 //! Monitors the cluster's nodes by polling them for their state.
 
-use crate::history::{History, Sample, Work};
+use crate::history::{History, Sample, ThreadActivity};
 use crate::metrics::TransportMetrics;
 use crate::options::{Cluster, Member, Options};
 use crate::process::Threads;
-use crate::snapshot::{Absent, Own, Report, Seen, Snapshot, wall_ms};
+use crate::snapshot::{LocalState, PollResult, Report, Snapshot, Unavailable, wall_ms};
 use hadal_client::{ClientError, ClientOptions, Dfs, FaultClass, Identity, ProxiedUser, connect};
 use hadal_env::Expect;
 use hadal_proto::admin::{JournalStats, Request, Response, SafeModeAction};
@@ -43,9 +43,9 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// Returns the samples taken after `after_ms` (milliseconds since the Unix epoch).
     fn samples(&self, after_ms: u64) -> Vec<Sample>;
     /// Returns the activity of this NameNode's threads over the last few seconds.
-    fn work(&self) -> Work;
+    fn work(&self) -> ThreadActivity;
     /// Sends a query as the given user. Fails if that user lacks permission.
-    fn ask(
+    fn send_query(
         &self,
         user: ProxiedUser,
         request: client::Request,
@@ -53,21 +53,21 @@ pub(crate) trait Source: Send + Sync + 'static {
 }
 
 /// A node and its last response.
-struct Watched<T> {
+struct PolledNode<T> {
     member: Member,
-    answer: Mutex<Result<T, String>>,
+    reply: Mutex<Result<T, String>>,
 }
 
-impl<T: Clone> Watched<T> {
+impl<T: Clone> PolledNode<T> {
     fn new(member: Member) -> Self {
-        let answer = Mutex::new(Err("not polled yet".into()));
-        Self { member, answer }
+        let reply = Mutex::new(Err("not polled yet".into()));
+        Self { member, reply }
     }
 
-    fn seen(&self) -> Seen<T> {
-        Seen {
+    fn seen(&self) -> PollResult<T> {
+        PollResult {
             member: self.member.clone(),
-            answer: lock(&self.answer).clone(),
+            reply: lock(&self.reply).clone(),
         }
     }
 }
@@ -77,8 +77,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// The last known state of the local NameNode.
-struct Known {
-    own: Result<Own, Absent>,
+struct LastKnownState {
+    local: Result<LocalState, Unavailable>,
     active: String,
 }
 
@@ -91,9 +91,9 @@ pub(crate) struct Watch {
     identity: Identity,
     dfs: Dfs,
     member: Member,
-    known: Mutex<Known>,
-    peers: Vec<Watched<HaState>>,
-    journalnodes: Vec<Watched<JournalStats>>,
+    known: Mutex<LastKnownState>,
+    peers: Vec<PolledNode<HaState>>,
+    journalnodes: Vec<PolledNode<JournalStats>>,
     history: Mutex<History>,
     report: AsyncMutex<Option<(Instant, Arc<Report>)>>,
     /// The client from the last query. It is cached because the web UI sends many queries for the
@@ -123,37 +123,37 @@ impl Watch {
         client.failover.window_ms = QUERY_TIMEOUT_MS;
         let others = cluster.namenodes.into_iter();
         let others = others.filter(|other| other.name != member.name);
-        let peers = others.map(Watched::new).collect();
+        let peers = others.map(PolledNode::new).collect();
         let journalnodes = cluster.journalnodes.into_iter();
         let watch = Arc::new(Self {
             dfs: connect(client.clone(), &options.identity)?,
             options: client,
             identity: options.identity.clone(),
             member,
-            known: Mutex::new(Known {
-                own: Err(Absent::Starting("not polled yet".into())),
+            known: Mutex::new(LastKnownState {
+                local: Err(Unavailable::Starting("not polled yet".into())),
                 active: String::new(),
             }),
             peers,
-            journalnodes: journalnodes.map(Watched::new).collect(),
+            journalnodes: journalnodes.map(PolledNode::new).collect(),
             history: Mutex::default(),
             report: AsyncMutex::default(),
             user_client: Mutex::default(),
         });
-        tokio::spawn(follow_own(Arc::downgrade(&watch)));
+        tokio::spawn(poll_local_namenode(Arc::downgrade(&watch)));
         // Poll each peer in its own task, since a query to a dead peer blocks for the full timeout.
         for at in 0..watch.peers.len() {
             let watch = Arc::downgrade(&watch);
-            tokio::spawn(follow(watch, async move |watch: &Self| {
+            tokio::spawn(poll_periodically(watch, async move |watch: &Self| {
                 let peer = &watch.peers[at];
-                let answer = watch
+                let reply = watch
                     .admin(Role::Namenode, &peer.member, &Request::GetStatus)
                     .await;
                 let is_active = matches!(
-                    &answer,
+                    &reply,
                     Ok(Response::Status { status }) if status.state == HaState::Active
                 );
-                *lock(&peer.answer) = match answer {
+                *lock(&peer.reply) = match reply {
                     Ok(Response::Status { status }) => Ok(status.state),
                     // The peer is up but still loading its namespace.
                     Err(ClientError::Fault(fault)) if fault.class == FaultClass::Retry => {
@@ -168,12 +168,12 @@ impl Watch {
         }
         for at in 0..watch.journalnodes.len() {
             let watch = Arc::downgrade(&watch);
-            tokio::spawn(follow(watch, async move |watch: &Self| {
+            tokio::spawn(poll_periodically(watch, async move |watch: &Self| {
                 let node = &watch.journalnodes[at];
-                let answer = watch
+                let reply = watch
                     .admin(Role::Journalnode, &node.member, &Request::JournalStats)
                     .await;
-                *lock(&node.answer) = match answer {
+                *lock(&node.reply) = match reply {
                     Ok(Response::JournalStats { stats }) => Ok(stats),
                     other => Err(unexpected(other)),
                 };
@@ -192,15 +192,15 @@ impl Watch {
         self.dfs.admin(member.address, &expect, request).await
     }
 
-    async fn own(&self, request: &Request) -> Result<Response, ClientError> {
+    async fn local(&self, request: &Request) -> Result<Response, ClientError> {
         self.admin(Role::Namenode, &self.member, request).await
     }
 
     /// Fetches the details of the active NameNode's last promotion.
     async fn fetch_promotion(&self, member: &Member) {
         let request = Request::NamenodeStats;
-        let answer = self.admin(Role::Namenode, member, &request).await;
-        if let Ok(Response::NamenodeStats { stats }) = answer
+        let reply = self.admin(Role::Namenode, member, &request).await;
+        if let Ok(Response::NamenodeStats { stats }) = reply
             && let Some(last) = stats.promotions.last()
         {
             let mut history = lock(&self.history);
@@ -208,23 +208,23 @@ impl Watch {
         }
     }
 
-    async fn query_own(&self) -> Result<Own, Absent> {
+    async fn query_local(&self) -> Result<LocalState, Unavailable> {
         let absent = |error: ClientError| match error {
             ClientError::Fault(fault) if fault.class == FaultClass::Retry => {
-                Absent::Starting(fault.message)
+                Unavailable::Starting(fault.message)
             }
-            other => Absent::Silent(other.to_string()),
+            other => Unavailable::Unresponsive(other.to_string()),
         };
-        let unexpected_response = |response| Absent::Silent(unexpected(Ok(response)));
-        let status = match self.own(&Request::GetStatus).await.map_err(absent)? {
+        let unexpected_response = |response| Unavailable::Unresponsive(unexpected(Ok(response)));
+        let status = match self.local(&Request::GetStatus).await.map_err(absent)? {
             Response::Status { status } => status,
             other => return Err(unexpected_response(other)),
         };
-        let stats = match self.own(&Request::NamenodeStats).await.map_err(absent)? {
+        let stats = match self.local(&Request::NamenodeStats).await.map_err(absent)? {
             Response::NamenodeStats { stats } => *stats,
             other => return Err(unexpected_response(other)),
         };
-        let trouble = match self.own(&Request::CheckHealth).await.map_err(absent)? {
+        let trouble = match self.local(&Request::CheckHealth).await.map_err(absent)? {
             Response::Health { reason, .. } => reason,
             other => return Err(unexpected_response(other)),
         };
@@ -232,14 +232,14 @@ impl Watch {
             let request = Request::SafeMode {
                 action: SafeModeAction::Get,
             };
-            match self.own(&request).await.map_err(absent)? {
+            match self.local(&request).await.map_err(absent)? {
                 Response::SafeMode { message, .. } => message,
                 other => return Err(unexpected_response(other)),
             }
         } else {
             String::new()
         };
-        Ok(Own {
+        Ok(LocalState {
             status,
             stats,
             safe_mode,
@@ -249,9 +249,9 @@ impl Watch {
 
     /// Records which NameNode is active. Returns `true` if there is an active NameNode.
     async fn update(&self) -> bool {
-        let own = self.query_own().await;
-        let active = match &own {
-            Ok(own) if own.status.state == HaState::Active => self.member.name.clone(),
+        let local = self.query_local().await;
+        let active = match &local {
+            Ok(local) if local.status.state == HaState::Active => self.member.name.clone(),
             Ok(_) => {
                 let reported = self.dfs.service_state().await;
                 reported.map_or_else(|_| String::new(), |(_, active)| active)
@@ -259,18 +259,18 @@ impl Watch {
             Err(_) => String::new(),
         };
         let now_ms = wall_ms();
-        let is_own = active == self.member.name;
+        let is_local = active == self.member.name;
         let mut history = lock(&self.history);
         history.note_active(now_ms, &active);
-        if let Ok(own) = &own {
-            history.note_calls(now_ms, &own.stats, Threads::now);
-            if let Some(last) = own.stats.promotions.last().filter(|_| is_own) {
+        if let Ok(local) = &local {
+            history.note_calls(now_ms, &local.stats, Threads::now);
+            if let Some(last) = local.stats.promotions.last().filter(|_| is_local) {
                 history.note_promotion(now_ms, &active, last);
             }
         }
         drop(history);
         let is_active = !active.is_empty();
-        *lock(&self.known) = Known { own, active };
+        *lock(&self.known) = LastKnownState { local, active };
         is_active
     }
 
@@ -282,7 +282,7 @@ impl Watch {
         {
             return Arc::clone(report);
         }
-        match self.own(&Request::DatanodeReport).await {
+        match self.local(&Request::DatanodeReport).await {
             Ok(Response::Datanodes { stats, nodes }) => {
                 let report = Arc::new(Report { stats, nodes });
                 *known = Some((Instant::now(), Arc::clone(&report)));
@@ -311,8 +311,8 @@ impl Watch {
 
 impl Source for Arc<Watch> {
     async fn refresh(&self) {
-        let own = self.query_own().await;
-        lock(&self.known).own = own;
+        let local = self.query_local().await;
+        lock(&self.known).local = local;
     }
 
     async fn snapshot(&self) -> Snapshot {
@@ -320,11 +320,11 @@ impl Source for Arc<Watch> {
         let known = lock(&self.known);
         Snapshot {
             member: self.member.clone(),
-            own: known.own.clone(),
+            local: known.local.clone(),
             active: known.active.clone(),
             report,
-            peers: self.peers.iter().map(Watched::seen).collect(),
-            journalnodes: self.journalnodes.iter().map(Watched::seen).collect(),
+            peers: self.peers.iter().map(PolledNode::seen).collect(),
+            journalnodes: self.journalnodes.iter().map(PolledNode::seen).collect(),
             changes: lock(&self.history).changes(),
         }
     }
@@ -341,11 +341,11 @@ impl Source for Arc<Watch> {
         lock(&self.history).samples(after_ms)
     }
 
-    fn work(&self) -> Work {
+    fn work(&self) -> ThreadActivity {
         lock(&self.history).work()
     }
 
-    async fn ask(
+    async fn send_query(
         &self,
         user: ProxiedUser,
         request: client::Request,
@@ -355,15 +355,15 @@ impl Source for Arc<Watch> {
 }
 
 /// Returns the error message for a failed call or an unexpected response.
-fn unexpected(answer: Result<Response, ClientError>) -> String {
-    match answer {
+fn unexpected(reply: Result<Response, ClientError>) -> String {
+    match reply {
         Ok(response) => format!("unexpected response: {}", response.name()),
         Err(ClientError::Unreachable { reason, .. }) => reason,
         Err(error) => error.to_string(),
     }
 }
 
-async fn follow_own(watch: Weak<Watch>) {
+async fn poll_local_namenode(watch: Weak<Watch>) {
     loop {
         let Some(known) = watch.upgrade() else {
             return;
@@ -378,9 +378,9 @@ async fn follow_own(watch: Weak<Watch>) {
     }
 }
 
-async fn follow(watch: Weak<Watch>, ask: impl AsyncFn(&Watch)) {
+async fn poll_periodically(watch: Weak<Watch>, send_query: impl AsyncFn(&Watch)) {
     while let Some(known) = watch.upgrade() {
-        ask(&known).await;
+        send_query(&known).await;
         drop(known);
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -17,12 +17,12 @@ pub(crate) enum Sent {
 /// by waiting for acks. Hadal's DataNodes, however, acknowledge data that is still in memory unless
 /// the writer requests a flush.
 #[derive(Default)]
-pub(crate) struct AckBook {
+pub(crate) struct AckTracker {
     waiting: VecDeque<Sent>,
     acknowledged: Option<u64>,
 }
 
-impl AckBook {
+impl AckTracker {
     pub(crate) fn handle_sent(&mut self, sent: Sent) {
         self.waiting.push_back(sent);
     }
@@ -33,18 +33,19 @@ impl AckBook {
     }
 
     /// Removes and returns the packets that can now be acknowledged.
-    pub(crate) fn poll_due(&mut self) -> Vec<i64> {
+    pub(crate) fn take_ready(&mut self) -> Vec<i64> {
         let flushed =
             |sent: &Sent| matches!(sent, Sent::Flush(frame) if Some(*frame) <= self.acknowledged);
         let Some(last) = self.waiting.iter().rposition(flushed) else {
             return Vec::new();
         };
-        let due = self.waiting.drain(..=last);
-        due.filter_map(|sent| match sent {
-            Sent::Packet(number) => Some(number),
-            Sent::Flush(_) => None,
-        })
-        .collect()
+        let ready = self.waiting.drain(..=last);
+        ready
+            .filter_map(|sent| match sent {
+                Sent::Packet(number) => Some(number),
+                Sent::Flush(_) => None,
+            })
+            .collect()
     }
 
     /// Returns the oldest unacknowledged packet.
@@ -66,28 +67,28 @@ mod tests {
 
     #[test]
     fn packets_are_acked_only_after_a_later_flush() {
-        let mut book = AckBook::default();
+        let mut ack_tracker = AckTracker::default();
         for sent in [
             Sent::Packet(0),
             Sent::Packet(1),
             Sent::Flush(2),
             Sent::Packet(2),
         ] {
-            book.handle_sent(sent);
+            ack_tracker.handle_sent(sent);
         }
-        book.handle_ack(1);
+        ack_tracker.handle_ack(1);
         assert!(
-            book.poll_due().is_empty(),
+            ack_tracker.take_ready().is_empty(),
             "the packets were received but not flushed"
         );
-        book.handle_ack(3);
-        assert_eq!(book.poll_due(), [0, 1]);
-        assert_eq!(book.oldest(), Some(2));
+        ack_tracker.handle_ack(3);
+        assert_eq!(ack_tracker.take_ready(), [0, 1]);
+        assert_eq!(ack_tracker.oldest(), Some(2));
         // The ack can arrive before the frame is recorded here.
-        book.handle_ack(4);
-        assert!(book.poll_due().is_empty());
-        book.handle_sent(Sent::Flush(4));
-        assert_eq!(book.poll_due(), [2]);
-        assert!(book.is_empty());
+        ack_tracker.handle_ack(4);
+        assert!(ack_tracker.take_ready().is_empty());
+        ack_tracker.handle_sent(Sent::Flush(4));
+        assert_eq!(ack_tracker.take_ready(), [2]);
+        assert!(ack_tracker.is_empty());
     }
 }

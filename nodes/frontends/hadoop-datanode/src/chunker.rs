@@ -74,7 +74,7 @@ impl Chunker {
     }
 
     /// Splits a packet into pieces. Returns no pieces if all of its data has already been sent.
-    pub(crate) fn cut(&mut self, packet: &Packet) -> Result<Vec<Piece>, Fault> {
+    pub(crate) fn split_packet(&mut self, packet: &Packet) -> Result<Vec<Piece>, Fault> {
         let chunk = self.chunk as usize;
         let (offset, length) = (packet.offset(), packet.data.len());
         if length == 0 {
@@ -87,11 +87,11 @@ impl Chunker {
             );
             return Err(Fault::new(FaultClass::BadRequest, message));
         }
-        let fits = self.client == DataChecksum::crc32c(self.chunk)
+        let can_pass_through = self.client == DataChecksum::crc32c(self.chunk)
             && offset.is_multiple_of(self.chunk.into())
             && packet.checksums.len() == length.div_ceil(chunk) * 4;
-        let (start, data, checksums) = if fits {
-            let swapped = swap(&packet.checksums);
+        let (start, data, checksums) = if can_pass_through {
+            let swapped = to_little_endian(&packet.checksums);
             (offset, packet.data.clone(), swapped)
         } else {
             if let Err(bad) = self.client.verify(&packet.data, &packet.checksums) {
@@ -122,7 +122,7 @@ impl Chunker {
 }
 
 /// Converts checksums from big-endian to little-endian.
-fn swap(checksums: &[u8]) -> Bytes {
+fn to_little_endian(checksums: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(checksums.len());
     for sum in checksums.chunks_exact(4) {
         out.put_u32_le(u32::from_be_bytes(
@@ -206,7 +206,7 @@ mod tests {
         let checksum = DataChecksum::crc32c(512);
         let mut chunker = Chunker::new(checksum, 512, 0, Bytes::new());
         let sent = packet(checksum, 0..1300);
-        let pieces = chunker.cut(&sent).unwrap();
+        let pieces = chunker.split_packet(&sent).unwrap();
         assert_eq!(pieces.len(), 1);
         assert_eq!(
             pieces[0].data.as_ptr(),
@@ -217,7 +217,7 @@ mod tests {
         store(&pieces, 512, &mut replica);
         // After an hflush, the Java client resends the incomplete chunk.
         store(
-            &chunker.cut(&packet(checksum, 1024..3000)).unwrap(),
+            &chunker.split_packet(&packet(checksum, 1024..3000)).unwrap(),
             512,
             &mut replica,
         );
@@ -240,7 +240,7 @@ mod tests {
             // Send 50 bytes and hflush, resend them with more data, finish the chunk, and then send
             // whole chunks.
             for range in [700..750, 700..900, 700..1024, 1024..9000, 8704..9100] {
-                let pieces = chunker.cut(&packet(client, range)).unwrap();
+                let pieces = chunker.split_packet(&packet(client, range)).unwrap();
                 store(&pieces, chunk as usize, &mut replica);
             }
             assert_eq!(replica, bytes(0..9100), "{client:?} on chunks of {chunk}");
@@ -252,10 +252,13 @@ mod tests {
         let mut chunker = Chunker::new(crc32(512), 512, 0, Bytes::new());
         let mut bad = packet(crc32(512), 0..2000);
         bad.data = bytes(1..2001);
-        assert_eq!(chunker.cut(&bad).unwrap_err().class, FaultClass::Corrupt);
-        let late = packet(crc32(512), 512..1024);
         assert_eq!(
-            chunker.cut(&late).unwrap_err().class,
+            chunker.split_packet(&bad).unwrap_err().class,
+            FaultClass::Corrupt
+        );
+        let out_of_order = packet(crc32(512), 512..1024);
+        assert_eq!(
+            chunker.split_packet(&out_of_order).unwrap_err().class,
             FaultClass::BadRequest
         );
     }
@@ -264,7 +267,9 @@ mod tests {
     fn large_packets_become_several_frames() {
         let checksum = DataChecksum::crc32c(512);
         let mut chunker = Chunker::new(checksum, 512, 0, Bytes::new());
-        let pieces = chunker.cut(&packet(checksum, 0..(5 << 20) + 100)).unwrap();
+        let pieces = chunker
+            .split_packet(&packet(checksum, 0..(5 << 20) + 100))
+            .unwrap();
         assert_eq!(pieces.len(), 6);
         let mut replica = Vec::new();
         store(&pieces, 512, &mut replica);

@@ -56,11 +56,11 @@ impl<E: Sockets> Client<E> {
         BlockOpResponseProto::new(status, reason)
     }
 
-    /// Logs "a client from ADDRESS", followed by `what`.
-    pub(crate) fn log(&self, what: impl Display) {
+    /// Logs "a client from ADDRESS", followed by `message`.
+    pub(crate) fn log(&self, message: impl Display) {
         let address = self.stream.peer_addr();
         self.front_end
-            .log(format_args!("a client from {address} {what}"));
+            .log(format_args!("a client from {address} {message}"));
     }
 
     /// Sends all of the bytes. Fails if the client stops reading for too long.
@@ -134,11 +134,11 @@ impl Input {
                 }
             }
         };
-        let mut place = client.front_end.shared.waiting.enter();
+        let mut idle_slot = client.front_end.shared.waiting.enter();
         tokio::select! {
             biased;
             next = within(client.env(), timeout_ms, next) => next.unwrap_or(Ok(None)),
-            () = place.evicted() => Ok(None),
+            () = idle_slot.evicted() => Ok(None),
         }
     }
 
@@ -172,7 +172,7 @@ impl Input {
                     .deadline
                     .insert(env.now().after_ms(shared.options.client_timeout_ms)),
             };
-            let more = async {
+            let read_more = async {
                 if let Some(length) = length.filter(|length| *length > LARGE_PACKET)
                     && self.permit.is_none()
                 {
@@ -188,7 +188,9 @@ impl Input {
                 self.fill(&client.stream).await
             };
             let timed_out = || ClientError::Io(io::ErrorKind::TimedOut.into());
-            until(env, deadline, more).await.ok_or_else(timed_out)??;
+            until(env, deadline, read_more)
+                .await
+                .ok_or_else(timed_out)??;
         }
     }
 }

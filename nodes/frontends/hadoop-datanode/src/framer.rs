@@ -4,7 +4,7 @@
 //! acknowledged, so every acknowledged packet must survive a process crash. Flushing after each
 //! packet would be correct, but with batching, a bulk writer needs only a quarter as many flushes.
 
-use crate::ack_book::{AckBook, Sent};
+use crate::ack_book::{AckTracker, Sent};
 use crate::chunker::Chunker;
 use bytes::Bytes;
 use hadal_hadoop::transfer::{HEARTBEAT, Packet};
@@ -29,7 +29,7 @@ pub(crate) struct Framer {
     next_sequence: u64,
     /// Number of packets received since the last flush.
     unflushed: usize,
-    pub(crate) book: AckBook,
+    pub(crate) ack_tracker: AckTracker,
 }
 
 impl Framer {
@@ -39,7 +39,7 @@ impl Framer {
             frames: VecDeque::new(),
             next_sequence: 0,
             unflushed: 0,
-            book: AckBook::default(),
+            ack_tracker: AckTracker::default(),
         }
     }
 
@@ -50,10 +50,10 @@ impl Framer {
         has_next_packet: bool,
     ) -> Result<(), Fault> {
         let header = packet.header;
-        self.book.handle_sent(Sent::Packet(header.seqno));
+        self.ack_tracker.handle_sent(Sent::Packet(header.seqno));
         self.unflushed += 1;
         if header.seqno != HEARTBEAT {
-            for piece in self.chunker.cut(packet)? {
+            for piece in self.chunker.split_packet(packet)? {
                 self.push(
                     FrameKind::Data,
                     piece.offset,
@@ -110,7 +110,7 @@ impl Framer {
         if head.kind == FrameKind::Data && !Planted::AckUnflushedPackets.is_on() {
             head.flags |= FLAG_HFLUSH;
         }
-        self.book.handle_sent(Sent::Flush(head.sequence));
+        self.ack_tracker.handle_sent(Sent::Flush(head.sequence));
         self.unflushed = 0;
     }
 

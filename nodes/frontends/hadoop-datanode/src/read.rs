@@ -53,13 +53,13 @@ pub(crate) async fn read_block<E: Sockets>(
         take_message::<ClientReadStatusProto>(buffer, "ClientReadStatusProto")
     };
     // Some clients disconnect without sending a status.
-    let Some(verdict) = input.next(client, timeout_ms, take).await? else {
+    let Some(read_status) = input.next(client, timeout_ms, take).await? else {
         return Ok(false);
     };
-    if !matches!(verdict.status(), Status::ChecksumOk | Status::Success) {
+    if !matches!(read_status.status(), Status::ChecksumOk | Status::Success) {
         client.log(format_args!(
             "read {block} and reported {:?}",
-            verdict.status()
+            read_status.status()
         ));
     }
     Ok(true)
@@ -116,7 +116,7 @@ async fn send_range<E: Sockets>(
         status: Status::Success.into(),
         ..BlockOpResponseProto::default()
     };
-    let mut packets = Packets {
+    let mut packets = PacketBuilder {
         chunk: chunk as usize,
         has_checksums,
         position: start,
@@ -166,7 +166,7 @@ async fn send_parts<E: Sockets>(
 
 async fn send_cached<E: Sockets>(
     client: &Client<E>,
-    packets: &mut Packets,
+    packets: &mut PacketBuilder,
     part: &CachedPart<E::Disk>,
 ) -> io::Result<()> {
     let (env, timeout_ms) = (client.env(), client.front_end.options().client_timeout_ms);
@@ -186,14 +186,14 @@ async fn send_cached<E: Sockets>(
 }
 
 /// Builds the packets for one read.
-struct Packets {
+struct PacketBuilder {
     chunk: usize,
     has_checksums: bool,
     position: u64,
     number: i64,
 }
 
-impl Packets {
+impl PacketBuilder {
     fn header(&mut self, length: usize) -> PacketHeaderProto {
         let header = PacketHeaderProto {
             offset_in_block: i64::try_from(self.position).unwrap_or(i64::MAX),

@@ -80,7 +80,7 @@ async fn serve_calls<E: Sockets>(client: &Client<E>, input: &mut Input) -> Resul
     }
     let mut session = Session {
         front_end: &client.front_end,
-        origin: Origin::of(
+        origin: Origin::from_addresses(
             client.stream.peer_addr().ip(),
             client.stream.local_addr().ip(),
         ),
@@ -387,8 +387,8 @@ impl<E: Sockets> Session<'_, E> {
             let check = move || {
                 Ok(is_superuser(&name)? && proxy.map_or(Ok(true), |proxy| is_superuser(&proxy))?)
             };
-            let verdict: Result<bool, String> = self.front_end.env().blocking(check).await;
-            if verdict.map_err(|reason| Exception::new(exception::IO, reason))? {
+            let is_allowed: Result<bool, String> = self.front_end.env().blocking(check).await;
+            if is_allowed.map_err(|reason| Exception::new(exception::IO, reason))? {
                 return Ok(());
             }
         }

@@ -57,7 +57,7 @@ impl<D: 'static> Server<D> {
         let running = Rc::clone(&front_end);
         front_end.env().spawn("hadoop jobs", async move {
             while let Ok(job) = inbox.recv().await {
-                running.begin(job);
+                running.start_job(job);
             }
         });
         front_end
@@ -98,7 +98,7 @@ impl<E: Sockets> FrontEnd<E> {
         });
     }
 
-    fn begin(self: &Rc<Self>, job: Job<E::Detached>) {
+    fn start_job(self: &Rc<Self>, job: Job<E::Detached>) {
         let this = Rc::clone(self);
         match job {
             Job::Serve {

@@ -148,10 +148,10 @@ impl<E: Sockets> Registry<E> {
                     continue;
                 }
             };
-            let counted = all
+            let admission = all
                 .admit((), CONNECTIONS_MAX)
                 .zip(users.admit(user, CONNECTIONS_PER_USER_MAX));
-            if counted.is_none() {
+            if admission.is_none() {
                 self.front_end.log(format_args!(
                     "too many short-circuit connections: refusing uid {user}"
                 ));
@@ -162,7 +162,7 @@ impl<E: Sockets> Registry<E> {
                 if let Err(error) = this.serve(&mut stream).await {
                     tracing::debug!("short-circuit connection from uid {user}: {error}");
                 }
-                drop(counted);
+                drop(admission);
             });
         }
     }
@@ -308,9 +308,9 @@ impl<E: Sockets> Registry<E> {
 
     /// Opens a replica's data file and checksum file.
     async fn open(&self, request: OpRequestShortCircuitAccessProto) -> Result<[File; 2], Fault> {
-        let refuse = |message: String| Fault::new(FaultClass::Retry, message);
+        let retry_fault = |message: String| Fault::new(FaultClass::Retry, message);
         if request.max_version < BLOCK_FORMAT_VERSION {
-            return Err(refuse(format!(
+            return Err(retry_fault(format!(
                 "the client cannot read block format {BLOCK_FORMAT_VERSION}"
             )));
         }
@@ -322,7 +322,7 @@ impl<E: Sockets> Registry<E> {
             .slot_id
             .map(|id| self.with_slot(id, slot_of))
             .transpose()?;
-        let lease = Arc::new(Lease::new(slot).map_err(|error| refuse(error.to_string()))?);
+        let lease = Arc::new(Lease::new(slot).map_err(|error| retry_fault(error.to_string()))?);
         let (header, borrower) = (request.header, Arc::clone(&lease));
         let block = header.block.block();
         let loan = self
@@ -337,15 +337,16 @@ impl<E: Sockets> Registry<E> {
         let kib = (lease::memory_for(&loan) >> 10).max(LEASE_KIB_MIN);
         let permit =
             Arc::clone(&self.memory).try_acquire_many_owned(u32::try_from(kib).unwrap_or(u32::MAX));
-        let permit = permit
-            .map_err(|_| refuse("too many replicas are open for short-circuit reads".into()))?;
+        let permit = permit.map_err(|_| {
+            retry_fault("too many replicas are open for short-circuit reads".into())
+        })?;
         let opening = Arc::clone(&lease);
         let files = self
             .front_end
             .env()
             .blocking(move || opening.open(&loan, permit))
             .await;
-        let files = files.map_err(|error| refuse(format!("cannot open {block}: {error}")))?;
+        let files = files.map_err(|error| retry_fault(format!("cannot open {block}: {error}")))?;
         match request.slot_id {
             Some(id) => self.with_slot(id, |segment, index| {
                 drop(segment.leases.insert(index, lease))

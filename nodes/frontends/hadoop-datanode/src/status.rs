@@ -31,7 +31,7 @@ impl Failure {
     /// Returns the failure reported by an acknowledgment, if any. If the acknowledgment names no
     /// node, the local node is blamed, because the client has to exclude some node from the
     /// pipeline.
-    pub(crate) fn in_ack(ack: &Ack) -> Option<Self> {
+    pub(crate) fn from_ack(ack: &Ack) -> Option<Self> {
         let node = ack.bad_node.unwrap_or(0);
         Some(Self::of(node.into(), ack.fault.clone()?))
     }

@@ -56,7 +56,7 @@ pub(crate) async fn write_block<E: Sockets>(
     let checksum = DataChecksum::parse(&request.requested_checksum)?;
     // The generated getter would map an unknown stage to the first variant, which is an append.
     BlockConstructionStage::try_from(request.stage).map_err(|error| TransferError::Malformed {
-        what: "WRITE_BLOCK",
+        item: "WRITE_BLOCK",
         detail: error.to_string(),
     })?;
     let (header, chunker) = match translate(&client.front_end, request, checksum).await {
@@ -73,7 +73,7 @@ pub(crate) async fn write_block<E: Sockets>(
     let mut acks = pipeline;
     let mut receiving = pin!(client.front_end.shard.write(
         &header,
-        Packets { pipeline, input },
+        PacketSource { pipeline, input },
         &mut acks
     ));
     let failure = tokio::select! {
@@ -88,7 +88,7 @@ pub(crate) async fn write_block<E: Sockets>(
 
 /// Blames the local node if it is shutting down. A stopping node loses its downstream connection,
 /// and that is not the downstream node's fault.
-fn blame<E: Sockets>(client: &Client<E>, failure: Failure) -> Failure {
+fn adjust_blame<E: Sockets>(client: &Client<E>, failure: Failure) -> Failure {
     if (client.front_end.options().is_stopping)() {
         Failure::here(Fault::new(
             FaultClass::Retry,
@@ -105,15 +105,19 @@ async fn fail_setup<E: Sockets>(
     request: &OpWriteBlockProto,
     failure: Failure,
 ) -> Result<(), ClientError> {
-    let failure = blame(client, failure);
+    let failure = adjust_blame(client, failure);
     let mut response = client.failed(failure.status, failure.reason);
-    if let Some(bad) = failure
+    if let Some(bad_target) = failure
         .node
         .checked_sub(1)
         .and_then(|at| request.targets.get(at))
     {
-        forget(&client.front_end.shard, &request.header.base_header, bad);
-        response.first_bad_link = Some(link(bad));
+        forget(
+            &client.front_end.shard,
+            &request.header.base_header,
+            bad_target,
+        );
+        response.first_bad_link = Some(link(bad_target));
     }
     client.send_message(&response).await
 }
@@ -133,7 +137,7 @@ impl<E: Sockets> Pipeline<'_, E> {
         let mut silent_ms = 0;
         loop {
             let was_waiting =
-                self.phase.get() == Phase::Setup || !self.framer.borrow().book.is_empty();
+                self.phase.get() == Phase::Setup || !self.framer.borrow().ack_tracker.is_empty();
             env.sleep_until(env.now().after_ms(PROBE_INTERVAL_MS)).await;
             if self.has_progressed.take() || !was_waiting {
                 silent_ms = 0;
@@ -154,7 +158,7 @@ impl<E: Sockets> Pipeline<'_, E> {
 
     /// Reports the first failure to the client.
     async fn fail(&self, failure: Failure) -> Result<(), ClientError> {
-        let failure = blame(self.client, failure);
+        let failure = adjust_blame(self.client, failure);
         let (address, node) = (self.client.stream.peer_addr(), failure.node);
         tracing::debug!(
             "the pipeline for {address} failed at node {node}: {}",
@@ -163,7 +167,12 @@ impl<E: Sockets> Pipeline<'_, E> {
         match self.phase.replace(Phase::Failed) {
             Phase::Setup => fail_setup(self.client, self.request, failure).await,
             Phase::Streaming => {
-                let packet = self.framer.borrow().book.oldest().unwrap_or(UNKNOWN_SEQNO);
+                let packet = self
+                    .framer
+                    .borrow()
+                    .ack_tracker
+                    .oldest()
+                    .unwrap_or(UNKNOWN_SEQNO);
                 let ack = PipelineAckProto::failed(packet, node, failure.status);
                 self.client.send_message(&ack).await
             }
@@ -173,7 +182,7 @@ impl<E: Sockets> Pipeline<'_, E> {
 
     async fn acknowledge(&self, ack: &Ack) -> Result<(), ClientError> {
         self.has_progressed.set(true);
-        if let Some(failure) = Failure::in_ack(ack) {
+        if let Some(failure) = Failure::from_ack(ack) {
             return self.fail(failure).await;
         }
         let mut out = BytesMut::new();
@@ -184,9 +193,9 @@ impl<E: Sockets> Pipeline<'_, E> {
                 put_message(&mut out, &BlockOpResponseProto::new(Status::Success, ""));
             }
             (Phase::Streaming, Some(sequence)) => {
-                let book = &mut self.framer.borrow_mut().book;
-                book.handle_ack(sequence);
-                for packet in book.poll_due() {
+                let ack_tracker = &mut self.framer.borrow_mut().ack_tracker;
+                ack_tracker.handle_ack(sequence);
+                for packet in ack_tracker.take_ready() {
                     put_message(
                         &mut out,
                         &PipelineAckProto::new(packet, self.request.targets.len() + 1),
@@ -199,23 +208,23 @@ impl<E: Sockets> Pipeline<'_, E> {
     }
 }
 
-fn lost(error: ClientError) -> PipelineError {
+fn upstream_error(error: ClientError) -> PipelineError {
     PipelineError::upstream(error.to_string())
 }
 
 impl<E: Sockets> AckSink for &Pipeline<'_, E> {
     async fn send_ack(&mut self, ack: &Ack) -> Result<(), PipelineError> {
-        self.acknowledge(ack).await.map_err(lost)
+        self.acknowledge(ack).await.map_err(upstream_error)
     }
 }
 
 /// Yields the client's packets as frames.
-struct Packets<'a, E: Sockets> {
+struct PacketSource<'a, E: Sockets> {
     pipeline: &'a Pipeline<'a, E>,
     input: &'a mut Input,
 }
 
-impl<E: Sockets> FrameSource for Packets<'_, E> {
+impl<E: Sockets> FrameSource for PacketSource<'_, E> {
     async fn next_frame(&mut self) -> Result<Frame, PipelineError> {
         let Pipeline {
             client,
@@ -225,7 +234,7 @@ impl<E: Sockets> FrameSource for Packets<'_, E> {
         } = self.pipeline;
         loop {
             if phase.get() == Phase::Failed {
-                return Err(lost(ClientError::Disconnected));
+                return Err(upstream_error(ClientError::Disconnected));
             }
             if let Some(frame) = framer.borrow_mut().poll_frame() {
                 return Ok(frame);
@@ -237,7 +246,7 @@ impl<E: Sockets> FrameSource for Packets<'_, E> {
                 Some(self.input.packet(client).await)
             };
             let mut framer = framer.borrow_mut();
-            match packet.transpose().map_err(lost)? {
+            match packet.transpose().map_err(upstream_error)? {
                 Some(packet) => framer
                     .handle_packet(&packet, self.input.has_packet())
                     .map_err(PipelineError::here)?,
@@ -338,11 +347,15 @@ async fn replica_end<E: Sockets>(
     };
     let mut read = shard.read(&request).await?;
     let chunk = read.reply.bytes_per_checksum;
-    let wanted = (length % u64::from(chunk)) as usize;
-    if wanted == 0 {
+    let tail_len = (length % u64::from(chunk)) as usize;
+    if tail_len == 0 {
         return Ok((chunk, Bytes::new()));
     }
-    let Some(part) = read.next().await?.filter(|part| part.data.len() >= wanted) else {
+    let Some(part) = read
+        .next()
+        .await?
+        .filter(|part| part.data.len() >= tail_len)
+    else {
         let message = format!(
             "the replica of {} is shorter than the acknowledged length of {length} bytes",
             header.block
@@ -358,5 +371,5 @@ async fn replica_end<E: Sockets>(
         );
         return Err(Fault::new(FaultClass::Corrupt, message));
     }
-    Ok((chunk, Bytes::copy_from_slice(&part.data[..wanted])))
+    Ok((chunk, Bytes::copy_from_slice(&part.data[..tail_len])))
 }

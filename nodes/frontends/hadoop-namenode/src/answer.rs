@@ -27,8 +27,8 @@ impl Failure {
     }
 
     /// Creates the exception for an HDFS method that Hadal does not implement.
-    pub(crate) fn unsupported(what: &str) -> Self {
-        let message = format!("{what} is not supported by Hadal");
+    pub(crate) fn unsupported(operation: &str) -> Self {
+        let message = format!("{operation} is not supported by Hadal");
         Self::new(exception::UNSUPPORTED, message)
     }
 

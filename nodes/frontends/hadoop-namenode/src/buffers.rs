@@ -5,10 +5,10 @@ use bytes::BytesMut;
 use std::sync::atomic::Ordering;
 
 /// Minimum free space for a read.
-const READ: usize = 2 << 10;
+const MIN_READ_SPACE: usize = 2 << 10;
 /// Buffer usage is rounded down to a multiple of this size, so that ordinary small calls never have
 /// to update the shared counter.
-const STEP: usize = 32 << 10;
+const ACCOUNTING_STEP: usize = 32 << 10;
 /// No new calls start while this many bytes are waiting to be sent.
 const OUTPUT_MAX: usize = 256 << 10;
 
@@ -17,9 +17,9 @@ pub(crate) struct Buffers<'a, D> {
     pub(crate) input: BytesMut,
     pub(crate) output: BytesMut,
     /// The number of bytes that this connection has added to [`ServerContext::buffered`].
-    counted: usize,
-    /// How long `counted` has been above zero, in ms.
-    counted_ms: u64,
+    charged_bytes: usize,
+    /// How long `charged_bytes` has been above zero, in ms.
+    charged_ms: u64,
     /// How long the client has been stalled, in ms. A client is stalled while it neither completes
     /// its partial request nor reads any response bytes.
     stalled_ms: u64,
@@ -31,8 +31,8 @@ impl<'a, D> Buffers<'a, D> {
             shared,
             input: BytesMut::new(),
             output: BytesMut::new(),
-            counted: 0,
-            counted_ms: 0,
+            charged_bytes: 0,
+            charged_ms: 0,
             stalled_ms: 0,
         }
     }
@@ -44,17 +44,19 @@ impl<'a, D> Buffers<'a, D> {
     /// Makes room for a read. The buffer grows as bytes arrive, regardless of the length that the
     /// client declares.
     pub(crate) fn reserve_input(&mut self) {
-        if self.input.capacity() - self.input.len() < READ {
-            self.input.reserve(self.input.len().max(4 * READ));
+        if self.input.capacity() - self.input.len() < MIN_READ_SPACE {
+            self.input.reserve(self.input.len().max(4 * MIN_READ_SPACE));
         }
     }
 
     /// Returns whether to accept more input. A client that does not read its responses gets
     /// backpressure.
     pub(crate) fn has_room(&mut self) -> bool {
-        self.count((self.input.len() + self.output.len()) / STEP * STEP);
+        self.set_charged_bytes(
+            (self.input.len() + self.output.len()) / ACCOUNTING_STEP * ACCOUNTING_STEP,
+        );
         self.output.len() < OUTPUT_MAX
-            && (self.counted == 0 || !self.shared.is_over_memory_budget())
+            && (self.charged_bytes == 0 || !self.shared.is_over_memory_budget())
     }
 
     pub(crate) fn note_progress(&mut self) {
@@ -63,7 +65,7 @@ impl<'a, D> Buffers<'a, D> {
 
     /// Advances the timers and returns whether the client is so slow that it should be dropped.
     pub(crate) fn is_overdue_after(&mut self, elapsed_ms: u64) -> bool {
-        if self.counted == 0 {
+        if self.charged_bytes == 0 {
             // Shrink the buffers. Otherwise they would keep the allocation from their largest
             // message, and that memory would go untracked.
             (self.input, self.output) = (self.input[..].into(), self.output[..].into());
@@ -72,35 +74,35 @@ impl<'a, D> Buffers<'a, D> {
             return false;
         }
         self.stalled_ms += elapsed_ms;
-        let held_a_whole_tick = self.counted_ms > 0;
-        if self.counted > 0 {
-            self.counted_ms += elapsed_ms;
+        let charged_for_full_tick = self.charged_ms > 0;
+        if self.charged_bytes > 0 {
+            self.charged_ms += elapsed_ms;
         }
         self.stalled_ms > self.shared.options.client_timeout_ms
-            || (held_a_whole_tick && self.shared.is_over_memory_budget())
+            || (charged_for_full_tick && self.shared.is_over_memory_budget())
     }
 
-    fn count(&mut self, bytes: usize) {
-        if bytes + OUTPUT_MAX < self.counted {
+    fn set_charged_bytes(&mut self, bytes: usize) {
+        if bytes + OUTPUT_MAX < self.charged_bytes {
             // A large message has just been consumed. Copy the remaining bytes to free its
             // allocation.
             (self.input, self.output) = (self.input[..].into(), self.output[..].into());
         }
-        if bytes != self.counted {
-            // If `bytes` is below `counted`, the addition wraps around and acts as a subtraction.
+        if bytes != self.charged_bytes {
+            // If `bytes` is below `charged_bytes`, the addition wraps around and acts as a subtraction.
             self.shared
                 .buffered
-                .fetch_add(bytes.wrapping_sub(self.counted), Ordering::Relaxed);
-            self.counted = bytes;
+                .fetch_add(bytes.wrapping_sub(self.charged_bytes), Ordering::Relaxed);
+            self.charged_bytes = bytes;
         }
         if bytes == 0 {
-            self.counted_ms = 0;
+            self.charged_ms = 0;
         }
     }
 }
 
 impl<D> Drop for Buffers<'_, D> {
     fn drop(&mut self) {
-        self.count(0);
+        self.set_charged_bytes(0);
     }
 }

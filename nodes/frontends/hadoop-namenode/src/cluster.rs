@@ -41,19 +41,19 @@ impl<E: Sockets> RpcCall<'_, E> {
     }
 
     pub(crate) async fn save_namespace(&self) -> CallResult {
-        self.operate(admin::Request::SaveNamespace).await?;
+        self.admin_call(admin::Request::SaveNamespace).await?;
         response(&FlagProto { result: true })
     }
 
     pub(crate) async fn roll_edits(&self) -> CallResult {
-        let rolled = self.operate(admin::Request::RollEdits).await?;
+        let rolled = self.admin_call(admin::Request::RollEdits).await?;
         let value = parts!(rolled, admin::Response::AtTxid { txid } => txid.0);
         response(&NumberProto { value })
     }
 
     pub(crate) async fn meta_save(&self) -> CallResult {
         let TextProto { value: file } = self.request()?;
-        self.administer(admin::Request::MetaSave { file }).await
+        self.admin_command(admin::Request::MetaSave { file }).await
     }
 
     pub(crate) async fn get_server_defaults(&self) -> CallResult {
@@ -107,7 +107,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             Err(_) => return Err(Failure::unsupported("this rollingUpgrade action")),
         };
         let request = admin::Request::RollingUpgrade { action };
-        let answer = self.operate(request).await?;
+        let answer = self.admin_call(request).await?;
         let status = parts!(answer, admin::Response::RollingUpgrade { status } => status);
         let rolling_upgrade_info = match status.upgrade {
             None => None,
@@ -194,7 +194,7 @@ impl<E: Sockets> RpcCall<'_, E> {
     }
 
     async fn all_datanodes(&self) -> Result<Vec<DatanodeStatus>, Failure> {
-        let report = self.operate(admin::Request::DatanodeReport).await?;
+        let report = self.admin_call(admin::Request::DatanodeReport).await?;
         Ok(parts!(report, admin::Response::Datanodes { nodes, .. } => nodes))
     }
 
@@ -202,10 +202,10 @@ impl<E: Sockets> RpcCall<'_, E> {
     async fn datanodes(&self) -> Result<Vec<DatanodeStatus>, Failure> {
         let args: GetDatanodeReportRequestProto = self.request()?;
         let nodes = self.all_datanodes().await?;
-        let wanted = args.r#type();
+        let report_type = args.r#type();
         Ok(nodes
             .into_iter()
-            .filter(|node| is_wanted(wanted, node.state))
+            .filter(|node| matches_report_type(report_type, node.state))
             .collect())
     }
 
@@ -246,7 +246,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         let answer = match action {
             // Any user may query the state.
             admin::SafeModeAction::Get => self.front_end.namenode.admin(request).await?,
-            _ => self.operate(request).await?,
+            _ => self.admin_call(request).await?,
         };
         let result = parts!(answer, admin::Response::SafeMode { on, .. } => on);
         response(&FlagProto { result })
@@ -258,7 +258,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             let message = "Bandwidth should not be negative";
             return Err(Failure::new(exception::ILLEGAL_ARGUMENT, message));
         };
-        self.administer(admin::Request::SetBalancerBandwidth { bytes_per_s })
+        self.admin_command(admin::Request::SetBalancerBandwidth { bytes_per_s })
             .await
     }
 }
@@ -275,8 +275,8 @@ fn admin_state(state: DatanodeState) -> AdminStateProto {
 
 /// Returns whether a report includes DataNodes in this state. Rejected DataNodes never appear in a
 /// report.
-fn is_wanted(wanted: DatanodeReportType, state: DatanodeState) -> bool {
-    match wanted {
+fn matches_report_type(report_type: DatanodeReportType, state: DatanodeState) -> bool {
+    match report_type {
         DatanodeReportType::All => state != DatanodeState::Refused,
         DatanodeReportType::Live => state.is_alive(),
         DatanodeReportType::Dead => state.is_dead(),

@@ -54,7 +54,7 @@ pub(crate) enum ClientError {
     #[error("{0}")]
     Refused(String),
     #[error("Connection context already processed")]
-    SecondContext,
+    DuplicateContext,
 }
 
 /// Serves a client until it disconnects.
@@ -87,7 +87,7 @@ pub(crate) async fn serve<E: Sockets>(
             exception::AUTHORIZATION,
             reason,
         ),
-        ClientError::SecondContext => {
+        ClientError::DuplicateContext => {
             put_fatal(
                 output,
                 RpcErrorCode::FatalInvalidRpcHeader,
@@ -108,7 +108,7 @@ async fn handshake<E: Sockets>(
     stream: &E::Stream,
     buffers: &mut Buffers<'_, E::Detached>,
 ) -> Result<Session, ClientError> {
-    let origin = Origin::of(stream.peer_addr().ip(), stream.local_addr().ip());
+    let origin = Origin::from_addresses(stream.peer_addr().ip(), stream.local_addr().ip());
     let mut authentication = receive(stream, buffers, take_preamble).await?;
     let refusal = loop {
         match (receive(stream, buffers, take_frame).await?, authentication) {
@@ -195,7 +195,9 @@ async fn serve_calls<E: Sockets>(
                     running += weight(&call);
                     calls.push(run(front_end, session, call));
                 }
-                Some(Frame::Context(_) | Frame::Sasl(_)) => return Err(ClientError::SecondContext),
+                Some(Frame::Context(_) | Frame::Sasl(_)) => {
+                    return Err(ClientError::DuplicateContext);
+                }
             }
         }
         if wants_input {
@@ -258,25 +260,25 @@ fn weight(call: &Call) -> u32 {
 }
 
 /// A completed call and its result.
-struct Finished {
+struct CompletedCall {
     call: Call,
     answer: CallResult,
     /// The latest txid that the response reflects.
     state: Option<i64>,
 }
 
-async fn run<E: Sockets>(front_end: &FrontEnd<E>, session: &Session, call: Call) -> Finished {
+async fn run<E: Sockets>(front_end: &FrontEnd<E>, session: &Session, call: Call) -> CompletedCall {
     let rpc_call = RpcCall::new(front_end, session, &call);
     let answer = methods::answer(&rpc_call).await;
     let state = call.header.state_id.and(rpc_call.state());
-    Finished {
+    CompletedCall {
         call,
         answer,
         state,
     }
 }
 
-impl Finished {
+impl CompletedCall {
     fn put<E: Sockets>(self, front_end: &FrontEnd<E>, session: &Session, out: &mut BytesMut) {
         let Call { header, method, .. } = &self.call;
         match self.answer {

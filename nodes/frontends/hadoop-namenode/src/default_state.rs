@@ -50,19 +50,20 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn on_acl(&self, request: fn(String, Vec<AclEntry>) -> Request) -> CallResult {
         let AclRequestProto { src, acl_spec } = self.request()?;
         let entries = acl_spec.into_iter().map(AclEntry::try_from);
-        self.done(request(src, entries.collect::<Result<_, _>>()?))
+        self.forward_unit(request(src, entries.collect::<Result<_, _>>()?))
             .await
     }
 
     pub(crate) async fn get_xattrs(&self) -> CallResult {
         let GetXAttrsRequestProto { src, x_attrs } = self.request()?;
         let names = x_attrs.iter().map(XAttrProto::prefixed_name).collect();
-        self.done(Request::GetXAttrs { path: src, names }).await
+        self.forward_unit(Request::GetXAttrs { path: src, names })
+            .await
     }
 
     pub(crate) async fn set_quota(&self) -> CallResult {
         let request: SetQuotaRequestProto = self.request()?;
-        self.done(Request::SetQuota {
+        self.forward_unit(Request::SetQuota {
             path: request.path,
             names: quota_change(request.namespace_quota)?,
             space: quota_change(request.storagespace_quota)?,
@@ -79,7 +80,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn set_storage_policy(&self) -> CallResult {
         let SetPolicyRequestProto { src, policy_name } = self.request()?;
-        self.done(Request::SetStoragePolicy {
+        self.forward_unit(Request::SetStoragePolicy {
             path: src,
             policy: policy_name.unwrap_or_default(),
         })
@@ -91,7 +92,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         let policy = policy_name.filter(|name| !name.is_empty());
         let policy =
             policy.ok_or_else(|| Failure::unsupported("The default erasure coding policy"))?;
-        self.done(Request::SetErasureCodingPolicy { path: src, policy })
+        self.forward_unit(Request::SetErasureCodingPolicy { path: src, policy })
             .await
     }
 

@@ -101,7 +101,7 @@ protocols! {
             "getFsReplicatedBlockStats" => call.get_fs_replicated_block_stats().await,
             "getFsECBlockGroupStats" => default_state::block_group_stats(),
             "getHAServiceState" => call.get_ha_service_state().await,
-            "msync" => call.done(Request::Msync).await,
+            "msync" => call.forward_unit(Request::Msync).await,
             "listCorruptFileBlocks" => call.list_corrupt_file_blocks().await,
             "listOpenFiles" => call.list_open_files().await,
             "getDatanodeReport" => call.get_datanode_report().await,
@@ -110,14 +110,14 @@ protocols! {
             "setSafeMode" => call.set_safe_mode().await,
             "saveNamespace" => call.save_namespace().await,
             "rollEdits" => call.roll_edits().await,
-            "refreshNodes" => call.administer(admin::Request::RefreshNodes).await,
+            "refreshNodes" => call.admin_command(admin::Request::RefreshNodes).await,
             "setBalancerBandwidth" => call.set_balancer_bandwidth().await,
             "metaSave" => call.meta_save().await,
             "rollingUpgrade" => call.rolling_upgrade().await,
             // These two calls apply to HDFS's non-rolling upgrades, which are never in progress in
             // Hadal.
             "upgradeStatus" => response(&FlagProto { result: true }),
-            "finalizeUpgrade" => call.done(Request::CheckSuperuser { request: None }).await,
+            "finalizeUpgrade" => call.forward_unit(Request::CheckSuperuser { request: None }).await,
         }
         "org.apache.hadoop.hdfs.protocol.proto.AclProtos" {
             "getAclStatus" => call.get_acl_status().await,
@@ -186,7 +186,7 @@ protocols! {
     as "org.apache.hadoop.security.protocolPB.RefreshUserMappingsProtocolPB" {
         "org.apache.hadoop.security.proto.RefreshUserMappingsProtocolProtos" {
             "refreshUserToGroupsMappings" =>
-                call.administer(admin::Request::RefreshUserToGroupsMappings).await,
+                call.admin_command(admin::Request::RefreshUserToGroupsMappings).await,
         }
     }
     unsupported ["refreshSuperUserGroupsConfiguration"]

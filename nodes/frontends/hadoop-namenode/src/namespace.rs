@@ -27,13 +27,13 @@ pub(crate) fn permission(bits: FsPermissionProto) -> u16 {
 
 /// Converts a replication factor. Negative Java values arrive as very large numbers and are mapped
 /// to 0, which is below the minimum.
-pub(crate) fn replication(sent: u32) -> u16 {
-    u16::try_from(sent.cast_signed().max(0)).unwrap_or(u16::MAX)
+pub(crate) fn replication(raw: u32) -> u16 {
+    u16::try_from(raw.cast_signed().max(0)).unwrap_or(u16::MAX)
 }
 
 /// Converts a Java `long` that arrived in an unsigned field. Returns `None` if it is negative.
-pub(crate) fn non_negative(sent: u64) -> Option<u64> {
-    (sent.cast_signed() >= 0).then_some(sent)
+pub(crate) fn non_negative(raw: u64) -> Option<u64> {
+    (raw.cast_signed() >= 0).then_some(raw)
 }
 
 fn illegal_argument(message: impl Into<String>) -> Failure {
@@ -75,7 +75,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn is_file_closed(&self) -> CallResult {
         let TextProto { value: path } = self.request()?;
-        self.flag(Request::IsFileClosed { path }).await
+        self.forward_bool(Request::IsFileClosed { path }).await
     }
 
     pub(crate) async fn get_listing(&self) -> CallResult {
@@ -151,8 +151,9 @@ impl<E: Sockets> RpcCall<'_, E> {
             offset,
             length,
         } = self.request()?;
-        let negative =
-            |what| illegal_argument(format!("Negative {what} is not supported. File: {src}"));
+        let negative = |argument| {
+            illegal_argument(format!("Negative {argument} is not supported. File: {src}"))
+        };
         let answer = self.forward(Request::GetBlockLocations {
             offset: non_negative(offset).ok_or_else(|| negative("offset"))?,
             length: non_negative(length).ok_or_else(|| negative("length"))?,
@@ -202,12 +203,13 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn check_access(&self) -> CallResult {
         let CheckAccessRequestProto { path, mode } = self.request()?;
         let access = (mode & 7) as u8;
-        self.done(Request::CheckAccess { path, access }).await
+        self.forward_unit(Request::CheckAccess { path, access })
+            .await
     }
 
     pub(crate) async fn mkdirs(&self) -> CallResult {
         let request: MkdirsRequestProto = self.request()?;
-        self.flag(Request::Mkdirs {
+        self.forward_bool(Request::Mkdirs {
             path: request.src,
             permission: permission(request.masked),
             create_parent: request.create_parent,
@@ -217,12 +219,13 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn rename(&self) -> CallResult {
         let RenameRequestProto { src, dst, .. } = self.request()?;
-        self.flag(Request::Move { from: src, to: dst }).await
+        self.forward_bool(Request::Move { from: src, to: dst })
+            .await
     }
 
     pub(crate) async fn rename2(&self) -> CallResult {
         let request: RenameRequestProto = self.request()?;
-        self.done(Request::Rename {
+        self.forward_unit(Request::Rename {
             overwrite: request.overwrite_dest(),
             to_trash: request.move_to_trash(),
             from: request.src,
@@ -233,7 +236,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn delete(&self) -> CallResult {
         let DeleteRequestProto { src, recursive } = self.request()?;
-        self.flag(Request::Delete {
+        self.forward_bool(Request::Delete {
             path: src,
             recursive,
         })
@@ -242,7 +245,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn concat(&self) -> CallResult {
         let request: ConcatRequestProto = self.request()?;
-        self.done(Request::Concat {
+        self.forward_unit(Request::Concat {
             target: request.trg,
             sources: request.srcs,
         })
@@ -251,7 +254,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn set_replication(&self) -> CallResult {
         let request: SetReplicationRequestProto = self.request()?;
-        self.flag(Request::SetReplication {
+        self.forward_bool(Request::SetReplication {
             path: request.src,
             replication: replication(request.replication),
         })
@@ -260,7 +263,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn set_permission(&self) -> CallResult {
         let request: SetPermissionRequestProto = self.request()?;
-        self.done(Request::SetPermission {
+        self.forward_unit(Request::SetPermission {
             path: request.src,
             permission: permission(request.permission),
         })
@@ -269,7 +272,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn set_owner(&self) -> CallResult {
         let request: SetOwnerRequestProto = self.request()?;
-        self.done(Request::SetOwner {
+        self.forward_unit(Request::SetOwner {
             path: request.src,
             owner: request.username.unwrap_or_default(),
             group: request.groupname.unwrap_or_default(),
@@ -280,7 +283,7 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn set_times(&self) -> CallResult {
         let request: SetTimesRequestProto = self.request()?;
         // A negative time leaves the current value unchanged.
-        self.done(Request::SetTimes {
+        self.forward_unit(Request::SetTimes {
             path: request.src,
             modified_ms: non_negative(request.mtime),
             accessed_ms: non_negative(request.atime),

@@ -140,24 +140,24 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
     }
 
     /// Sends a request that has an empty response.
-    pub(crate) async fn done(&self, request: Request) -> CallResult {
+    pub(crate) async fn forward_unit(&self, request: Request) -> CallResult {
         parts!(self.forward(request).await?, Response::Done => response(&EmptyProto {}))
     }
 
     /// Sends a request that has a boolean response.
-    pub(crate) async fn flag(&self, request: Request) -> CallResult {
+    pub(crate) async fn forward_bool(&self, request: Request) -> CallResult {
         let result = parts!(self.forward(request).await?, Response::Flag { value } => value);
         response(&FlagProto { result })
     }
 
-    /// Like [`Self::done`], but for a call whose only argument is a path.
+    /// Like [`Self::forward_unit`], but for a call whose only argument is a path.
     pub(crate) async fn on_path(&self, request: fn(String) -> Request) -> CallResult {
         let TextProto { value: path } = self.request()?;
-        self.done(request(path)).await
+        self.forward_unit(request(path)).await
     }
 
     /// Checks that the user is a superuser, then makes an administrative call.
-    pub(crate) async fn operate(
+    pub(crate) async fn admin_call(
         &self,
         request: admin::Request,
     ) -> Result<admin::Response, Failure> {
@@ -177,9 +177,9 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         Ok(self.front_end.namenode.admin(request).await?)
     }
 
-    /// Like [`Self::operate`], but for a call that has an empty response.
-    pub(crate) async fn administer(&self, request: admin::Request) -> CallResult {
-        self.operate(request).await?;
+    /// Like [`Self::admin_call`], but for a call that has an empty response.
+    pub(crate) async fn admin_command(&self, request: admin::Request) -> CallResult {
+        self.admin_call(request).await?;
         response(&EmptyProto {})
     }
 }

@@ -28,7 +28,7 @@ impl<E: Sockets> RpcCall<'_, E> {
     }
 
     pub(crate) async fn monitor_health(&self) -> CallResult {
-        let health = self.operate(admin::Request::CheckHealth).await?;
+        let health = self.admin_call(admin::Request::CheckHealth).await?;
         let (healthy, reason) =
             parts!(health, admin::Response::Health { healthy, reason } => (healthy, reason));
         if !healthy {
@@ -41,7 +41,7 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn transition(&self, to: HaState) -> CallResult {
         let request: TransitionRequestProto = self.request()?;
         let force = request.req_info.req_source == REQUEST_BY_USER_FORCED;
-        self.administer(admin::Request::Transition { to, force })
+        self.admin_command(admin::Request::Transition { to, force })
             .await
     }
 

@@ -27,9 +27,9 @@ use std::time::Duration;
 /// How long the server retries on a client's behalf while waiting for a block to complete. Retrying
 /// here is faster, because the NameNode learns of the completion shortly after the writer does,
 /// whereas Java clients back off for at least 400 ms.
-const SETTLE: Duration = Duration::from_secs(2);
-const SETTLE_PAUSE: Duration = Duration::from_millis(2);
-const SETTLE_PAUSE_MAX: Duration = Duration::from_millis(50);
+const RETRY_WINDOW: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(2);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(50);
 
 /// Maximum number of favored nodes to resolve per block, and the total time allowed for resolving
 /// them.
@@ -54,8 +54,8 @@ fn inode(file_id: Option<u64>) -> InodeId {
     InodeId(file_id.unwrap_or(0))
 }
 
-fn block(of: Option<&ExtendedBlockProto>) -> Option<Block> {
-    of.map(ExtendedBlockProto::block)
+fn block(proto: Option<&ExtendedBlockProto>) -> Option<Block> {
+    proto.map(ExtendedBlockProto::block)
 }
 
 /// Returns the UUIDs of these DataNodes. Skips non-Hadal nodes, which can never be chosen for a
@@ -64,8 +64,8 @@ fn uuids(nodes: &[DatanodeInfoProto]) -> Vec<DatanodeUuid> {
     nodes.iter().filter_map(|node| node.id.uuid()).collect()
 }
 
-fn foreign(what: &str, text: &str) -> Failure {
-    let message = format!("{what} {text} does not belong to Hadal");
+fn foreign_error(kind: &str, text: &str) -> Failure {
+    let message = format!("{kind} {text} does not belong to Hadal");
     Failure::new(exception::ILLEGAL_ARGUMENT, message)
 }
 
@@ -81,16 +81,16 @@ fn unlocated(pool: &str, block: &Block) -> LocatedBlockProto {
 }
 
 /// Retries a request for as long as the NameNode reports that a block or file is not yet complete.
-macro_rules! settled {
-    ($env:expr, $outcome:expr, $unsettled:pat) => {{
-        let (began, mut pause) = ($env.now(), SETTLE_PAUSE);
+macro_rules! retry_while {
+    ($env:expr, $outcome:expr, $pending:pat) => {{
+        let (started, mut pause) = ($env.now(), RETRY_DELAY);
         loop {
             let outcome: Result<Response, Fault> = $outcome;
-            if !matches!(&outcome, $unsettled) || $env.now().since(began) > SETTLE {
+            if !matches!(&outcome, $pending) || $env.now().since(started) > RETRY_WINDOW {
                 break outcome;
             }
             $env.sleep_until($env.now() + pause).await;
-            pause = (pause * 2).min(SETTLE_PAUSE_MAX);
+            pause = (pause * 2).min(RETRY_DELAY_MAX);
         }
     }};
 }
@@ -99,13 +99,13 @@ impl<E: Sockets> RpcCall<'_, E> {
     /// Returns the block pool ID. It is needed to encode a block in a response when the request has
     /// no block to copy the ID from.
     pub(crate) async fn pool(&self) -> Result<BlockPoolId, Failure> {
-        let known = &self.front_end.shared.pool;
-        if let Some(pool) = known.get() {
+        let cached = &self.front_end.shared.pool;
+        if let Some(pool) = cached.get() {
             return Ok(pool.clone());
         }
         let defaults = self.forward(Request::GetServerDefaults).await?;
         let defaults = parts!(defaults, Response::Defaults { defaults } => defaults);
-        Ok(known.get_or_init(|| defaults.pool).clone())
+        Ok(cached.get_or_init(|| defaults.pool).clone())
     }
 
     async fn located(&self, located: &LocatedBlock) -> Result<LocatedBlockProto, Failure> {
@@ -195,7 +195,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             writer_host: self.writer_host(!args.flags.is_empty()),
         };
         let client = &args.client_name;
-        let added = settled!(
+        let added = retry_while!(
             self.front_end.env,
             self.forward_as_writer(client, add()).await,
             Err(Fault {
@@ -229,7 +229,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             inode: inode(args.file_id),
             last: block(args.last.as_ref()),
         };
-        let completed = settled!(
+        let completed = retry_while!(
             self.front_end.env,
             self.forward_as_writer(&args.client_name, complete()).await,
             Ok(Response::Flag { value: false })
@@ -264,7 +264,7 @@ impl<E: Sockets> RpcCall<'_, E> {
     /// Returns whether the file was closed.
     async fn wait_until_closed(&self, path: &str) -> bool {
         let is_closed = || Request::IsFileClosed { path: path.into() };
-        let closed = settled!(
+        let closed = retry_while!(
             self.front_end.env,
             self.forward(is_closed()).await,
             Ok(Response::Flag { value: false })
@@ -310,7 +310,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         let nodes = args.new_nodes.iter().zip(&args.storage_ids);
         let nodes = nodes.map(|(node, storage)| {
             let target = parse_storage(storage).and_then(|storage| node.target(storage));
-            target.ok_or_else(|| foreign("DataNode", &node.datanode_uuid))
+            target.ok_or_else(|| foreign_error("DataNode", &node.datanode_uuid))
         });
         let request = Request::UpdatePipeline {
             path: String::new(),
@@ -328,7 +328,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         let existing = args.existings.iter().zip(&args.existing_storage_uuids);
         let existing = existing.map(|(node, storage)| {
             let target = parse_storage(storage).and_then(|storage| node.target(storage));
-            target.ok_or_else(|| foreign("DataNode", &node.id.datanode_uuid))
+            target.ok_or_else(|| foreign_error("DataNode", &node.id.datanode_uuid))
         });
         let request = Request::GetAdditionalDatanode {
             path: args.src,

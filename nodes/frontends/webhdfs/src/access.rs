@@ -44,8 +44,8 @@ const USER_NAMES: &str = "^[A-Za-z_][A-Za-z0-9._-]*[$]?$";
 fn is_user_name(name: &str) -> bool {
     let name = name.strip_suffix('$').unwrap_or(name);
     let is_first_char = |c: char| c.is_ascii_alphabetic() || c == '_';
-    let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    name.starts_with(is_first_char) && name.chars().all(is_part)
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    name.starts_with(is_first_char) && name.chars().all(is_name_char)
 }
 
 #[cfg(test)]
@@ -55,9 +55,11 @@ mod tests {
 
     fn admit(access: &Access, peer: &str, query: &str) -> Result<ProxiedUser, RemoteException> {
         let parameters = Parameters::parse(query).unwrap();
-        let own = "192.0.2.2".parse().unwrap();
+        let local = "192.0.2.2".parse().unwrap();
         let address = peer.parse().ok();
-        let client = address.map_or_else(Origin::unknown, |address| Origin::of(address, own));
+        let client = address.map_or_else(Origin::unknown, |address| {
+            Origin::from_addresses(address, local)
+        });
         super::admit(access, client, &parameters)
     }
 

@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 /// Maximum number of cached clients. Each client has its own socket and connections.
 const CLIENTS_MAX: usize = 128;
 /// Clients that have been idle this long are closed.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Open {
+struct CachedClient {
     user: ProxiedUser,
     dfs: Dfs,
-    used: Instant,
+    last_used: Instant,
 }
 
 /// The client cache. An open file keeps its client alive even after the client is evicted.
 pub(crate) struct Clients {
     options: ClientOptions,
     identity: Identity,
-    open: Mutex<Vec<Open>>,
+    open: Mutex<Vec<CachedClient>>,
 }
 
 impl Clients {
@@ -35,20 +35,20 @@ impl Clients {
         clients
     }
 
-    fn open(&self) -> MutexGuard<'_, Vec<Open>> {
+    fn open(&self) -> MutexGuard<'_, Vec<CachedClient>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the client for this user, creating it if necessary.
-    pub(crate) fn of(&self, user: &ProxiedUser) -> Result<Dfs, ClientError> {
+    pub(crate) fn for_user(&self, user: &ProxiedUser) -> Result<Dfs, ClientError> {
         let mut open = self.open();
-        let used = Instant::now();
-        if let Some(known) = open.iter_mut().find(|known| known.user == *user) {
-            known.used = used;
-            return Ok(known.dfs.clone());
+        let last_used = Instant::now();
+        if let Some(cached) = open.iter_mut().find(|cached| cached.user == *user) {
+            cached.last_used = last_used;
+            return Ok(cached.dfs.clone());
         }
         if open.len() == CLIENTS_MAX {
-            let oldest = (0..open.len()).min_by_key(|at| open[*at].used);
+            let oldest = (0..open.len()).min_by_key(|at| open[*at].last_used);
             open.swap_remove(oldest.expect("the cache is full, so it is not empty"));
         }
         let options = ClientOptions {
@@ -56,10 +56,10 @@ impl Clients {
             ..self.options.clone()
         };
         let dfs = connect(options, &self.identity)?;
-        open.push(Open {
+        open.push(CachedClient {
             user: user.clone(),
             dfs: dfs.clone(),
-            used,
+            last_used,
         });
         Ok(dfs)
     }
@@ -67,10 +67,12 @@ impl Clients {
 
 async fn close_idle(clients: Weak<Clients>) {
     loop {
-        tokio::time::sleep(IDLE / 4).await;
+        tokio::time::sleep(IDLE_TIMEOUT / 4).await;
         let Some(clients) = clients.upgrade() else {
             return;
         };
-        clients.open().retain(|open| open.used.elapsed() < IDLE);
+        clients
+            .open()
+            .retain(|open| open.last_used.elapsed() < IDLE_TIMEOUT);
     }
 }

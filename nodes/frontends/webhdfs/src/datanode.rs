@@ -28,11 +28,11 @@ pub fn datanode(nameservices: Vec<Options>) -> Router {
 
 async fn handle(State(nameservices): State<Arc<Vec<Nameservice>>>, request: Request) -> Response {
     let (parts, mut upload) = split_request(request);
-    let answer = match nameservice_of(&nameservices, &parts) {
-        Ok(nameservice) => answer(nameservice, &parts, &mut upload).await,
+    let reply = match nameservice_of(&nameservices, &parts) {
+        Ok(nameservice) => reply(nameservice, &parts, &mut upload).await,
         Err(error) => Err(error),
     };
-    finish(answer, upload).await
+    finish(reply, upload).await
 }
 
 /// Returns the nameservice for a request, as specified by the NameNode that redirected the client.
@@ -55,7 +55,7 @@ fn nameservice_of<'a>(
     })
 }
 
-async fn answer(
+async fn reply(
     nameservice: &Nameservice,
     parts: &Parts,
     upload: &mut Option<Upload>,

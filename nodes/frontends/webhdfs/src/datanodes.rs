@@ -71,7 +71,7 @@ impl Excluded {
 }
 
 /// Returns the nearest DataNode that holds a replica. `replicas` is sorted by distance.
-pub(crate) fn holder<'n>(
+pub(crate) fn nearest_holder<'n>(
     nodes: &'n [Datanode],
     replicas: &[ReplicaTarget],
     excluded: &Excluded,
@@ -84,34 +84,34 @@ pub(crate) fn holder<'n>(
 
 /// Fetches the DataNode list from the local NameNode.
 pub(crate) struct Datanodes {
-    own: Dfs,
+    dfs: Dfs,
     namenode: NamenodeAddress,
-    known: Mutex<Option<(Instant, Arc<[Datanode]>)>>,
-    turn: AtomicUsize,
+    cache: Mutex<Option<(Instant, Arc<[Datanode]>)>>,
+    round_robin: AtomicUsize,
 }
 
 impl Datanodes {
-    pub(crate) fn new(own: Dfs, namenode: NamenodeAddress) -> Self {
+    pub(crate) fn new(dfs: Dfs, namenode: NamenodeAddress) -> Self {
         Self {
-            own,
+            dfs,
             namenode,
-            known: Mutex::default(),
-            turn: AtomicUsize::new(0),
+            cache: Mutex::default(),
+            round_robin: AtomicUsize::new(0),
         }
     }
 
     /// Returns all DataNodes that clients can be redirected to.
     pub(crate) async fn all(&self) -> Result<Arc<[Datanode]>, RemoteException> {
         // Hold the lock during the fetch, so that concurrent requests share one response.
-        let mut known = self.known.lock().await;
-        if let Some((at, nodes)) = &*known
+        let mut cache = self.cache.lock().await;
+        if let Some((at, nodes)) = &*cache
             && at.elapsed() < CACHE_TTL
         {
             return Ok(Arc::clone(nodes));
         }
         let expect = Expect::node(Role::Namenode, self.namenode.name.clone());
         let request = &Request::DatanodeReport;
-        let report = self.own.admin(self.namenode.address, &expect, request);
+        let report = self.dfs.admin(self.namenode.address, &expect, request);
         let Response::Datanodes { nodes, .. } = report.await? else {
             return Err(RemoteException::new(
                 IO,
@@ -119,7 +119,7 @@ impl Datanodes {
             ));
         };
         let nodes: Arc<[Datanode]> = nodes.iter().filter_map(Datanode::of).collect();
-        *known = Some((Instant::now(), Arc::clone(&nodes)));
+        *cache = Some((Instant::now(), Arc::clone(&nodes)));
         Ok(nodes)
     }
 
@@ -131,9 +131,9 @@ impl Datanodes {
         client: Option<IpAddr>,
         excluded: &Excluded,
     ) -> Result<&'n Datanode, RemoteException> {
-        let usable = |is_wanted: &dyn Fn(&Datanode) -> bool| -> Vec<&'n Datanode> {
+        let usable = |predicate: &dyn Fn(&Datanode) -> bool| -> Vec<&'n Datanode> {
             let nodes = nodes.iter().filter(|node| !excluded.has(node));
-            nodes.filter(|node| is_wanted(node)).collect()
+            nodes.filter(|node| predicate(node)).collect()
         };
         let is_local = |node: &Datanode| Some(node.data.ip()) == client;
         let choices = [
@@ -142,8 +142,8 @@ impl Datanodes {
             usable(&|_| true),
         ];
         let best = choices.iter().find(|nodes| !nodes.is_empty());
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let next = best.map(|nodes| nodes[turn % nodes.len()]);
+        let round_robin = self.round_robin.fetch_add(1, Ordering::Relaxed);
+        let next = best.map(|nodes| nodes[round_robin % nodes.len()]);
         next.ok_or_else(|| {
             let message = "Failed to find datanode, suggest to check cluster health: no live DataNode has an HTTP server";
             RemoteException::new(IO, message)
@@ -181,8 +181,8 @@ mod tests {
         let http =
             |state, http| Datanode::of(&status(state, http)).map(|node| node.http.to_string());
         assert_eq!(http("live", "1.2.3.4:80").as_deref(), Some("1.2.3.4:80"));
-        let anywhere = http("stale", "0.0.0.0:9864");
-        assert_eq!(anywhere.as_deref(), Some("10.0.0.7:9864"));
+        let wildcard = http("stale", "0.0.0.0:9864");
+        assert_eq!(wildcard.as_deref(), Some("10.0.0.7:9864"));
         for (state, address) in [("dead", "1.2.3.4:80"), ("live", ""), ("live", "1.2.3.4:0")] {
             assert_eq!(http(state, address), None, "{state} {address}");
         }

@@ -2,7 +2,7 @@
 
 use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use crate::json;
-use crate::namespace::{PathRequest, done, unexpected};
+use crate::namespace::{PathRequest, empty_response, unexpected};
 use crate::operation::Feature;
 use axum::response::{IntoResponse, Response as HttpResponse};
 use hadal_hadoop::client::{XATTR_NAMESPACES, quota_change};
@@ -16,24 +16,24 @@ impl PathRequest<'_> {
         operation: Feature,
     ) -> Result<HttpResponse, RemoteException> {
         let path = self.path.to_owned();
-        let answer = |value: Value| Ok(json::answer(&value).into_response());
+        let reply = |value: Value| Ok(json::reply(&value).into_response());
         // `body` is the response to send if the NameNode accepts the request, or `None` for an
         // empty response.
         let (request, body) = match operation {
             Feature::GetAclStatus => {
                 return match self.dfs.call(Request::GetAclStatus { path }).await? {
-                    Response::FileInfo { status: Some(it) } => answer(json::acl_status(&it)),
+                    Response::FileInfo { status: Some(it) } => reply(json::acl_status(&it)),
                     other => Err(unexpected(&other)),
                 };
             }
             Feature::GetAllStoragePolicy => {
                 let all = json!({"BlockStoragePolicy": [json::hot_policy()]});
-                return answer(json!({"BlockStoragePolicies": all}));
+                return reply(json!({"BlockStoragePolicies": all}));
             }
             // Return no token, as HDFS does when Kerberos is off.
-            Feature::GetDelegationToken => return answer(json!({"Token": null})),
+            Feature::GetDelegationToken => return reply(json!({"Token": null})),
             Feature::GetSnapshottableDirectoryList => {
-                return answer(json!({"SnapshottableDirectoryList": null}));
+                return reply(json!({"SnapshottableDirectoryList": null}));
             }
             Feature::SetAcl => {
                 let entries = self.acl_spec(true)?;
@@ -88,7 +88,7 @@ impl PathRequest<'_> {
             Feature::DisallowSnapshot => (Request::DisallowSnapshot { path }, None),
         };
         self.dfs.call(request).await?;
-        body.map_or_else(done, answer)
+        body.map_or_else(empty_response, reply)
     }
 
     fn acl_spec(&self, with_access: bool) -> Result<Vec<AclEntry>, RemoteException> {
@@ -116,8 +116,8 @@ impl PathRequest<'_> {
 pub(crate) fn access_bits(symbols: &str) -> Option<u8> {
     let symbols: [u8; 3] = symbols.as_bytes().try_into().ok()?;
     let mut symbols = symbols.into_iter().zip(*b"rwx");
-    symbols.try_fold(0, |bits, (given, letter)| {
-        (given == letter || given == b'-').then_some(bits << 1 | u8::from(given == letter))
+    symbols.try_fold(0, |bits, (input, letter)| {
+        (input == letter || input == b'-').then_some(bits << 1 | u8::from(input == letter))
     })
 }
 
@@ -147,8 +147,8 @@ fn acl_entry(text: &str, with_access: bool) -> Option<AclEntry> {
 }
 
 /// Validates an extended attribute name and converts its namespace to lowercase.
-fn xattr_name(given: &str) -> Result<String, RemoteException> {
-    let parts = given.split_once('.').filter(|(_, name)| !name.is_empty());
+fn xattr_name(input: &str) -> Result<String, RemoteException> {
+    let parts = input.split_once('.').filter(|(_, name)| !name.is_empty());
     let known = parts.and_then(|(namespace, name)| {
         let mut known = XATTR_NAMESPACES.iter();
         let namespace = known.find(|known| known.eq_ignore_ascii_case(namespace))?;

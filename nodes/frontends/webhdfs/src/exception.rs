@@ -52,7 +52,7 @@ impl RemoteException {
 
 impl IntoResponse for RemoteException {
     fn into_response(self) -> Response {
-        (self.status(), json::answer(&json::exception(&self))).into_response()
+        (self.status(), json::reply(&json::exception(&self))).into_response()
     }
 }
 

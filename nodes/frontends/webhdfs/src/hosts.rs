@@ -51,8 +51,8 @@ impl Hosts {
         client: Origin,
     ) -> Result<(), String> {
         let (host, origin) = (text(headers, &HOST), text(headers, &ORIGIN));
-        let is_change = !method.is_safe();
-        if is_change && let Some(origin) = origin {
+        let is_mutation = !method.is_safe();
+        if is_mutation && let Some(origin) = origin {
             let site = origin.split_once("://").map(|(_, site)| site);
             if site.is_none() || site != host {
                 return Err(format!(
@@ -63,7 +63,7 @@ impl Hosts {
         // Browsers send `Origin` with every mutating request and `Accept-Language` with every
         // request, and pages cannot suppress either header.
         let is_browser = origin.is_some() || headers.contains_key(ACCEPT_LANGUAGE);
-        let must_be_known = match (is_change, is_browser) {
+        let must_be_known = match (is_mutation, is_browser) {
             (true, true) => true,
             // Require a known name from local clients, since they can always use `localhost`.
             (true, false) | (false, true) => client.is_here,
@@ -98,11 +98,11 @@ mod tests {
     }
 
     fn local_client() -> Origin {
-        Origin::of([127, 0, 0, 1].into(), [127, 0, 0, 1].into())
+        Origin::from_addresses([127, 0, 0, 1].into(), [127, 0, 0, 1].into())
     }
 
     fn remote_client() -> Origin {
-        Origin::of([10, 0, 0, 9].into(), [10, 0, 0, 1].into())
+        Origin::from_addresses([10, 0, 0, 9].into(), [10, 0, 0, 1].into())
     }
 
     fn is_allowed(method: &Method, headers: &[(HeaderName, &str)], client: Origin) -> bool {
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn addresses_loopback_and_own_names_are_known() {
-        for own in [
+        for trusted in [
             "127.0.0.1:9870",
             "10.1.2.3",
             "[::1]:9870",
@@ -122,7 +122,7 @@ mod tests {
             "nn1:9870",
             "Files.Example.Org.:80",
         ] {
-            assert!(hosts().owns(own), "{own}");
+            assert!(hosts().owns(trusted), "{trusted}");
         }
         for foreign in [
             "",
@@ -151,8 +151,8 @@ mod tests {
                 assert!(is_allowed(&Method::GET, &headers, client), "{origin}");
             }
         }
-        let own = [(HOST, "nn1:9870"), (ORIGIN, "http://nn1:9870")];
-        assert!(is_allowed(&Method::DELETE, &own, remote_client()));
+        let trusted = [(HOST, "nn1:9870"), (ORIGIN, "http://nn1:9870")];
+        assert!(is_allowed(&Method::DELETE, &trusted, remote_client()));
     }
 
     /// After DNS rebinding, the browser considers the attacker's pages to have the same origin as

@@ -18,10 +18,10 @@ const CRC32C: u8 = 2;
 const FILE_BUFFER_BYTES: u32 = 4096;
 
 /// An empty token, as encoded by `Token.encodeToUrlString`. HTTP readers do not need a block token.
-const NO_TOKEN: &str = "AAAAAA";
+const EMPTY_TOKEN: &str = "AAAAAA";
 
 /// Builds a response with a JSON body and the matching content type.
-pub(crate) fn answer(value: &Value) -> impl IntoResponse + use<> {
+pub(crate) fn reply(value: &Value) -> impl IntoResponse + use<> {
     ([(CONTENT_TYPE, "application/json")], value.to_string())
 }
 
@@ -226,7 +226,7 @@ fn located_block(pool: &str, located: &LocatedBlock, datanodes: &[Datanode]) -> 
             "generationStamp": located.block.generation_stamp.0,
             "numBytes": located.block.length,
         },
-        "blockToken": {"urlString": NO_TOKEN},
+        "blockToken": {"urlString": EMPTY_TOKEN},
         "cachedLocations": [],
         "isCorrupt": located.corrupt,
         "locations": locations,
@@ -277,7 +277,7 @@ mod tests {
     fn assert_schema(object: &Value, fields: &[(&str, &str)]) {
         for (name, kind) in fields {
             let value = &object[name];
-            let is_right = match *kind {
+            let has_expected_type = match *kind {
                 "integer" => value.is_i64() || value.is_u64(),
                 "string" => value.is_string(),
                 "boolean" => value.is_boolean(),
@@ -285,7 +285,7 @@ mod tests {
                 "object" => value.is_object(),
                 other => panic!("unknown type {other}"),
             };
-            assert!(is_right, "{name} is {value}, expected type {kind}");
+            assert!(has_expected_type, "{name} is {value}, expected type {kind}");
         }
     }
 
@@ -401,20 +401,20 @@ mod tests {
             quota: None,
             space_quota: None,
         };
-        let both = [
+        let common_fields = [
             ("quota", "integer"),
             ("spaceConsumed", "integer"),
             ("spaceQuota", "integer"),
             ("typeQuota", "object"),
         ];
         let content = &content_summary(&summary)["ContentSummary"];
-        assert_schema(content, &both);
+        assert_schema(content, &common_fields);
         let counts = [("directoryCount", "integer"), ("fileCount", "integer")];
         assert_schema(content, &counts);
         assert_schema(content, &[("length", "integer"), ("ecPolicy", "string")]);
         assert_eq!(content["quota"], -1);
         let usage = &quota_usage(&summary)["QuotaUsage"];
-        assert_schema(usage, &both);
+        assert_schema(usage, &common_fields);
         assert_eq!(usage["fileAndDirectoryCount"], 3);
     }
 

@@ -1,7 +1,7 @@
 //! WebHDFS on a NameNode: handles metadata operations and redirects clients for file data.
 
 use crate::access::STATIC_USER;
-use crate::datanodes::{Datanodes, Excluded, holder};
+use crate::datanodes::{Datanodes, Excluded, nearest_holder};
 use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException, SECURITY, STANDBY};
 use crate::json;
 use crate::namespace::PathRequest;
@@ -36,12 +36,12 @@ const DATA: &str = "data";
 struct Namenode {
     nameservice: Nameservice,
     /// A client that talks only to the local NameNode.
-    own: Dfs,
+    local_namenode: Dfs,
     datanodes: Datanodes,
     data: DataPath,
 }
 
-/// Builds the `/webhdfs/v1` routes for a NameNode's HTTP server. `own` is the local NameNode. While
+/// Builds the `/webhdfs/v1` routes for a NameNode's HTTP server. `local_namenode` is the local NameNode. While
 /// it is not active, clients get an error that makes them try another NameNode. Must be called
 /// inside the tokio runtime that will serve the routes.
 ///
@@ -49,11 +49,11 @@ struct Namenode {
 /// Returns [`ClientError::Setup`] if a socket cannot be opened.
 pub fn namenode(
     options: Options,
-    own: NamenodeAddress,
+    local_namenode: NamenodeAddress,
     data: DataPath,
 ) -> Result<Router, ClientError> {
     let mut local = ClientOptions {
-        namenodes: vec![own.clone()],
+        namenodes: vec![local_namenode.clone()],
         proxied: Some(ProxiedUser {
             name: STATIC_USER.into(),
             may_be_superuser: false,
@@ -65,8 +65,8 @@ pub fn namenode(
     let local = connect(local, &options.identity)?;
     let node = Namenode {
         nameservice: Nameservice::new(options),
-        own: local.clone(),
-        datanodes: Datanodes::new(local, own),
+        local_namenode: local.clone(),
+        datanodes: Datanodes::new(local, local_namenode),
         data,
     };
     let routes = Router::new()
@@ -78,12 +78,12 @@ pub fn namenode(
 
 async fn handle(State(node): State<Arc<Namenode>>, request: Request) -> Response {
     let (parts, mut upload) = split_request(request);
-    let answer = node.answer(&parts, &mut upload).await;
-    finish(answer, upload).await
+    let reply = node.reply(&parts, &mut upload).await;
+    finish(reply, upload).await
 }
 
 impl Namenode {
-    async fn answer(
+    async fn reply(
         &self,
         parts: &Parts,
         upload: &mut Option<Upload>,
@@ -122,7 +122,7 @@ impl Namenode {
             }
             (Operation::GetFileBlockLocations, _) => {
                 let located = locations(&dfs, &admitted, None).await?;
-                Ok(json::answer(&json::block_locations(&located)).into_response())
+                Ok(json::reply(&json::block_locations(&located)).into_response())
             }
             (Operation::GetBlockLocations, _) => self.located_blocks(&dfs, &admitted).await,
             (operation, _) => {
@@ -132,7 +132,7 @@ impl Namenode {
                     path: &admitted.path,
                     parameters: &admitted.parameters,
                 };
-                admitted.answer(operation).await
+                admitted.reply(operation).await
             }
         }
     }
@@ -145,7 +145,7 @@ impl Namenode {
             let message = format!("Operation category READ is not supported in state {reason}");
             Err(RemoteException::new(STANDBY, message))
         };
-        match self.own.service_state().await {
+        match self.local_namenode.service_state().await {
             Ok((HaState::Active, _)) => Ok(()),
             Ok((state, active)) if active.is_empty() => standby(state.to_string()),
             Ok((state, active)) => standby(format!("{state}; {active} is active")),
@@ -163,10 +163,10 @@ impl Namenode {
         let excluded = Excluded::parse(admitted.parameters.text("excludedatanodes"));
         check_new_path(&admitted.path).map_err(ClientError::Fault)?;
         let nodes = self.datanodes.all().await?;
-        if let Some(offset) = offset_of_interest(dfs, admitted).await? {
+        if let Some(offset) = locality_offset(dfs, admitted).await? {
             let located = locations(dfs, admitted, Some((offset, 1))).await?;
             let replicas = located.blocks.first().map(|block| &*block.locations);
-            if let Some(node) = holder(&nodes, replicas.unwrap_or_default(), &excluded) {
+            if let Some(node) = nearest_holder(&nodes, replicas.unwrap_or_default(), &excluded) {
                 return Ok(node.http.to_string());
             }
         }
@@ -180,7 +180,7 @@ impl Namenode {
         &self,
         admitted: &Admitted,
         address: &str,
-        more: &[(&str, &str)],
+        extra: &[(&str, &str)],
     ) -> Result<Response, RemoteException> {
         let op = admitted.parameters.op();
         let mut first = vec![
@@ -193,15 +193,15 @@ impl Namenode {
                 admitted.real_user().unwrap_or(&admitted.user.name),
             ),
         ];
-        first.extend(more);
-        let without = ["noredirect", "excludedatanodes"];
-        let query = admitted.parameters.query(&without, &first);
+        first.extend(extra);
+        let omitted = ["noredirect", "excludedatanodes"];
+        let query = admitted.parameters.query(&omitted, &first);
         let url = format!(
             "http://{address}{PREFIX}{}?{query}",
             escape_path(&admitted.path)
         );
         if admitted.parameters.flag("noredirect", false)? {
-            return Ok(json::answer(&json::location(&url)).into_response());
+            return Ok(json::reply(&json::location(&url)).into_response());
         }
         let location = HeaderValue::try_from(url).map_err(|error| {
             RemoteException::new(IO, format!("cannot build a URL for {address}: {error}"))
@@ -248,7 +248,7 @@ impl Namenode {
         let nodes = self.datanodes.all().await?;
         let located = locations(dfs, admitted, None).await?;
         let value = json::located_blocks(&located, &nodes);
-        Ok(json::answer(&value).into_response())
+        Ok(json::reply(&value).into_response())
     }
 }
 
@@ -267,10 +267,7 @@ async fn check_impersonation(dfs: &Dfs) -> Result<(), RemoteException> {
 
 /// Returns the file offset that determines which DataNode should serve the request, or `None` if
 /// any DataNode will do.
-async fn offset_of_interest(
-    dfs: &Dfs,
-    admitted: &Admitted,
-) -> Result<Option<u64>, RemoteException> {
+async fn locality_offset(dfs: &Dfs, admitted: &Admitted) -> Result<Option<u64>, RemoteException> {
     if admitted.operation == Operation::Create {
         return Ok(None);
     }

@@ -29,7 +29,7 @@ pub(crate) struct PathRequest<'a> {
 impl PathRequest<'_> {
     /// Runs the operation. Operations that involve file data, block locations or DataNodes are
     /// handled elsewhere.
-    pub(crate) async fn answer(&self, operation: Operation) -> Result<Response, RemoteException> {
+    pub(crate) async fn reply(&self, operation: Operation) -> Result<Response, RemoteException> {
         let Self {
             dfs,
             user,
@@ -91,21 +91,21 @@ impl PathRequest<'_> {
                     return Err(RemoteException::new(ILLEGAL_ARGUMENT, message));
                 }
                 dfs.set_owner(path, owner, group).await?;
-                return done();
+                return empty_response();
             }
             Operation::SetPermission => {
                 dfs.set_permission(path, self.permission()?).await?;
-                return done();
+                return empty_response();
             }
             Operation::SetTimes => {
                 let modified = parameters.time("modificationtime")?;
                 let accessed = parameters.time("accesstime")?;
                 dfs.set_times(path, modified, accessed).await?;
-                return done();
+                return empty_response();
             }
             Operation::Concat => {
                 dfs.concat(path, &parameters.paths("sources")?).await?;
-                return done();
+                return empty_response();
             }
             Operation::Truncate => {
                 parameters.required("newlength")?;
@@ -123,7 +123,7 @@ impl PathRequest<'_> {
             | Operation::GetFileBlockLocations
             | Operation::GetBlockLocations => return Err(unsupported(&parameters.op())),
         };
-        Ok(json::answer(&value).into_response())
+        Ok(json::reply(&value).into_response())
     }
 
     async fn status(&self) -> Result<FileStatus, RemoteException> {
@@ -142,8 +142,11 @@ impl PathRequest<'_> {
     /// Streams a whole directory listing, fetching pages as the client reads them.
     async fn list(&self) -> Result<Response, RemoteException> {
         let first = page(self.dfs, self.path, "").await?;
-        let pages = Pages::Text {
-            text: format!("{{\"FileStatuses\":{{\"FileStatus\":[{}", joined(&first)),
+        let pages = ListingState::Text {
+            text: format!(
+                "{{\"FileStatuses\":{{\"FileStatus\":[{}",
+                join_entries(&first)
+            ),
             after: next_page(&first),
         };
         let (dfs, path) = (self.dfs.clone(), self.path.to_owned());
@@ -163,7 +166,7 @@ impl PathRequest<'_> {
         let to = self.parameters.path("destination")?;
         let Some(options) = self.parameters.text("renameoptions") else {
             let moved = self.dfs.move_path(self.path, &to).await?;
-            return Ok(json::answer(&json::boolean(moved)).into_response());
+            return Ok(json::reply(&json::boolean(moved)).into_response());
         };
         let (mut overwrite, mut to_trash) = (false, false);
         for option in options.split(',') {
@@ -184,7 +187,7 @@ impl PathRequest<'_> {
             to_trash,
         };
         self.dfs.call(request).await?;
-        done()
+        empty_response()
     }
 
     async fn check_access(&self) -> Result<Response, RemoteException> {
@@ -194,7 +197,7 @@ impl PathRequest<'_> {
             RemoteException::parameter("fsaction", reason)
         })?;
         self.dfs.check_access(self.path, access).await?;
-        done()
+        empty_response()
     }
 
     /// Returns the existing trash directories for the current user or for all users. As in HDFS,
@@ -226,7 +229,7 @@ fn trash_root(user: &str) -> String {
 }
 
 /// Returns an empty success response.
-pub(crate) fn done() -> Result<Response, RemoteException> {
+pub(crate) fn empty_response() -> Result<Response, RemoteException> {
     Ok(StatusCode::OK.into_response())
 }
 
@@ -259,7 +262,7 @@ fn entries(page: &Listing) -> Vec<Value> {
     page.entries.iter().map(value).collect()
 }
 
-fn joined(page: &Listing) -> String {
+fn join_entries(page: &Listing) -> String {
     let entries: Vec<String> = entries(page).iter().map(Value::to_string).collect();
     entries.join(",\n")
 }
@@ -271,7 +274,7 @@ fn next_page(page: &Listing) -> Option<String> {
 }
 
 /// The progress of a streamed listing.
-enum Pages {
+enum ListingState {
     /// Send `text` next, followed by any entries that come after the name `after`.
     Text {
         text: String,
@@ -283,14 +286,17 @@ enum Pages {
     End,
 }
 
-impl Pages {
+impl ListingState {
     async fn next(self, dfs: &Dfs, path: &str) -> Result<Option<(String, Self)>, RemoteException> {
         let (mut text, after) = match self {
             Self::Text { text, after } => (text, after),
             Self::Rest { after } => {
                 let page = page(dfs, path, &after).await?;
-                let begin = if page.entries.is_empty() { "" } else { ",\n" };
-                (format!("{begin}{}", joined(&page)), next_page(&page))
+                let separator = if page.entries.is_empty() { "" } else { ",\n" };
+                (
+                    format!("{separator}{}", join_entries(&page)),
+                    next_page(&page),
+                )
             }
             Self::End => return Ok(None),
         };

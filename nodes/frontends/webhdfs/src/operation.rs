@@ -176,10 +176,10 @@ mod tests {
     fn operation_requires_the_correct_http_method() {
         let parse = Operation::parse;
         assert_eq!(parse(&Method::PUT, "MKDIRS").unwrap(), Operation::Mkdirs);
-        let wrong = parse(&Method::GET, "MKDIRS").unwrap_err();
-        assert_eq!(wrong.class, ILLEGAL_ARGUMENT);
+        let error = parse(&Method::GET, "MKDIRS").unwrap_err();
+        assert_eq!(error.class, ILLEGAL_ARGUMENT);
         assert!(
-            wrong
+            error
                 .message
                 .contains("MKDIRS is not a valid GET operation")
         );

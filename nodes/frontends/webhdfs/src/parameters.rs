@@ -59,7 +59,7 @@ impl Parameters {
 
     /// Returns a parameter's value, or `None` if it is missing or empty.
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
-        let mut found = self.0.iter().filter(|(known, _)| known == name);
+        let mut found = self.0.iter().filter(|(key, _)| key == name);
         found
             .next()
             .map(|(_, value)| value.as_str())
@@ -68,7 +68,7 @@ impl Parameters {
 
     /// Returns all values of a repeatable parameter.
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        let found = self.0.iter().filter(move |(known, _)| known == name);
+        let found = self.0.iter().filter(move |(key, _)| key == name);
         found.map(|(_, value)| value.as_str())
     }
 
@@ -104,15 +104,15 @@ impl Parameters {
         self.text(name).filter(|value| *value != "null")
     }
 
-    /// Parses a number between 0 and `most`, inclusive.
-    pub(crate) fn number(&self, name: &str, most: u64) -> Result<Option<u64>, RemoteException> {
+    /// Parses a number between 0 and `max`, inclusive.
+    pub(crate) fn number(&self, name: &str, max: u64) -> Result<Option<u64>, RemoteException> {
         let Some(value) = self.digits(name) else {
             return Ok(None);
         };
         match value.parse::<i64>().map(u64::try_from) {
-            Ok(Ok(number)) if number <= most => Ok(Some(number)),
+            Ok(Ok(number)) if number <= max => Ok(Some(number)),
             Ok(Ok(_)) => {
-                let reason = format!("Invalid parameter range: {name} = {value} > {most}");
+                let reason = format!("Invalid parameter range: {name} = {value} > {max}");
                 Err(RemoteException::parameter(name, reason))
             }
             Ok(Err(_)) => {
@@ -136,8 +136,8 @@ impl Parameters {
     }
 
     pub(crate) fn replication(&self) -> Result<Option<u16>, RemoteException> {
-        let copies = self.number("replication", i16::MAX as u64)?;
-        Ok(copies.map(|copies| u16::try_from(copies).expect("the range was checked above")))
+        let factor = self.number("replication", i16::MAX as u64)?;
+        Ok(factor.map(|factor| u16::try_from(factor).expect("the range was checked above")))
     }
 
     pub(crate) fn permission(&self, name: &str) -> Result<Option<u16>, RemoteException> {
@@ -166,15 +166,15 @@ impl Parameters {
         paths.map(|path| absolute(name, path)).collect()
     }
 
-    /// Builds a query string from these parameters, omitting those in `without` and prepending
-    /// those in `more`.
-    pub(crate) fn query(&self, without: &[&str], more: &[(&str, &str)]) -> String {
+    /// Builds a query string from these parameters, omitting those in `omitted` and prepending
+    /// those in `extra`.
+    pub(crate) fn query(&self, omitted: &[&str], extra: &[(&str, &str)]) -> String {
         let escape = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
         let kept = self.0.iter().map(|(name, value)| (&**name, &**value));
         let kept = kept.filter(|(name, _)| {
-            !without.contains(name) && more.iter().all(|(known, _)| known != name)
+            !omitted.contains(name) && extra.iter().all(|(key, _)| key != name)
         });
-        let pairs = more.iter().copied().chain(kept);
+        let pairs = extra.iter().copied().chain(kept);
         let pairs: Vec<String> = pairs
             .map(|(name, value)| format!("{}={}", escape(name), escape(value)))
             .collect();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_have_hdfs_ranges() {
+    fn numeric_ranges_match_hdfs() {
         let found = parse("a=12&b=null&c=-1&d=x&replication=3&modificationtime=-1&e=300000");
         assert_eq!(found.number("a", 100).unwrap(), Some(12));
         assert_eq!(found.number("b", 100).unwrap(), None);
@@ -234,8 +234,8 @@ mod tests {
         for (name, reason) in [("c", "c = -1 < 0"), ("d", "radix-10"), ("e", "> 100")] {
             let error = found.number(name, 100).unwrap_err();
             assert_eq!(error.class, ILLEGAL_ARGUMENT);
-            let begin = format!("Invalid value for webhdfs parameter \"{name}\": ");
-            assert!(error.message.starts_with(&begin), "{}", error.message);
+            let prefix = format!("Invalid value for webhdfs parameter \"{name}\": ");
+            assert!(error.message.starts_with(&prefix), "{}", error.message);
             assert!(error.message.contains(reason), "{}", error.message);
         }
     }

@@ -99,7 +99,7 @@ impl Nameservice {
     }
 
     pub(crate) fn client(&self, user: &ProxiedUser) -> Result<Dfs, RemoteException> {
-        Ok(self.clients.of(user)?)
+        Ok(self.clients.for_user(user)?)
     }
 }
 
@@ -112,10 +112,10 @@ pub(crate) fn split_request(request: Request) -> (Parts, Option<Upload>) {
 
 /// Completes a request by draining any unused body and returning the response.
 pub(crate) async fn finish(
-    answer: Result<Response, RemoteException>,
+    reply: Result<Response, RemoteException>,
     upload: Option<Upload>,
 ) -> Response {
-    let mut response = answer.unwrap_or_else(IntoResponse::into_response);
+    let mut response = reply.unwrap_or_else(IntoResponse::into_response);
     // HDFS sets this content type even when there is no body, and Hadoop's contract tests check for
     // it.
     let binary = HeaderValue::from_static("application/octet-stream");

@@ -21,7 +21,7 @@ const CONNECTIONS_MAX: usize = 4096;
 /// How long a client has to send the headers of its next request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// A client that reads nothing for this long is disconnected.
-const STALLED_MS: u32 = 300_000;
+const STALL_TIMEOUT_MS: u32 = 300_000;
 /// How long to back off after an error that is not specific to one client, such as too many open
 /// files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -29,9 +29,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Serves `routes` until the future is dropped. Connections that are still open at that point are
 /// closed when the runtime shuts down.
 pub async fn serve(listener: TcpListener, routes: Router) {
-    let free = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let permit = Arc::clone(&free).acquire_owned().await;
+        let permit = Arc::clone(&permits).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         let (stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -57,7 +57,7 @@ async fn serve_client(
     routes: Router,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     prepare(&stream)?;
-    let client = Origin::of(peer.ip(), stream.local_addr()?.ip());
+    let client = Origin::from_addresses(peer.ip(), stream.local_addr()?.ip());
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(Peer(client));
         routes.clone().call(request)
@@ -76,6 +76,6 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
     // Enable keepalives, so that a client may stay idle but a dead host is still detected.
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, HEAD_TIMEOUT)?;
-    sockopt::set_tcp_user_timeout(stream, STALLED_MS)?;
+    sockopt::set_tcp_user_timeout(stream, STALL_TIMEOUT_MS)?;
     Ok(())
 }

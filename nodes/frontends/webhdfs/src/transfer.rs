@@ -15,22 +15,22 @@ use hadal_client::{
 };
 
 /// A file that is being sent to a client.
-struct Reading {
+struct Download {
     input: DfsInputStream<TokioRuntime>,
     /// Number of bytes left to send.
-    left: u64,
+    remaining: u64,
 }
 
-impl Reading {
+impl Download {
     async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
-        if self.left == 0 {
+        if self.remaining == 0 {
             return Ok(None);
         }
         let Some(mut bytes) = self.input.read_chunk().await? else {
             return Ok(None);
         };
-        bytes.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
-        self.left -= bytes.len() as u64;
+        bytes.truncate(usize::try_from(self.remaining).unwrap_or(usize::MAX));
+        self.remaining -= bytes.len() as u64;
         Ok(Some(bytes))
     }
 }
@@ -51,18 +51,18 @@ pub(crate) async fn open(
     };
     input.seek(offset);
     let length = length.min(rest);
-    let mut reading = Reading {
+    let mut download = Download {
         input,
-        left: length,
+        remaining: length,
     };
     // Read the first bytes now, because errors can only be reported before the response starts.
-    let first = reading.next().await?;
-    let bytes = stream::try_unfold((first, reading), |(ready, mut reading)| async move {
+    let first = download.next().await?;
+    let bytes = stream::try_unfold((first, download), |(ready, mut download)| async move {
         let next = match ready {
             Some(bytes) => Some(bytes),
-            None => reading.next().await?,
+            None => download.next().await?,
         };
-        Ok::<_, ClientError>(next.map(|bytes| (bytes, (None, reading))))
+        Ok::<_, ClientError>(next.map(|bytes| (bytes, (None, download))))
     });
     let headers = [
         (CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -77,7 +77,7 @@ pub(crate) async fn open(
 /// Responds with a file's checksum.
 pub(crate) async fn checksum(dfs: &Dfs, path: &str) -> Result<Response, RemoteException> {
     let checksum = dfs.file_checksum(path).await?;
-    Ok(json::answer(&json::file_checksum(&checksum)).into_response())
+    Ok(json::reply(&json::file_checksum(&checksum)).into_response())
 }
 
 /// Creates a file from the request body. `authority` is the cluster's name in URIs.
@@ -119,21 +119,21 @@ async fn store(
     upload: &mut Option<Upload>,
 ) -> Result<(), RemoteException> {
     let mut upload = upload.take().expect("a request body is stored only once");
-    let storing = tokio::spawn(async move {
+    let write_task = tokio::spawn(async move {
         let stored = async {
             let mut output = opening.await?;
-            let mut broken = None;
+            let mut interruption = None;
             while let Some(bytes) = upload.next().await {
                 match bytes {
                     Ok(bytes) => output.write_bytes(bytes).await?,
                     Err(reason) => {
-                        broken = Some(reason);
+                        interruption = Some(reason);
                         break;
                     }
                 }
             }
             output.close().await?;
-            Ok::<_, ClientError>(broken)
+            Ok::<_, ClientError>(interruption)
         }
         .await;
         if stored.is_err() {
@@ -141,7 +141,7 @@ async fn store(
         }
         stored
     });
-    match storing.await {
+    match write_task.await {
         Ok(stored) => match stored? {
             None => Ok(()),
             Some(reason) => {

@@ -14,9 +14,9 @@ use tokio::time::timeout;
 const DISCARDED_MAX: usize = 64 << 20;
 
 /// Maximum time to spend draining an unused body.
-const DISCARD_TIME: Duration = Duration::from_secs(5);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// A client that sends nothing for this long is disconnected.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request body.
 pub(crate) struct Upload {
@@ -40,9 +40,9 @@ impl Upload {
     /// Returns a message describing the cause if the body ends prematurely.
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, String>> {
         self.expects_continue = false;
-        match timeout(SILENCE_MAX, self.data.next()).await {
+        match timeout(IDLE_TIMEOUT, self.data.next()).await {
             Ok(bytes) => Some(bytes?.map_err(|error| error.to_string())),
-            Err(_) => Some(Err(format!("no data received for {SILENCE_MAX:?}"))),
+            Err(_) => Some(Err(format!("no data received for {IDLE_TIMEOUT:?}"))),
         }
     }
 
@@ -62,7 +62,7 @@ impl Upload {
             }
             true
         };
-        timeout(DISCARD_TIME, reading).await.unwrap_or(false)
+        timeout(DISCARD_TIMEOUT, reading).await.unwrap_or(false)
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use futures_util::stream;
 
-    fn sent(parts: usize) -> Body {
+    fn body_of_mib(parts: usize) -> Body {
         let part = Bytes::from(vec![0; 1 << 20]);
         let parts = stream::iter((0..parts).map(move |_| Ok::<_, std::io::Error>(part.clone())));
         Body::from_stream(parts)
@@ -79,18 +79,18 @@ mod tests {
 
     #[tokio::test]
     async fn unused_body_is_drained_up_to_a_limit() {
-        let none = HeaderMap::new();
-        assert!(Upload::new(&none, Body::empty()).discard().await);
-        assert!(Upload::new(&none, sent(64)).discard().await);
-        assert!(!Upload::new(&none, sent(65)).discard().await);
+        let no_headers = HeaderMap::new();
+        assert!(Upload::new(&no_headers, Body::empty()).discard().await);
+        assert!(Upload::new(&no_headers, body_of_mib(64)).discard().await);
+        assert!(!Upload::new(&no_headers, body_of_mib(65)).discard().await);
     }
 
     #[tokio::test(start_paused = true)]
     async fn stalled_body_times_out() {
-        let none = HeaderMap::new();
+        let no_headers = HeaderMap::new();
         let stalled_body = || Body::from_stream(stream::pending::<Result<Bytes, std::io::Error>>());
-        assert!(!Upload::new(&none, stalled_body()).discard().await);
-        let silent = Upload::new(&none, stalled_body()).next().await;
+        assert!(!Upload::new(&no_headers, stalled_body()).discard().await);
+        let silent = Upload::new(&no_headers, stalled_body()).next().await;
         assert!(silent.is_some_and(|bytes| bytes.is_err()));
     }
 

@@ -74,7 +74,7 @@ async fn rejected_requests_never_reach_a_namenode() {
         users: Some(BTreeSet::from(["ann".to_owned()])),
         ..Access::default()
     };
-    let elsewhere = Access {
+    let other_network = Access {
         networks: vec!["10.0.0.0/8".parse().unwrap()],
         ..Access::default()
     };
@@ -83,7 +83,7 @@ async fn rejected_requests_never_reach_a_namenode() {
         (&only_ann, "bob", ""),
         (&only_ann, "hdfs", ""),
         (&only_ann, "ann", other_site),
-        (&elsewhere, "ann", ""),
+        (&other_network, "ann", ""),
     ] {
         let options = Options {
             client: ClientOptions::new([("nn1", address)]),
@@ -92,11 +92,11 @@ async fn rejected_requests_never_reach_a_namenode() {
             access: access.clone(),
             hosts: Hosts::default(),
         };
-        let own = NamenodeAddress {
+        let local_namenode = NamenodeAddress {
             name: "nn1".into(),
             address,
         };
-        let namenode_routes = namenode(options.clone(), own, DataPath::default());
+        let namenode_routes = namenode(options.clone(), local_namenode, DataPath::default());
         for routes in [namenode_routes.unwrap(), datanode(vec![options])] {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
             let listener = listener.unwrap();

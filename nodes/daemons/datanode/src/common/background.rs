@@ -64,12 +64,12 @@ impl Background {
     pub(crate) fn begin(&self, class: WorkClass, disk: usize) -> BackgroundTask<'_> {
         let wake = Notify::new();
         let mut disks = self.disks();
-        let known = disks.entry(disk).or_insert_with(|| Disk {
+        let entry = disks.entry(disk).or_insert_with(|| Disk {
             time: DiskTime::new(self.percent),
             wake: BTreeMap::new(),
         });
-        let id = known.time.add(class);
-        known.wake.insert(id, wake.clone());
+        let id = entry.time.add(class);
+        entry.wake.insert(id, wake.clone());
         BackgroundTask {
             background: self,
             disk,
@@ -116,8 +116,8 @@ impl BackgroundTask<'_> {
         });
     }
 
-    fn with_disk<T>(&self, act: impl FnOnce(&mut Disk) -> T) -> Option<T> {
-        self.background.disks().get_mut(&self.disk).map(act)
+    fn with_disk<T>(&self, f: impl FnOnce(&mut Disk) -> T) -> Option<T> {
+        self.background.disks().get_mut(&self.disk).map(f)
     }
 }
 
@@ -177,8 +177,8 @@ mod tests {
         let mut third_waits = Box::pin(third.turn(&clock));
         assert!((&mut second_waits).now_or_never().is_none());
         assert!((&mut third_waits).now_or_never().is_none());
-        let elsewhere = background.begin(WorkClass::Scan, 2);
-        assert!(elsewhere.turn(&clock).now_or_never().is_some());
+        let other_disk_task = background.begin(WorkClass::Scan, 2);
+        assert!(other_disk_task.turn(&clock).now_or_never().is_some());
 
         clock.0.set(clock.now().after_ms(4));
         first.end_turn(clock.now());

@@ -80,7 +80,7 @@ pub(crate) enum Shutdown {
 pub(crate) struct Counter(Arc<AtomicU32>);
 
 /// A guard that decrements its counter when dropped.
-pub(crate) struct Counted(Counter);
+pub(crate) struct CounterGuard(Counter);
 
 impl Counter {
     pub(crate) fn get(&self) -> u32 {
@@ -88,20 +88,20 @@ impl Counter {
     }
 
     /// Increments the count if it is below `limit`.
-    pub(crate) fn count_below(&self, limit: u32) -> Option<Counted> {
+    pub(crate) fn try_increment(&self, limit: u32) -> Option<CounterGuard> {
         let increment = |count: u32| (count < limit).then(|| count + 1);
         let counted = self.0.fetch_update(Relaxed, Relaxed, increment);
-        counted.is_ok().then(|| Counted(self.clone()))
+        counted.is_ok().then(|| CounterGuard(self.clone()))
     }
 
     /// Increments the count unconditionally.
-    pub(crate) fn count(&self) -> Counted {
+    pub(crate) fn count(&self) -> CounterGuard {
         self.0.fetch_add(1, Relaxed);
-        Counted(self.clone())
+        CounterGuard(self.clone())
     }
 }
 
-impl Drop for Counted {
+impl Drop for CounterGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Relaxed);
     }
@@ -115,10 +115,10 @@ mod tests {
     fn dropping_a_guard_decrements_the_count() {
         let counter = Counter::default();
         let one = counter
-            .count_below(2)
+            .try_increment(2)
             .expect("the counter should be below its limit");
         let two = counter.count();
-        assert!(counter.count_below(2).is_none());
+        assert!(counter.try_increment(2).is_none());
         drop(one);
         assert_eq!(counter.get(), 1);
         drop(two);

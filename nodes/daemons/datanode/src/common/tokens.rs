@@ -31,9 +31,9 @@ impl Keys {
 
     /// Adds the keys received from a NameNode.
     pub(crate) fn learn(&self, now: Tick, keys: &[BlockKey]) {
-        if let Some(known) = &self.0 {
-            let mut known = known.write().unwrap_or_else(PoisonError::into_inner);
-            known.learn(now, keys);
+        if let Some(verifier) = &self.0 {
+            let mut verifier = verifier.write().unwrap_or_else(PoisonError::into_inner);
+            verifier.learn(now, keys);
         }
     }
 
@@ -45,9 +45,11 @@ impl Keys {
         access: Access,
         user: Option<&str>,
     ) -> Result<(), Refusal> {
-        let Some(known) = &self.0 else { return Ok(()) };
-        let known = known.read().unwrap_or_else(PoisonError::into_inner);
-        known.verify(now, token, block, access, user)
+        let Some(verifier) = &self.0 else {
+            return Ok(());
+        };
+        let verifier = verifier.read().unwrap_or_else(PoisonError::into_inner);
+        verifier.verify(now, token, block, access, user)
     }
 
     /// Rejects the creation of a replica if the token is not fresh or was not issued for the
@@ -59,9 +61,11 @@ impl Keys {
         token: &BlockToken,
         block: BlockId,
     ) -> Result<(), Fault> {
-        let Some(known) = &self.0 else { return Ok(()) };
-        let mut known = known.write().unwrap_or_else(PoisonError::into_inner);
-        let verdict = known.admit_new(now, token, name);
+        let Some(verifier) = &self.0 else {
+            return Ok(());
+        };
+        let mut verifier = verifier.write().unwrap_or_else(PoisonError::into_inner);
+        let verdict = verifier.admit_new(now, token, name);
         verdict.map_err(|refusal| fault(name, block, &refusal))
     }
 
@@ -101,26 +105,26 @@ fn fault(name: &str, block: BlockId, refusal: &Refusal) -> Fault {
 }
 
 /// Rejects a caller that is not an operator.
-pub(crate) fn only_operators(caller: Role, what: &str) -> Result<(), Fault> {
+pub(crate) fn require_operator(caller: Role, operation: &str) -> Result<(), Fault> {
     if caller == Role::Admin {
         return Ok(());
     }
     let message = format!(
-        "{what} is restricted to operators, but the caller's certificate has the role {caller}"
+        "{operation} is restricted to operators, but the caller's certificate has the role {caller}"
     );
     Err(Fault::new(FaultClass::Forbidden, message))
 }
 
 /// Rejects a caller that is not a DataNode. Block recovery stops writers and transfers can replace
 /// replicas, so clients must not be allowed to do either.
-pub(crate) fn only_datanodes(caller: Role, what: &str) -> Result<(), Fault> {
+pub(crate) fn require_datanode(caller: Role, operation: &str) -> Result<(), Fault> {
     if caller == Role::Datanode {
         return Ok(());
     }
     Err(Fault::new(
         FaultClass::Forbidden,
         format!(
-            "{what} is restricted to DataNodes, but the caller's certificate has the role {caller}"
+            "{operation} is restricted to DataNodes, but the caller's certificate has the role {caller}"
         ),
     ))
 }

@@ -57,11 +57,11 @@ fn serve_stream<E: Env>(
     let env = &pools.first().env;
     match (incoming, service) {
         (Incoming::Append(ProtocolId::Transfer, stream), _) => {
-            let shard = Rc::clone(pools.of_write(&stream));
+            let shard = Rc::clone(pools.for_write_stream(&stream));
             env.spawn("datanode write", receive::receive(shard, caller, stream));
         }
         (Incoming::Read(ProtocolId::Transfer, stream), _) => {
-            let shard = Rc::clone(pools.of_read(&stream));
+            let shard = Rc::clone(pools.for_read_stream(&stream));
             env.spawn("datanode read", read::serve_read(shard, caller, stream));
         }
         (Incoming::Call(ProtocolId::Transfer, stream), _) => {

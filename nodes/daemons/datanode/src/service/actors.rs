@@ -70,7 +70,7 @@ async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
         slot.actor
             .borrow_mut()
             .handle_disconnected(service.env.now());
-        service.answered.notify();
+        service.response_received.notify();
         wait_to_redial(&service, &slot).await;
     }
 }
@@ -145,7 +145,7 @@ async fn serve<E: Env>(
             }
             outcome = calls.select_next_some() => {
                 handle_outcome(service, slot, outcome).await;
-                service.answered.notify();
+                service.response_received.notify();
             }
             () = woken => {}
             () = sleep => {}
@@ -193,7 +193,7 @@ async fn perform<E: Env>(
             Outcome::Report(storage, sent)
         }
         ActorOutput::SendDigest { storage, .. } => {
-            let answer = match digest
+            let response = match digest
                 .expect("the digest is requested whenever the output is SendDigest")
                 .await
             {
@@ -203,13 +203,14 @@ async fn perform<E: Env>(
                 }
                 Err(fault) => Err(CallError::Fault(fault)),
             };
-            match answer {
+            match response {
                 Ok(Response::Digest { claim, ask, .. }) => {
                     Outcome::Digest(storage, Ok(ask), Some(claim))
                 }
                 Ok(other) => {
-                    let what = format!("unexpected response to a digest report: {}", other.name());
-                    let fault = Fault::new(FaultClass::BadRequest, what);
+                    let description =
+                        format!("unexpected response to a digest report: {}", other.name());
+                    let fault = Fault::new(FaultClass::BadRequest, description);
                     Outcome::Digest(storage, Err(CallError::Fault(fault)), None)
                 }
                 Err(error) => Outcome::Digest(storage, Err(error), None),

@@ -25,7 +25,7 @@ pub(crate) fn run_all<E: Env>(
     slot: &ActorSlot,
     commands: Vec<Command>,
 ) {
-    let (began, count) = (service.env.now(), commands.len());
+    let (started, count) = (service.env.now(), commands.len());
     for command in commands {
         let admission = service
             .offer_service
@@ -43,7 +43,7 @@ pub(crate) fn run_all<E: Env>(
             }
         }
     }
-    let took_ms = service.env.now().ms_since(began);
+    let took_ms = service.env.now().ms_since(started);
     if took_ms > SLOW_MS {
         let name = &slot.peer.name;
         tracing::warn!("took {took_ms} ms to start {count} commands from NameNode {name}");
@@ -114,16 +114,16 @@ fn delete<E: Env>(service: &Rc<BlockPoolService<E>>, blocks: Vec<Block>, upgrade
 /// time.
 async fn invalidate<E: Env>(shard: Rc<Shard<E>>, blocks: Vec<Block>, upgrade: Option<TxId>) {
     let Ok(store) = shard.store() else { return };
-    let (began, count) = (shard.env.now(), blocks.len());
-    let removing = Mutex::new(());
+    let (started, count) = (shard.env.now(), blocks.len());
+    let removal_lock = Mutex::new(());
     let deletions = blocks
         .into_iter()
-        .map(|block| invalidate_one(&shard, &store, &removing, block, upgrade));
+        .map(|block| invalidate_one(&shard, &store, &removal_lock, block, upgrade));
     futures_util::stream::iter(deletions)
         .buffer_unordered(CONCURRENT_DELETIONS)
         .for_each(|()| ready(()))
         .await;
-    let took_ms = shard.env.now().ms_since(began);
+    let took_ms = shard.env.now().ms_since(started);
     if took_ms > SLOW_MS {
         tracing::warn!("took {took_ms} ms to delete {count} replicas for a single command");
     }
@@ -132,7 +132,7 @@ async fn invalidate<E: Env>(shard: Rc<Shard<E>>, blocks: Vec<Block>, upgrade: Op
 async fn invalidate_one<E: Env>(
     shard: &Rc<Shard<E>>,
     store: &ReplicaStore<E::Disk>,
-    removing: &Mutex<()>,
+    removal_lock: &Mutex<()>,
     block: Block,
     upgrade: Option<TxId>,
 ) {
@@ -152,7 +152,7 @@ async fn invalidate_one<E: Env>(
             shard
                 .report_change(deleted.storage, deleted.block, ChangeKind::Deleted)
                 .await;
-            let _turn = removing.lock().await;
+            let _guard = removal_lock.lock().await;
             if let Err(error) = store.collect(deleted).await {
                 tracing::warn!("cannot free the space used by {block}: {error}");
             }

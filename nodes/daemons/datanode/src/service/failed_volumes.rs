@@ -33,7 +33,7 @@ pub(crate) async fn watch<E: Env>(service: Rc<BlockPoolService<E>>) {
                     return stop_process(&service, &error.to_string()).await;
                 }
                 drop_failed(&service, &new);
-                fail_for_others(&service, &new);
+                fail_in_other_nameservices(&service, &new);
             }
         }
         let deadline = service
@@ -75,7 +75,10 @@ fn drop_failed<E: Env>(service: &Rc<BlockPoolService<E>>, new: &[(PathBuf, Strin
 /// Takes failed disks out of service for the other nameservices too, since they all share the same
 /// disks. Directories that were already missing at startup are skipped, because a missing directory
 /// does not imply that its disk has failed.
-fn fail_for_others<E: Env>(service: &Rc<BlockPoolService<E>>, new: &[(PathBuf, String)]) {
+fn fail_in_other_nameservices<E: Env>(
+    service: &Rc<BlockPoolService<E>>,
+    new: &[(PathBuf, String)],
+) {
     let is_volume = |dir: &Path| service.dirs().iter().any(|known| volume_dir(known) == dir);
     for other in service
         .all()
@@ -110,7 +113,7 @@ async fn report_exit<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
     }
     let reported = async {
         loop {
-            let mark = service.answered.mark();
+            let mark = service.response_received.mark();
             let now = service.env.now();
             if !service
                 .slots()
@@ -119,7 +122,7 @@ async fn report_exit<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
             {
                 return;
             }
-            service.answered.changed(mark).await;
+            service.response_received.changed(mark).await;
         }
     };
     let deadline = now.after_ms(LAST_REPORT_MS);

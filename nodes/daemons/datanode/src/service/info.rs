@@ -24,14 +24,14 @@ pub(crate) fn datanode_info<E: Env>(
     let (mut namenodes, mut pools) = (Vec::new(), Vec::new());
     for service in &all {
         for (dir, reason) in service.failed_volumes() {
-            let dir_shown = dir.display().to_string();
+            let display_path = dir.display().to_string();
             failed.entry(service.disk_of(&dir)).or_insert(FailedVolume {
-                dir: dir_shown,
+                dir: display_path,
                 reason,
             });
         }
         pools.extend(pool(service, &mut volumes));
-        namenodes.extend(served(service));
+        namenodes.extend(served_namenodes(service));
     }
     // Omit disks that have failed for any nameservice, because the other nameservices may not have
     // noticed the failure yet.
@@ -75,9 +75,9 @@ fn pool<E: Env>(
         used += report.pool_used;
         blocks += report.blocks;
         match volumes.get_mut(&disk) {
-            Some(known) => {
-                known.report.pool_used += report.pool_used;
-                known.report.blocks += report.blocks;
+            Some(existing) => {
+                existing.report.pool_used += report.pool_used;
+                existing.report.blocks += report.blocks;
             }
             None => drop(volumes.insert(
                 disk,
@@ -100,7 +100,7 @@ fn pool<E: Env>(
 }
 
 /// Returns the NameNodes of a nameservice.
-fn served<E: Env>(service: &BlockPoolService<E>) -> Vec<ServedNamenode> {
+fn served_namenodes<E: Env>(service: &BlockPoolService<E>) -> Vec<ServedNamenode> {
     let offer_service = service.offer_service.borrow();
     let (active, info) = (offer_service.active(), offer_service.info());
     let pool = info.map(|info| info.block_pool_id.clone());

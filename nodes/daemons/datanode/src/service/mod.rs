@@ -21,7 +21,7 @@ use crate::shard::jobs::JobSender;
 use crate::shard::notice::{AdminCall, NoticeReceiver};
 use crate::shard::short_circuit::LocalReads;
 use crate::volumes::known::KnownVolumes;
-use crate::volumes::{EpochRecord, Found};
+use crate::volumes::{DataDirs, EpochRecord};
 use async_channel::{Receiver, Sender};
 use futures_util::future::join_all;
 use futures_util::lock::Mutex;
@@ -89,7 +89,7 @@ pub(crate) struct BlockPoolService<E: Env> {
     /// Notified when an operation fails in a way that suggests a volume failure.
     pub(crate) volumes_suspected: Notify,
     /// Notified when a NameNode responds to a call or its connection is lost.
-    pub(crate) answered: Notify,
+    pub(crate) response_received: Notify,
     /// The services for all nameservices in this process, including this one.
     all: OnceCell<Vec<Weak<Self>>>,
     /// The data directories that were usable at startup.
@@ -127,7 +127,7 @@ impl<E: Env> BlockPoolService<E> {
         first: Rc<Shard<E>>,
         others: Vec<JobSender<Shard<E>>>,
         notices: NoticeReceiver,
-        found: Found<E::Disk>,
+        found: DataDirs<E::Disk>,
         namenodes: Option<NamenodeList>,
         local: Option<LocalReads>,
     ) -> Rc<Self> {
@@ -149,7 +149,7 @@ impl<E: Env> BlockPoolService<E> {
             last_served_in: Cell::default(),
             newest_replica: Cell::default(),
             volumes_suspected: Notify::new(),
-            answered: Notify::new(),
+            response_received: Notify::new(),
             all: OnceCell::new(),
             dirs: found.dirs,
             spaces: found.spaces,
@@ -230,7 +230,7 @@ impl<E: Env> BlockPoolService<E> {
         R: Send + 'static,
         J: Fn(&Rc<Shard<E>>) -> R + Clone + Send + 'static,
     {
-        let others = self.others.iter().map(|other| other.ask(job.clone()));
+        let others = self.others.iter().map(|other| other.query(job.clone()));
         let others = join_all(others.collect::<Vec<_>>());
         let mut all = vec![job(&self.first)];
         async move {
@@ -282,14 +282,14 @@ impl<E: Env> BlockPoolService<E> {
                 "this DataNode has no configuration file to read its NameNodes from",
             )
         })?;
-        let wanted = read(&self.config.nameservice)
+        let configured = read(&self.config.nameservice)
             .map_err(|error| Fault::new(FaultClass::InvalidArgument, error))?;
-        if wanted.is_empty() {
+        if configured.is_empty() {
             let message = "must pass at least one NameNode: cluster.namenodes is empty";
             return Err(Fault::new(FaultClass::InvalidArgument, message));
         }
         for slot in self.slots() {
-            if !wanted.contains(&slot.peer) {
+            if !configured.contains(&slot.peer) {
                 tracing::info!(
                     "NameNode {} was removed from the configuration",
                     slot.peer.name
@@ -304,7 +304,7 @@ impl<E: Env> BlockPoolService<E> {
         }
         let served: Vec<NamenodePeer> = self.slots().iter().map(|slot| slot.peer.clone()).collect();
         let is_new = |peer: &NamenodePeer| !served.contains(peer);
-        Ok(wanted.into_iter().filter(is_new).collect())
+        Ok(configured.into_iter().filter(is_new).collect())
     }
 
     /// Returns the call stream to the acknowledged active NameNode, if there is one and it is

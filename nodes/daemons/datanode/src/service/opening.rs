@@ -36,7 +36,7 @@ impl<E: Env> BlockPoolService<E> {
     }
 
     async fn open_volumes(&self, info: &NamespaceInfo) -> Result<(), RunError> {
-        let fresh = || {
+        let new_storage_uuid = || {
             StorageUuid(
                 (u128::from(self.env.random_u64()) << 64) | u128::from(self.env.random_u64()),
             )
@@ -50,7 +50,7 @@ impl<E: Env> BlockPoolService<E> {
             .filter(|(dir, _)| !failed.iter().any(|(failed, _)| failed == *dir))
             .map(|(dir, space)| VolumeSpec {
                 dir: volume_dir(dir),
-                storage_if_new: fresh(),
+                storage_if_new: new_storage_uuid(),
                 space: space.clone(),
             })
             .collect();

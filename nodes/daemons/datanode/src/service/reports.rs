@@ -91,9 +91,9 @@ pub(crate) fn round<E: Env>(
                 let mut parts = parts.await.into_iter();
                 let (mut tree, mut open) = parts.next().expect("there is at least one shard")?;
                 for part in parts {
-                    let (more, more_open) = part?;
-                    tree.merge(&more);
-                    open.extend(more_open);
+                    let (shard_part, shard_open) = part?;
+                    tree.merge(&shard_part);
+                    open.extend(shard_open);
                 }
                 Ok(report((hashes(&tree, ask), open)))
             }
@@ -246,7 +246,7 @@ pub(crate) async fn full<E: Env>(
     report_id: u64,
     includes: u64,
 ) -> Result<(), CallError> {
-    let begun = service.env.now();
+    let started = service.env.now();
     // Read the epoch before querying the shards, because the report claims to reflect all commands
     // up to this epoch. If the epoch were read afterward, it could be newer than the data that the
     // shards returned.
@@ -254,16 +254,16 @@ pub(crate) async fn full<E: Env>(
     let (mut finalized, mut open) = (Vec::new(), Vec::new());
     let parts = service.query_each_shard(move |shard| all_replicas(shard, storage));
     for part in parts.await {
-        let (more, more_open) = part.map_err(CallError::Fault)?;
-        finalized.extend(more);
-        open.extend(more_open);
+        let (shard_part, shard_open) = part.map_err(CallError::Fault)?;
+        finalized.extend(shard_part);
+        open.extend(shard_open);
     }
     let parts = finalized.len().div_ceil(REPORT_PART_MAX).max(1);
     let generated = service.env.now();
     let mut rest = finalized.as_slice();
     for part in 0..parts {
-        let (now, later) = rest.split_at(rest.len().min(REPORT_PART_MAX));
-        rest = later;
+        let (now, tail) = rest.split_at(rest.len().min(REPORT_PART_MAX));
+        rest = tail;
         let mut packed = Vec::with_capacity(now.len() * ReportEntries::ENTRY_LEN);
         now.iter()
             .for_each(|block| ReportEntries::push(&mut packed, block));
@@ -287,7 +287,7 @@ pub(crate) async fn full<E: Env>(
     tracing::info!(
         "sent a full block report for {storage} (replicas: {}, parts: {parts}); it took {} ms to generate and {} ms to send and process",
         finalized.len(),
-        generated.ms_since(begun),
+        generated.ms_since(started),
         service.env.now().ms_since(generated)
     );
     Ok(())

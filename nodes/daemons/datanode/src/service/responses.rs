@@ -209,8 +209,8 @@ async fn handle_version<E: Env>(
     software: &str,
     rolled_back: &[RolledBack],
 ) {
-    let known = service.offer_service.borrow_mut().handle_info(info);
-    if let Err(error) = known {
+    let identity_check = service.offer_service.borrow_mut().handle_info(info);
+    if let Err(error) = identity_check {
         let reason = format!("{error}; {}", service.identity_remedy());
         slot.foreign.replace(Some(reason));
         // Either side may be misconfigured, so keep running and retry. Register anyway, so that the
@@ -263,8 +263,8 @@ async fn handle_registered<E: Env>(
 ) {
     let now = service.env.now();
     // Check again, because the process at this address may have changed since the version request.
-    let known = service.offer_service.borrow_mut().handle_info(info);
-    if let Err(error) = known {
+    let identity_check = service.offer_service.borrow_mut().handle_info(info);
+    if let Err(error) = identity_check {
         let reason = format!("{error}; {}", service.identity_remedy());
         slot.actor.borrow_mut().handle_refused(now, reason);
         return;
@@ -277,7 +277,7 @@ async fn handle_registered<E: Env>(
     }
     service.common.keys.learn(now, keys);
     record_format(service, format).await;
-    service.env.serves();
+    service.env.notify_ready();
     slot.actor.borrow_mut().handle_registered(now);
     tracing::info!("registered with NameNode {}", slot.peer.name);
 }
@@ -294,13 +294,13 @@ fn is_refusal(fault: &Fault) -> bool {
 fn handle_reported(
     slot: &ActorSlot,
     now: Tick,
-    what: &str,
+    call_name: &str,
     result: Result<Response, CallError>,
     handle: impl FnOnce(&mut Actor, Tick, Option<&Failure<'_>>),
 ) {
     let error = result.err();
     if error.is_some() {
-        log_failure(slot, what, error.as_ref());
+        log_failure(slot, call_name, error.as_ref());
     }
     let failure = error.as_ref().map(failure_of);
     handle(&mut slot.actor.borrow_mut(), now, failure.as_ref());
@@ -313,8 +313,8 @@ fn failure_of(error: &CallError) -> Failure<'_> {
     }
 }
 
-fn call_failed(slot: &ActorSlot, what: &str, now: Tick, error: Option<CallError>) {
-    log_failure(slot, what, error.as_ref());
+fn call_failed(slot: &ActorSlot, call_name: &str, now: Tick, error: Option<CallError>) {
+    log_failure(slot, call_name, error.as_ref());
     let fault = match error {
         Some(CallError::Fault(fault)) => fault,
         _ => Fault::new(FaultClass::Retry, "the connection was lost"),
@@ -322,11 +322,11 @@ fn call_failed(slot: &ActorSlot, what: &str, now: Tick, error: Option<CallError>
     slot.actor.borrow_mut().handle_fault(now, &fault);
 }
 
-fn log_failure(slot: &ActorSlot, what: &str, error: Option<&CallError>) {
+fn log_failure(slot: &ActorSlot, call_name: &str, error: Option<&CallError>) {
     let name = &slot.peer.name;
     match error {
-        Some(error) => tracing::warn!("{what} to NameNode {name} failed: {error}"),
-        None => tracing::warn!("{what} to NameNode {name} received an unexpected response"),
+        Some(error) => tracing::warn!("{call_name} to NameNode {name} failed: {error}"),
+        None => tracing::warn!("{call_name} to NameNode {name} received an unexpected response"),
     }
 }
 

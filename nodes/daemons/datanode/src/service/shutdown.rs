@@ -76,13 +76,13 @@ fn open_writes<E: Env>(shard: &Rc<Shard<E>>) -> Vec<(PathBuf, Vec<Block>)> {
 async fn save_open_replicas<E: Env>(service: &BlockPoolService<E>) {
     let expires_ms = service.env.wall_ms() + service.config.restart_replica_expiration_ms;
     let mut open: BTreeMap<PathBuf, Vec<Block>> = BTreeMap::new();
-    for (dir, more) in service
+    for (dir, replicas) in service
         .query_each_shard(open_writes)
         .await
         .into_iter()
         .flatten()
     {
-        open.entry(dir).or_default().extend(more);
+        open.entry(dir).or_default().extend(replicas);
     }
     for (dir, open) in open.into_iter().filter(|(_, open)| !open.is_empty()) {
         if let Err(error) = restart_meta::save(service.env.disk(), &dir, expires_ms, open).await {

@@ -38,11 +38,11 @@ pub(crate) async fn restore_from_trash<E: Env>(
     // Take the lock so that the other actors also wait for the restore before they report.
     // Reporting too early could lose data: once all DataNodes have reported, a NameNode abandons
     // the last block of an open file if no DataNode has a replica.
-    let _turn = service.restore_lock.lock().await;
+    let _guard = service.restore_lock.lock().await;
     let mut is_changed = false;
-    for back in rolled_back {
-        if store.trash_upgrades().contains(&back.upgrade) {
-            restore_one(service, *back).await;
+    for rollback in rolled_back {
+        if store.trash_upgrades().contains(&rollback.upgrade) {
+            restore_one(service, *rollback).await;
             is_changed = true;
         }
     }
@@ -58,9 +58,9 @@ pub(crate) async fn restore_from_trash<E: Env>(
 }
 
 async fn restore_one<E: Env>(service: &Rc<BlockPoolService<E>>, rolled_back: RolledBack) {
-    let (working, finished) = async_channel::bounded::<()>(1);
+    let (done_tx, done_rx) = async_channel::bounded::<()>(1);
     service.on_each(move |shard| {
-        let (shard, working) = (Rc::clone(shard), working.clone());
+        let (shard, done_tx) = (Rc::clone(shard), done_tx.clone());
         shard.env.clone().spawn("datanode rollback", async move {
             let RolledBack {
                 upgrade,
@@ -75,9 +75,9 @@ async fn restore_one<E: Env>(service: &Rc<BlockPoolService<E>>, rolled_back: Rol
                     tracing::info!("upgrade {upgrade} was rolled back: restored {count} replicas");
                 }
             }
-            drop(working);
+            drop(done_tx);
         });
     });
-    // Nothing is ever sent. `recv` returns when the last shard drops `working`.
-    let _ = finished.recv().await;
+    // Nothing is ever sent. `recv` returns when the last shard drops `done_tx`.
+    let _ = done_rx.recv().await;
 }

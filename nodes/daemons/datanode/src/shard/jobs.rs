@@ -31,16 +31,16 @@ impl<T: 'static> JobSender<T> {
 
     /// Like [`Self::send`], but resolves to the job's result. The job is sent immediately, not when
     /// the future is first polled.
-    pub(crate) fn ask<R, J>(&self, job: J) -> impl Future<Output = R> + use<T, R, J>
+    pub(crate) fn query<R, J>(&self, job: J) -> impl Future<Output = R> + use<T, R, J>
     where
         R: Send + 'static,
         J: FnOnce(&Rc<T>) -> R + Send + 'static,
     {
-        let (reply, answer) = async_channel::bounded(1);
+        let (reply, response) = async_channel::bounded(1);
         self.send(move |remote_state| drop(reply.try_send(job(remote_state))));
         async move {
-            match answer.recv().await {
-                Ok(answer) => answer,
+            match response.recv().await {
+                Ok(response) => response,
                 // The process is exiting.
                 Err(_) => std::future::pending().await,
             }
@@ -50,9 +50,9 @@ impl<T: 'static> JobSender<T> {
 
 impl<T> JobReceiver<T> {
     /// Runs jobs as they arrive, for the life of the process.
-    pub(crate) async fn run(self, here: Rc<T>) {
+    pub(crate) async fn run(self, state: Rc<T>) {
         while let Ok(job) = self.0.recv().await {
-            job(&here);
+            job(&state);
         }
     }
 }
@@ -68,7 +68,7 @@ mod tests {
         let (sender, receiver) = jobs::<RefCell<Vec<u32>>>();
         let list = Rc::new(RefCell::new(Vec::new()));
         sender.send(|list| list.borrow_mut().push(1));
-        let length = sender.ask(|list| list.borrow().len());
+        let length = sender.query(|list| list.borrow().len());
         sender.send(|list| list.borrow_mut().push(2));
         assert!(receiver.run(Rc::clone(&list)).now_or_never().is_none());
         assert_eq!(length.now_or_never(), Some(1));

@@ -12,7 +12,7 @@ pub(crate) mod timeouts;
 
 use crate::common::background::BackgroundTask;
 use crate::common::eviction::Eviction;
-use crate::common::{Common, Counted};
+use crate::common::{Common, CounterGuard};
 use crate::config::{DatanodeConfig, volume_dir};
 use hadal_blockpool::{BlockScanner, RecentMean, WorkClass};
 use hadal_env::{Env, Net, Notify, Runtime};
@@ -78,7 +78,7 @@ pub(crate) struct Shard<E: Env> {
     log_limit: LogLimit,
 }
 
-fn unknown_namenode() -> Fault {
+fn not_connected_fault() -> Fault {
     Fault::new(
         FaultClass::Retry,
         "this DataNode has not connected to its NameNode yet; try again",
@@ -154,13 +154,13 @@ impl<E: Env> Shard<E> {
     /// Returns the replica store, or a retryable fault if it is not open yet.
     pub(crate) fn store(&self) -> Result<ReplicaStore<E::Disk>, Fault> {
         let open = self.open.borrow();
-        let (store, _) = open.as_ref().ok_or_else(unknown_namenode)?;
+        let (store, _) = open.as_ref().ok_or_else(not_connected_fault)?;
         Ok(store.clone())
     }
 
     pub(crate) fn identity(&self) -> Result<ServedIdentity, Fault> {
         let open = self.open.borrow();
-        let (_, identity) = open.as_ref().ok_or_else(unknown_namenode)?;
+        let (_, identity) = open.as_ref().ok_or_else(not_connected_fault)?;
         Ok(identity.clone())
     }
 
@@ -168,7 +168,7 @@ impl<E: Env> Shard<E> {
     /// happens if the shard count has changed since the client fetched the block locations.
     pub(crate) fn check_block(&self, pool: &BlockPoolId, id: BlockId) -> Result<(), Fault> {
         let open = self.open.borrow();
-        let (_, identity) = open.as_ref().ok_or_else(unknown_namenode)?;
+        let (_, identity) = open.as_ref().ok_or_else(not_connected_fault)?;
         if identity.pool != *pool {
             let message = format!("block belongs to BP {pool} instead of BP {}", identity.pool);
             return Err(Fault::new(FaultClass::IdentityMismatch, message));
@@ -252,22 +252,22 @@ impl<E: Env> Shard<E> {
             kind,
             delete_hint,
         });
-        self.notices.wait_for_room(&self.env).await;
+        self.notices.wait_for_capacity(&self.env).await;
     }
 
     /// Reports a corrupt local replica to every NameNode.
     pub(crate) async fn report_bad(&self, block: Block, storage: StorageUuid) {
         tracing::warn!("the replica of {block} in {storage} is corrupt");
         self.notices.send(Notice::Corrupt { storage, block });
-        self.notices.wait_for_room(&self.env).await;
+        self.notices.wait_for_capacity(&self.env).await;
     }
 
-    /// Records the latency of a replica sync that started at `began`.
-    pub(crate) fn record_sync(&self, storage: StorageUuid, began: Tick) {
+    /// Records the latency of a replica sync that started at `started`.
+    pub(crate) fn record_sync(&self, storage: StorageUuid, started: Tick) {
         let now = self.env.now();
         let mut syncs = self.syncs.borrow_mut();
         let mean = syncs.entry(storage).or_default();
-        mean.add(now, now.since(began));
+        mean.add(now, now.since(started));
     }
 
     /// Returns the recent average sync latency in microseconds, or 0 if unknown.
@@ -320,12 +320,12 @@ impl<E: Env> Shard<E> {
     }
 
     /// Counts an open block stream until the returned guard is dropped.
-    pub(crate) fn count_stream(&self) -> Result<Counted, Fault> {
+    pub(crate) fn count_stream(&self) -> Result<CounterGuard, Fault> {
         if self.eviction.is_shutting_down() {
             return Err(self.eviction.fault(&self.config.name));
         }
         let (streams, limit) = (&self.common.streams, self.config.streams_max);
-        streams.count_below(limit).ok_or_else(|| {
+        streams.try_increment(limit).ok_or_else(|| {
             let (name, open) = (&self.config.name, streams.get());
             let message = format!(
                 "{name} has {open} open block streams, and the limit is {limit} (datanode.streams_max)"
@@ -335,9 +335,9 @@ impl<E: Env> Shard<E> {
     }
 
     /// Counts a balancer move until the returned guard is dropped.
-    pub(crate) fn begin_move(&self) -> Result<Counted, Fault> {
+    pub(crate) fn begin_move(&self) -> Result<CounterGuard, Fault> {
         let limit = self.config.balance_moves_max;
-        self.common.moves.count_below(limit).ok_or_else(|| {
+        self.common.moves.try_increment(limit).ok_or_else(|| {
             let message = format!(
                 "{} is already running the maximum of {limit} balancer moves (datanode.balance_moves_max)",
                 self.config.name
@@ -348,10 +348,10 @@ impl<E: Env> Shard<E> {
 
     /// Charges `bytes` to the balancer budget and waits as long as the rate limit requires.
     pub(crate) async fn throttle_move(&self, bytes: u64) {
-        let mut left = bytes;
-        while left > 0 {
-            let (part, free_at) = self.common.balance.charge(self.env.now(), left);
-            left -= part;
+        let mut remaining = bytes;
+        while remaining > 0 {
+            let (part, free_at) = self.common.balance.charge(self.env.now(), remaining);
+            remaining -= part;
             self.env.sleep_until(free_at).await;
         }
     }

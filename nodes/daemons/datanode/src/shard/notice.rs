@@ -59,7 +59,7 @@ pub(crate) struct NoticeSender(Sender<Notice>);
 pub(crate) struct NoticeReceiver(Receiver<Notice>);
 
 /// Creates a notice queue. Sending never blocks, because notices must arrive in the order of the
-/// events that caused them. [`NoticeSender::wait_for_room`] keeps the queue bounded.
+/// events that caused them. [`NoticeSender::wait_for_capacity`] keeps the queue bounded.
 pub(crate) fn notices() -> (NoticeSender, NoticeReceiver) {
     let (sender, receiver) = async_channel::unbounded();
     (NoticeSender(sender), NoticeReceiver(receiver))
@@ -85,7 +85,7 @@ impl NoticeSender {
 
     /// Waits while too many notices are queued. Tasks that send frequently call this after each
     /// notice, so the queue exceeds its limit by at most one notice per task.
-    pub(crate) async fn wait_for_room<E: Env>(&self, env: &E) {
+    pub(crate) async fn wait_for_capacity<E: Env>(&self, env: &E) {
         while self.0.len() >= WAITING_MAX {
             env.sleep_until(env.now().after_ms(PAUSE_MS)).await;
         }

@@ -40,9 +40,9 @@ impl<E: Env> Pools<E> {
 
     /// Returns the shard for the block in a writer's header. If the header is malformed, any shard
     /// can reject it.
-    pub(crate) fn of_write<C: Conn>(&self, stream: &AppendReceiver<C>) -> &Rc<Shard<E>> {
+    pub(crate) fn for_write_stream<C: Conn>(&self, stream: &AppendReceiver<C>) -> &Rc<Shard<E>> {
         match &*self.0 {
-            [only] => only,
+            [sole_shard] => sole_shard,
             _ => match stream.header::<WriteBlock>() {
                 Ok(header) => self.of(&header.pool),
                 Err(_) => self.first(),
@@ -50,10 +50,10 @@ impl<E: Env> Pools<E> {
         }
     }
 
-    /// Like [`Self::of_write`], but for a reader.
-    pub(crate) fn of_read<C: Conn>(&self, stream: &ReadResponder<C>) -> &Rc<Shard<E>> {
+    /// Like [`Self::for_write_stream`], but for a reader.
+    pub(crate) fn for_read_stream<C: Conn>(&self, stream: &ReadResponder<C>) -> &Rc<Shard<E>> {
         match &*self.0 {
-            [only] => only,
+            [sole_shard] => sole_shard,
             _ => match stream.header::<ReadBlock>() {
                 Ok(header) => self.of(&header.pool),
                 Err(_) => self.first(),

@@ -24,7 +24,7 @@ const MIN_BYTES: u64 = 4096;
 /// How long the directory scanner pauses between batches of file names.
 const NAMES_PAUSE_MS: u64 = 1;
 /// The maximum number of unknown files to log by name. The rest are only counted.
-const NAMED_MAX: usize = 10;
+const LOGGED_FILES_MAX: usize = 10;
 
 pub(crate) fn scan_all<E: Env>(shard: &Rc<Shard<E>>) {
     let Ok(store) = shard.store() else { return };
@@ -58,20 +58,20 @@ pub(crate) fn suspect<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
         Some(true) => shard.suspected.notify(),
         Some(false) => {}
         None => {
-            let on = Rc::clone(shard);
-            let check = async move { on.check_replica(id).await };
+            let task_shard = Rc::clone(shard);
+            let check = async move { task_shard.check_replica(id).await };
             shard.env.spawn("datanode suspect", check);
         }
     }
 }
 
-/// Calls `act` with a volume's block scanner. Returns `None` if no scanner is running.
+/// Calls `f` with a volume's block scanner. Returns `None` if no scanner is running.
 fn with_scanner<E: Env, T>(
     shard: &Shard<E>,
     storage: StorageUuid,
-    act: impl FnOnce(&mut BlockScanner) -> T,
+    f: impl FnOnce(&mut BlockScanner) -> T,
 ) -> Option<T> {
-    shard.scanners.borrow_mut().get_mut(&storage).map(act)
+    shard.scanners.borrow_mut().get_mut(&storage).map(f)
 }
 
 /// Returns whether the volume has failed.
@@ -270,7 +270,7 @@ async fn scan_directories<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir
             tracing::warn!("the file for {id} in {} is truncated", dir.display());
             suspect(&shard, *id);
         }
-        for path in found.extra.iter().take(NAMED_MAX) {
+        for path in found.extra.iter().take(LOGGED_FILES_MAX) {
             tracing::warn!(
                 "{} does not belong to any known replica ({} such files): this DataNode will adopt or remove it at the next startup",
                 path.display(),

@@ -32,10 +32,10 @@ struct Ticket {
 #[derive(Clone)]
 pub struct LocalReads {
     socket: Arc<str>,
-    issued: Arc<Mutex<Issued>>,
+    issued: Arc<Mutex<TicketTable>>,
 }
 
-struct Issued {
+struct TicketTable {
     tickets: BTreeMap<u128, Ticket>,
     /// Recently opened replicas. The key includes the storage, because block IDs are only unique
     /// within a block pool.
@@ -51,14 +51,14 @@ impl LocalReads {
     pub fn new(socket: &str, cache_bytes: u64) -> Self {
         Self {
             socket: socket.into(),
-            issued: Arc::new(Mutex::new(Issued {
+            issued: Arc::new(Mutex::new(TicketTable {
                 tickets: BTreeMap::new(),
                 opened: OpenedBlocks::new(cache_bytes),
             })),
         }
     }
 
-    fn issued(&self) -> MutexGuard<'_, Issued> {
+    fn issued(&self) -> MutexGuard<'_, TicketTable> {
         self.issued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -90,7 +90,7 @@ impl LocalReads {
             ));
         };
         let geometry = &file.geometry;
-        let bounded =
+        let to_u32 =
             |value: usize| u32::try_from(value).expect("a group is much smaller than 4 GiB");
         let storage = store.get(block.id).map(|info| info.storage);
         let opened = (storage.unwrap_or_default(), file.block);
@@ -99,11 +99,11 @@ impl LocalReads {
             socket: self.socket.to_string(),
             ticket,
             block: file.block,
-            bytes_per_checksum: bounded(geometry.bytes_per_checksum),
+            bytes_per_checksum: to_u32(geometry.bytes_per_checksum),
             whole: file.whole,
             first_head: geometry.head_offset(0),
-            head: bounded(geometry.head),
-            group: bounded(geometry.group),
+            head: to_u32(geometry.head),
+            group: to_u32(geometry.group),
             tail: file.tail,
             cached,
         })
@@ -123,7 +123,7 @@ impl LocalReads {
         (storage, block): (StorageUuid, Block),
     ) -> Result<bool, Fault> {
         let mut issued = self.issued();
-        let Issued { tickets, opened } = &mut *issued;
+        let TicketTable { tickets, opened } = &mut *issued;
         if tickets.len() >= TICKETS_MAX {
             tickets.retain(|_, ticket| now < ticket.expires);
         }

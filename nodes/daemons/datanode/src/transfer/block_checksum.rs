@@ -45,9 +45,9 @@ pub(crate) async fn block_checksum<E: Env>(
     let mut digest = BlockDigest::new(kind, crc_type, bytes_per_crc);
     // Request the full length, so that a replica that is too short causes an error. Otherwise, the
     // checksum of a partial replica would be mistaken for the checksum of the whole block.
-    let mut left = block.length;
+    let mut remaining = block.length;
     let mut reader = store
-        .open_reader(block.id, block.generation_stamp, 0, left)
+        .open_reader(block.id, block.generation_stamp, 0, remaining)
         .await
         .map_err(|error| fault_of(&error))?;
     while let Some(part) = reader.next().await.map_err(|error| fault_of(&error))? {
@@ -57,12 +57,12 @@ pub(crate) async fn block_checksum<E: Env>(
             return Err(Fault::new(FaultClass::Corrupt, message));
         }
         // The reader returns the whole last chunk, even if only part of it was requested.
-        let wanted =
-            usize::try_from(left).map_or(part.data.len(), |left| left.min(part.data.len()));
-        digest.update(&part.data[..wanted]);
-        left -= wanted as u64;
+        let len_to_hash = usize::try_from(remaining)
+            .map_or(part.data.len(), |remaining| remaining.min(part.data.len()));
+        digest.update(&part.data[..len_to_hash]);
+        remaining -= len_to_hash as u64;
     }
-    if left > 0 {
+    if remaining > 0 {
         let message = format!("{block} changed while it was being read");
         return Err(Fault::new(FaultClass::Retry, message));
     }
@@ -112,20 +112,20 @@ impl BlockDigest {
 
     fn update(&mut self, mut data: &[u8]) {
         while !data.is_empty() {
-            let room = usize::try_from(self.span - self.filled).unwrap_or(usize::MAX);
-            let (now, rest) = data.split_at(data.len().min(room));
+            let span_remaining = usize::try_from(self.span - self.filled).unwrap_or(usize::MAX);
+            let (piece, rest) = data.split_at(data.len().min(span_remaining));
             self.crc = match self.crc_type {
                 CrcType::Crc32 => {
                     let mut hasher = crc32fast::Hasher::new_with_initial(self.crc);
-                    hasher.update(now);
+                    hasher.update(piece);
                     hasher.finalize()
                 }
-                CrcType::Crc32c => crc32c_append(self.crc, now),
+                CrcType::Crc32c => crc32c_append(self.crc, piece),
                 // HDFS hashes the stored checksums. The `Null` type stores none, so there is
                 // nothing to hash.
                 CrcType::Null => return,
             };
-            self.filled += now.len() as u64;
+            self.filled += piece.len() as u64;
             data = rest;
             if self.filled == self.span {
                 self.end_span();
@@ -199,14 +199,14 @@ mod tests {
                 (BlockChecksumKind::Md5OfCrcs, md5),
                 (BlockChecksumKind::CompositeCrc, crc),
             ] {
-                for cut in [7, 512, 10_000] {
+                for piece_len in [7, 512, 10_000] {
                     let mut digest = BlockDigest::new(kind, crc_type, chunk);
-                    let pieces = data[range.clone()].chunks(cut);
+                    let pieces = data[range.clone()].chunks(piece_len);
                     pieces.for_each(|piece| digest.update(piece));
                     assert_eq!(
                         hex(&digest.finish()),
                         expected,
-                        "{kind:?} in pieces of {cut}"
+                        "{kind:?} in pieces of {piece_len}"
                     );
                 }
             }

@@ -3,7 +3,7 @@
 
 use super::block_checksum::block_checksum;
 use super::{copy, recovery};
-use crate::common::tokens::{only_datanodes, only_operators};
+use crate::common::tokens::{require_datanode, require_operator};
 use crate::error::fault_of;
 use crate::shard::Shard;
 use crate::shard::notice::Notice;
@@ -107,7 +107,7 @@ pub(crate) async fn transfer<E: Env>(
             block,
             recovery_id,
         } => {
-            only_datanodes(caller.role, "InitReplicaRecovery")?;
+            require_datanode(caller.role, "InitReplicaRecovery")?;
             shard.check_block(&pool, block.id)?;
             let info = recovery::init_replica(shard, block, recovery_id).await?;
             Ok(Response::ReplicaInfo { info })
@@ -119,7 +119,7 @@ pub(crate) async fn transfer<E: Env>(
             new_length,
             upgrade,
         } => {
-            only_datanodes(caller.role, "UpdateReplica")?;
+            require_datanode(caller.role, "UpdateReplica")?;
             shard.check_block(&pool, block.id)?;
             let updated = recovery::update_replica(shard, block, recovery_id, new_length, upgrade);
             let storage = updated.await?;
@@ -163,7 +163,7 @@ pub(crate) async fn transfer<E: Env>(
             target,
             delete_hint,
         } => {
-            only_operators(caller.role, "ReplaceBlock")?;
+            require_operator(caller.role, "ReplaceBlock")?;
             shard.check_block(&pool, block.id)?;
             let _stream = shard.count_stream()?;
             let _move = shard.begin_move()?;

@@ -27,14 +27,14 @@ pub(crate) async fn close_recovery<E: Env>(
         generation_stamp: stamp,
         ..
     } = header.block;
-    let known = Block {
+    let old_block = Block {
         id,
         generation_stamp: old,
         length,
     };
     let finish = async {
         let block = store
-            .recover_close(known, stamp)
+            .recover_close(old_block, stamp)
             .await
             .map_err(|error| PipelineError::here(fault_of(&error)))?;
         let storage = store.get(id).map(|info| info.storage).unwrap_or_default();

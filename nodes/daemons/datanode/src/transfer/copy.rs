@@ -40,7 +40,7 @@ enum CopyFailure {
 
 impl CopyFailure {
     /// Returns the failure for a first target that is unreachable or has stopped responding.
-    fn lost(reason: impl Into<String>) -> Self {
+    fn connection_lost(reason: impl Into<String>) -> Self {
         Self::Target(Some(0), Fault::new(FaultClass::Retry, reason))
     }
 }
@@ -62,12 +62,12 @@ impl From<Fault> for CopyError {
 
 /// Re-replicates a FINALIZED replica, reporting any failure to the active NameNode.
 pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
-    let _counted = loop {
-        match shard.common.copies.count_below(COPIES_MAX) {
-            Some(counted) => break counted,
+    let _guard = loop {
+        match shard.common.copies.try_increment(COPIES_MAX) {
+            Some(guard) => break guard,
             None => {
-                let soon = shard.env.now().after_ms(COPY_WAIT_MS);
-                shard.env.sleep_until(soon).await;
+                let retry_at = shard.env.now().after_ms(COPY_WAIT_MS);
+                shard.env.sleep_until(retry_at).await;
             }
         }
     };
@@ -225,9 +225,9 @@ async fn open_targets<E: Env>(
         open_append(&conn, TransferProtocol::ID, &header).await
     };
     let opened = shard.within(shard.config.stream_timeout_ms, dial).await;
-    let silent = || CopyFailure::lost(format!("{} is not responding", first.name));
-    let opened = opened.ok_or_else(silent)?;
-    opened.map_err(|error| CopyFailure::lost(error.to_string()))
+    let timed_out = || CopyFailure::connection_lost(format!("{} is not responding", first.name));
+    let opened = opened.ok_or_else(timed_out)?;
+    opened.map_err(|error| CopyFailure::connection_lost(error.to_string()))
 }
 
 async fn send_once<E: Env>(
@@ -272,20 +272,25 @@ async fn send_once<E: Env>(
             return Err(CopyFailure::Source(error));
         }
         // The target may have sent a fault that explains why it closed the stream.
-        Err(broken) => return Err(read_fault(shard, &mut acks).await.unwrap_or(broken)),
+        Err(failure) => return Err(read_fault(shard, &mut acks).await.unwrap_or(failure)),
     };
-    let lost = |error: hadal_env::NetError| CopyFailure::lost(error.to_string());
+    let connection_lost =
+        |error: hadal_env::NetError| CopyFailure::connection_lost(error.to_string());
     loop {
         let ack = shard
             .within(shard.config.stream_timeout_ms, acks.next())
             .await;
-        let silent =
-            || CopyFailure::lost(format!("timed out waiting for an ack from {}", first.name));
-        match ack.ok_or_else(silent)?.map_err(lost)? {
-            None => return Err(CopyFailure::lost("the target closed the stream")),
+        let timed_out = || {
+            CopyFailure::connection_lost(format!(
+                "timed out waiting for an ack from {}",
+                first.name
+            ))
+        };
+        match ack.ok_or_else(timed_out)?.map_err(connection_lost)? {
+            None => return Err(CopyFailure::connection_lost("the target closed the stream")),
             Some(ack) => {
-                if let Some(broken) = failure_from_ack(&ack) {
-                    return Err(broken);
+                if let Some(failure) = failure_from_ack(&ack) {
+                    return Err(failure);
                 }
                 if ack.sequence.is_some_and(|sequence| sequence >= last) {
                     return Ok(());
@@ -305,7 +310,8 @@ async fn stream<E: Env, C: Conn>(
     mut reader: ReplicaReader<E::Disk>,
     length: u64,
 ) -> Result<u64, CopyFailure> {
-    let lost = |error: hadal_env::NetError| CopyFailure::lost(error.to_string());
+    let connection_lost =
+        |error: hadal_env::NetError| CopyFailure::connection_lost(error.to_string());
     while !reader.range().is_empty() {
         if let Some(reads) = reads {
             reads.turn(&shard.env).await;
@@ -325,14 +331,18 @@ async fn stream<E: Env, C: Conn>(
         let mut data = [part.data];
         let sent = sender.send(FrameKind::Data, 0, part.offset, part.checksums, &mut data);
         match shard.within(shard.send_timeout_ms(), sent).await {
-            Some(sent) => sent.map_err(lost)?,
-            None => return Err(CopyFailure::lost("the target is not accepting data")),
+            Some(sent) => sent.map_err(connection_lost)?,
+            None => {
+                return Err(CopyFailure::connection_lost(
+                    "the target is not accepting data",
+                ));
+            }
         };
     }
     let last = sender
         .send(FrameKind::Finish, 0, length, Bytes::new(), &mut [])
         .await
-        .map_err(lost)?;
+        .map_err(connection_lost)?;
     sender.finish();
     Ok(last)
 }
@@ -354,8 +364,8 @@ async fn read_fault<E: Env, C: Conn>(
 ) -> Option<CopyFailure> {
     let read = async {
         while let Ok(Some(ack)) = acks.next().await {
-            if let Some(broken) = failure_from_ack(&ack) {
-                return Some(broken);
+            if let Some(failure) = failure_from_ack(&ack) {
+                return Some(failure);
             }
         }
         None

@@ -32,7 +32,7 @@ pub(crate) fn earlier_attempt<E: Env>(shard: &Shard<E>, block: Block) -> Option<
 
 /// Opens the replica. Fails with a timeout early enough that peers receive the error before their
 /// own timeouts expire.
-pub(crate) async fn open_in_time<E: Env>(
+pub(crate) async fn open_with_timeout<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
 ) -> Result<ReplicaWriter<E::Disk>, PipelineError> {
@@ -83,7 +83,7 @@ async fn open_writer<E: Env>(
         WriteStage::Copy | WriteStage::Replace { .. } => {
             let created = store.create_temporary(id, stamp, spec).await;
             if let Err(StoreError::AlreadyExists { .. }) = created {
-                report_again(shard, id).await;
+                report_existing_replica(shard, id).await;
             }
             created
         }
@@ -116,13 +116,13 @@ async fn open_writer<E: Env>(
                     state: ReplicaState::Finalized,
                     ..
                 }) => {
-                    let known = Block {
+                    let finalized_block = Block {
                         id,
                         generation_stamp: from,
                         length: here.map_or(0, |block| block.length),
                     };
                     store
-                        .recover_append(known, stamp, header.expected_length)
+                        .recover_append(finalized_block, stamp, header.expected_length)
                         .await
                 }
                 other => other,
@@ -213,7 +213,7 @@ async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: Gener
 /// Reports a finalized replica that is blocking a transfer to this node. The NameNode that
 /// requested the transfer evidently does not know about the replica. The replica is not removed
 /// here, because only a NameNode can tell whether an outdated replica is still needed.
-async fn report_again<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
+async fn report_existing_replica<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
     let Ok(store) = shard.store() else { return };
     let here = store.get(id).filter(|info| {
         info.state == ReplicaState::Finalized && !shard.is_being_deleted(&info.block)

@@ -54,12 +54,12 @@ pub(crate) async fn begin<E: Env>(
 }
 
 /// Waits until the whole pipeline has the new generation stamp in `header`, then asks the NameNode
-/// to record it. `kept` is the block with its old stamp. No bytes may be acknowledged before this
+/// to record it. `old_block` is the block with its old stamp. No bytes may be acknowledged before this
 /// completes. Until the NameNode has the new stamp, readers and block recovery could still get the
 /// old length from a replica that missed the append.
 pub(crate) async fn confirm<E: Env>(
     shard: &Shard<E>,
-    kept: Block,
+    old_block: Block,
     header: &WriteBlock,
     next: Option<&mut NextNode<E>>,
 ) -> Result<(), PipelineError> {
@@ -80,7 +80,7 @@ pub(crate) async fn confirm<E: Env>(
     let here = shard.identity().map_err(PipelineError::here)?.datanode;
     let others = header.targets.iter().map(|target| target.datanode);
     let request = Request::ConfirmAppend {
-        block: kept,
+        block: old_block,
         generation_stamp: header.block.generation_stamp,
         pipeline: std::iter::once(here).chain(others).collect(),
     };
@@ -93,16 +93,18 @@ async fn call_active<E: Env>(
     shard: &Shard<E>,
     request: Request,
 ) -> Result<Response, PipelineError> {
-    let mut last = Fault::new(FaultClass::Retry, "the active NameNode is not responding");
+    let mut last_fault = Fault::new(FaultClass::Retry, "the active NameNode is not responding");
     let attempts = async {
         loop {
             match shard.notices.call_active(request.clone()).await {
-                Err(fault) if fault.is_retriable() => last = fault,
+                Err(fault) if fault.is_retriable() => last_fault = fault,
                 outcome => return outcome,
             }
             pause(&shard.env, RETRY_MS).await;
         }
     };
     let outcome = shard.within(shard.work_timeout_ms(), attempts).await;
-    outcome.unwrap_or(Err(last)).map_err(PipelineError::here)
+    outcome
+        .unwrap_or(Err(last_fault))
+        .map_err(PipelineError::here)
 }

@@ -1,7 +1,7 @@
 //! Serves reads. Checksums and data are sent exactly as stored on disk, and the reader verifies
 //! them.
 
-use crate::common::Counted;
+use crate::common::CounterGuard;
 use crate::error::fault_of;
 use crate::shard::{Shard, scanner};
 use bytes::Bytes;
@@ -93,7 +93,7 @@ pub struct BlockRead<E: Env> {
     shard: Rc<Shard<E>>,
     block: Block,
     reader: ReplicaReader<E::Disk>,
-    _counted: Counted,
+    _counted: CounterGuard,
     _span: tracing::Span,
 }
 

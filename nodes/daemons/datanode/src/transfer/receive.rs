@@ -9,12 +9,12 @@
 use super::closing::close_recovery;
 use super::downstream::{NextNode, forget_downstream, open_downstream};
 use super::incoming::{
-    discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_in_time,
+    discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_with_timeout,
 };
 use super::kept_stamp;
 use super::upstream::{AckSink, FrameSource};
-use crate::common::Counted;
-use crate::common::tokens::only_datanodes;
+use crate::common::CounterGuard;
+use crate::common::tokens::require_datanode;
 use crate::error::fault_of;
 use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, IDLE_MS};
 use crate::shard::{NetConn, Shard};
@@ -135,8 +135,8 @@ async fn receive_block<E: Env>(
         changed: Notify::new(),
     };
     let next_address = downstream.as_ref().map(|next| next.address);
-    let (mut sender, acks_of_next) = downstream.map(|next| (next.sender, next.acks)).unzip();
-    let mut next_acks = acks_of_next.zip(next_address);
+    let (mut sender, downstream_acks) = downstream.map(|next| (next.sender, next.acks)).unzip();
+    let mut next_acks = downstream_acks.zip(next_address);
     let streamed = {
         let frame_loop = pin!(frame_loop(
             shard,
@@ -188,10 +188,10 @@ async fn admit<E: Env>(
     shard: &Shard<E>,
     caller: &Principal,
     header: &WriteBlock,
-) -> Result<(Counted, Option<Counted>), Fault> {
+) -> Result<(CounterGuard, Option<CounterGuard>), Fault> {
     shard.check_block(&header.pool, header.block.id)?;
     if is_copy(header) {
-        only_datanodes(caller.role, "replica transfer")?;
+        require_datanode(caller.role, "replica transfer")?;
     } else {
         let (token, id) = (&header.token, header.block.id);
         let access = Access::Write(header.block.generation_stamp);
@@ -219,7 +219,7 @@ async fn set_up<E: Env>(
 ) -> Result<(ReplicaWriter<E::Disk>, Option<NextNode<E>>), PipelineError> {
     let (writer, downstream) = {
         // Set up the next node while this one opens its replica.
-        let open = pin!(open_in_time(shard, header));
+        let open = pin!(open_with_timeout(shard, header));
         let dial = pin!(async {
             let dial = pin!(open_downstream(shard, header));
             if !header.tolerates_pauses {
@@ -277,10 +277,10 @@ async fn finalize<E: Env>(
             ChangeKind::Receiving,
         )
     } else {
-        let began = shard.env.now();
+        let started = shard.env.now();
         let finished = writer.finish(durably).await;
         if durably && finished.is_ok() {
-            shard.record_sync(storage, began);
+            shard.record_sync(storage, started);
         }
         (finished, ChangeKind::Received)
     };
@@ -386,7 +386,7 @@ async fn frame_loop<E: Env>(
                 return Err(PipelineError::next(error.to_string()));
             }
         }
-        let began = shard.env.now();
+        let started = shard.env.now();
         let durability = match work {
             Work::Write(durability) => {
                 // `aux` holds the checksums. The replica store verifies the data against them
@@ -419,7 +419,7 @@ async fn frame_loop<E: Env>(
         if Planted::ShowUnacked.is_on() {
             writer.set_visible_length(u64::MAX);
         }
-        let took_ms = shard.env.now().ms_since(began);
+        let took_ms = shard.env.now().ms_since(started);
         progress
             .receiver
             .borrow_mut()
@@ -480,8 +480,8 @@ async fn ack_loop<E: Env>(
     let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
     let deadline = |now| progress.receiver.borrow().ack_deadline(now, timeout_ms);
     loop {
-        let give_up = deadline(shard.env.now());
-        let Some(ack) = until(&shard.env, give_up, acks.next()).await else {
+        let timeout_at = deadline(shard.env.now());
+        let Some(ack) = until(&shard.env, timeout_at, acks.next()).await else {
             let now = shard.env.now();
             // The deadline may have moved. If no ack was outstanding when this wait began, a frame
             // sent since then has a later deadline, so keep waiting.

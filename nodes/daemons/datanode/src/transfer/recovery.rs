@@ -21,17 +21,17 @@ const RECOVERIES_MAX: u32 = 64;
 
 /// Handles the RECOVERBLOCK command by coordinating the block's recovery in a separate task.
 pub(crate) fn recover<E: Env>(shard: &Rc<Shard<E>>, work: RecoveryWork) {
-    let Some(counted) = shard.common.recoveries.count_below(RECOVERIES_MAX) else {
+    let Some(guard) = shard.common.recoveries.try_increment(RECOVERIES_MAX) else {
         tracing::warn!(
             "not recovering {} now: {RECOVERIES_MAX} recoveries are already running",
             work.block
         );
         return;
     };
-    let lead = Rc::clone(shard);
+    let primary = Rc::clone(shard);
     shard.env.spawn("datanode recovery", async move {
-        match lead_recovery(&lead, &work).await {
-            Ok(()) => lead.env.count_event("block recoveries"),
+        match coordinate_recovery(&primary, &work).await {
+            Ok(()) => primary.env.count_event("block recoveries"),
             Err(Failure::Recovery(error @ RecoveryError::Preempted { .. })) => {
                 tracing::info!("{error}");
             }
@@ -42,7 +42,7 @@ pub(crate) fn recover<E: Env>(shard: &Rc<Shard<E>>, work: RecoveryWork) {
                 work.block
             ),
         }
-        drop(counted);
+        drop(guard);
     });
 }
 
@@ -51,13 +51,16 @@ enum Failure {
     Commit(String),
 }
 
-async fn lead_recovery<E: Env>(shard: &Rc<Shard<E>>, work: &RecoveryWork) -> Result<(), Failure> {
+async fn coordinate_recovery<E: Env>(
+    shard: &Rc<Shard<E>>,
+    work: &RecoveryWork,
+) -> Result<(), Failure> {
     let queries = work
         .locations
         .iter()
         .map(|target| query_location(shard, target, work.block, work.recovery_id));
-    let answers = join_all(queries).await;
-    let plan = plan(work, &answers).map_err(Failure::Recovery)?;
+    let responses = join_all(queries).await;
+    let plan = plan(work, &responses).map_err(Failure::Recovery)?;
     let updates = plan
         .participants
         .iter()
@@ -96,7 +99,7 @@ async fn commit_to_active<E: Env>(
     commit: datanode::Request,
 ) -> Result<(), String> {
     match with_timeout(shard, shard.notices.call_active(commit)).await {
-        Some(answer) => answer.map(drop).map_err(|fault| fault.to_string()),
+        Some(response) => response.map(drop).map_err(|fault| fault.to_string()),
         None => Err("the NameNode is not responding".into()),
     }
 }
@@ -114,26 +117,26 @@ async fn call<E: Env>(
     id: BlockId,
     request: &Request,
 ) -> Result<Response, Fault> {
-    let lost = |reason: String| Fault::new(FaultClass::Retry, reason);
+    let retry_fault = |reason: String| Fault::new(FaultClass::Retry, reason);
     let address = target
         .address_for(id)
-        .ok_or_else(|| lost(format!("malformed address {}", target.address)))?;
+        .ok_or_else(|| retry_fault(format!("malformed address {}", target.address)))?;
     let expect = Expect::node(Role::Datanode, target.name.clone());
     let exchange = async {
         let conn = shard
             .peers
             .connect(address, &expect)
             .await
-            .map_err(|error| lost(error.to_string()))?;
-        let answer = CallClient::<TransferProtocol>::call_once(&conn, request).await;
-        answer.map_err(|error| match error.fault() {
+            .map_err(|error| retry_fault(error.to_string()))?;
+        let response = CallClient::<TransferProtocol>::call_once(&conn, request).await;
+        response.map_err(|error| match error.fault() {
             Some(fault) => fault.clone(),
-            None => lost(error.to_string()),
+            None => retry_fault(error.to_string()),
         })
     };
     with_timeout(shard, exchange)
         .await
-        .unwrap_or_else(|| Err(lost("timed out waiting for a response".into())))
+        .unwrap_or_else(|| Err(retry_fault("timed out waiting for a response".into())))
 }
 
 fn pool_of<E: Env>(shard: &Rc<Shard<E>>) -> BlockPoolId {

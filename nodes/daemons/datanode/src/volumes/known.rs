@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 256 << 10;
 pub(crate) struct KnownVolumes(BTreeMap<PathBuf, StorageUuid>);
 
 /// A data directory that used to hold a volume but is now empty.
-pub(crate) struct Missing {
+pub(crate) struct MissingVolume {
     pub(crate) dir: PathBuf,
     /// An explanation that tells the operator what to do.
     pub(crate) reason: String,
@@ -93,7 +93,10 @@ impl KnownVolumes {
 
     /// Merges all copies of the list and finds the data directories that used to hold a volume but
     /// are now empty.
-    pub(crate) async fn find<D: Disk>(disk: &D, config: &DatanodeConfig) -> (Self, Vec<Missing>) {
+    pub(crate) async fn find<D: Disk>(
+        disk: &D,
+        config: &DatanodeConfig,
+    ) -> (Self, Vec<MissingVolume>) {
         let mut known = Self::default();
         let (mut present, mut empty) = (BTreeSet::new(), Vec::new());
         for dir in &config.dirs {
@@ -132,7 +135,7 @@ impl KnownVolumes {
                 tracing::info!("{} is a new volume that replaces {storage}", dir.display());
                 continue;
             }
-            missing.push(Missing {
+            missing.push(MissingVolume {
                 reason: format!(
                     "it is empty, but used to hold volume {storage}: is its disk mounted? If the disk was replaced, accept the new one with `hadal datanode --id {} -acceptVolume {}` and restart this DataNode",
                     config.name,
@@ -201,16 +204,16 @@ fn state_file(config: &DatanodeConfig) -> Option<PathBuf> {
 /// # Errors
 /// Returns a message if the directory holds a volume or is not writable.
 pub fn accept_volume(dir: &Path) -> Result<(), String> {
-    let shown = dir.display();
+    let display_path = dir.display();
     if volume_dir(dir).join("VERSION").exists() {
         return Err(format!(
-            "{shown} already holds a volume, so there is nothing to accept"
+            "{display_path} already holds a volume, so there is nothing to accept"
         ));
     }
     std::fs::create_dir_all(dir)
         .and_then(|()| std::fs::File::create(dir.join(ACCEPTED))?.sync_all())
         .and_then(|()| std::fs::File::open(dir)?.sync_all())
-        .map_err(|error| format!("cannot write to {shown}: {error}"))
+        .map_err(|error| format!("cannot write to {display_path}: {error}"))
 }
 
 #[cfg(test)]
@@ -225,8 +228,12 @@ mod tests {
         ]));
         let text = known.encode();
         assert_eq!(KnownVolumes::decode(&text), Some(known));
-        for cut in 0..text.len() {
-            assert_eq!(KnownVolumes::decode(&text[..cut]), None, "{cut}");
+        for prefix_len in 0..text.len() {
+            assert_eq!(
+                KnownVolumes::decode(&text[..prefix_len]),
+                None,
+                "{prefix_len}"
+            );
         }
     }
 }

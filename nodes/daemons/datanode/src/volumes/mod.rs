@@ -7,7 +7,7 @@ use crate::config::{DatanodeConfig, volume_dir};
 use crate::error::RunError;
 use hadal_env::Disk;
 use hadal_types::{DatanodeUuid, Epoch, NamespaceInfo};
-use known::{KnownVolumes, Missing};
+use known::{KnownVolumes, MissingVolume};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use store_record::{Contents, Record};
@@ -26,14 +26,14 @@ impl<D: Disk> EpochRecord<D> {
     /// directories, returns the last error instead.
     pub(crate) async fn store(&mut self, epoch: Epoch) -> Result<Vec<(PathBuf, String)>, String> {
         let mut failed = Vec::new();
-        let mut kept = Vec::new();
+        let mut intact = Vec::new();
         for (dir, mut record) in std::mem::take(&mut self.records) {
             match record.store(&epoch.0.to_le_bytes()).await {
-                Ok(()) => kept.push((dir, record)),
+                Ok(()) => intact.push((dir, record)),
                 Err(error) => failed.push((dir, error.to_string())),
             }
         }
-        self.records = kept;
+        self.records = intact;
         match failed.last() {
             Some((_, error)) if self.records.is_empty() => Err(error.clone()),
             _ => Ok(failed),
@@ -42,7 +42,7 @@ impl<D: Disk> EpochRecord<D> {
 }
 
 /// The contents of the data directories, as determined before contacting any NameNode.
-pub(crate) struct Found<D: Disk> {
+pub(crate) struct DataDirs<D: Disk> {
     pub(crate) locks: Vec<D::Lock>,
     /// The usable directories.
     pub(crate) dirs: Vec<PathBuf>,
@@ -107,16 +107,16 @@ fn is_disk_failure(error: &RunError) -> bool {
 pub(crate) async fn find<D: Disk>(
     disk: &D,
     configs: &[&DatanodeConfig],
-) -> Result<Vec<Found<D>>, RunError> {
-    let mut remembered = Vec::new();
+) -> Result<Vec<DataDirs<D>>, RunError> {
+    let mut volume_lists = Vec::new();
     for config in configs {
-        remembered.push(KnownVolumes::find(disk, config).await);
+        volume_lists.push(KnownVolumes::find(disk, config).await);
     }
-    share_missing(disk, configs, &mut remembered).await;
+    propagate_missing_disks(disk, configs, &mut volume_lists).await;
     let disks = configs.first().map_or(0, |config| config.dirs.len());
     let spaces: Vec<DiskSpace> = (0..disks).map(|_| DiskSpace::default()).collect();
-    let mut all: Vec<Found<D>> = Vec::new();
-    for (config, (known, missing)) in configs.iter().zip(remembered) {
+    let mut all: Vec<DataDirs<D>> = Vec::new();
+    for (config, (known, missing)) in configs.iter().zip(volume_lists) {
         let found = open_all(disk, config, known, &missing, &spaces).await?;
         let other = all.iter().find_map(|other| other.datanode);
         if let (Some(one), Some(other)) = (found.datanode, other)
@@ -135,27 +135,29 @@ pub(crate) async fn find<D: Disk>(
 /// If a disk is missing for one nameservice, marks it as missing for every nameservice that has no
 /// volume on that disk. Otherwise, a new nameservice would create its volume in the empty mount
 /// point.
-async fn share_missing<D: Disk>(
+async fn propagate_missing_disks<D: Disk>(
     disk: &D,
     configs: &[&DatanodeConfig],
-    remembered: &mut [(KnownVolumes, Vec<Missing>)],
+    volume_lists: &mut [(KnownVolumes, Vec<MissingVolume>)],
 ) {
-    let mut gone: BTreeMap<usize, String> = BTreeMap::new();
-    for (config, (_, missing)) in configs.iter().zip(&*remembered) {
+    let mut missing_disks: BTreeMap<usize, String> = BTreeMap::new();
+    for (config, (_, missing)) in configs.iter().zip(&*volume_lists) {
         for missing in missing {
-            if let Some(number) = config.dirs.iter().position(|dir| *dir == missing.dir) {
-                gone.entry(number).or_insert_with(|| missing.reason.clone());
+            if let Some(disk_index) = config.dirs.iter().position(|dir| *dir == missing.dir) {
+                missing_disks
+                    .entry(disk_index)
+                    .or_insert_with(|| missing.reason.clone());
             }
         }
     }
-    for (config, (_, missing)) in configs.iter().zip(remembered) {
-        for (number, reason) in &gone {
-            let Some(dir) = config.dirs.get(*number) else {
+    for (config, (_, missing)) in configs.iter().zip(volume_lists) {
+        for (disk_index, reason) in &missing_disks {
+            let Some(dir) = config.dirs.get(*disk_index) else {
                 continue;
             };
             let is_empty = matches!(read_identity(disk, &volume_dir(dir)).await, Ok(None));
             if is_empty && !missing.iter().any(|missing| missing.dir == *dir) {
-                missing.push(Missing {
+                missing.push(MissingVolume {
                     dir: dir.clone(),
                     reason: reason.clone(),
                 });
@@ -169,10 +171,10 @@ async fn open_all<D: Disk>(
     disk: &D,
     config: &DatanodeConfig,
     known: KnownVolumes,
-    missing: &[Missing],
+    missing: &[MissingVolume],
     spaces: &[DiskSpace],
-) -> Result<Found<D>, RunError> {
-    let mut found = Found {
+) -> Result<DataDirs<D>, RunError> {
+    let mut found = DataDirs {
         known,
         locks: Vec::new(),
         dirs: Vec::new(),
@@ -185,7 +187,7 @@ async fn open_all<D: Disk>(
             records: Vec::new(),
         },
     };
-    let mut damaged = Vec::new();
+    let mut corrupt_records = Vec::new();
     let mut has_epoch = false;
     let mut owner: Option<(PathBuf, VolumeIdentity)> = None;
     for (dir, space) in config.dirs.iter().zip(spaces) {
@@ -214,7 +216,7 @@ async fn open_all<D: Disk>(
             }
             // This DataNode has not acknowledged any NameNode yet.
             None if opened.contents == Contents::Empty => {}
-            None => damaged.push((dir.clone(), opened.record.path().to_owned())),
+            None => corrupt_records.push((dir.clone(), opened.record.path().to_owned())),
         }
         if let Some(identity) = opened.identity {
             match &owner {
@@ -227,12 +229,12 @@ async fn open_all<D: Disk>(
         found.spaces.push(space.clone());
         found.record.records.push((dir.clone(), opened.record));
     }
-    if let Some((_, path)) = damaged.first().filter(|_| !has_epoch) {
+    if let Some((_, path)) = corrupt_records.first().filter(|_| !has_epoch) {
         // The last acknowledged epoch is unknown, so it is not safe to start.
         let path = path.display().to_string();
         return Err(RunError::Damaged { path });
     }
-    for (dir, path) in damaged {
+    for (dir, path) in corrupt_records {
         // The epoch is always written to every directory in use, so any intact copy has the highest
         // epoch.
         tracing::warn!("{} is corrupt and will be rewritten", path.display());
@@ -282,11 +284,11 @@ pub(crate) fn check_tolerated(
     if failed.is_empty() || (failed.len() <= tolerated && failed.len() < config.dirs.len()) {
         return Ok(());
     }
-    let each = |(dir, error): &(PathBuf, String)| format!("{}: {error}", dir.display());
+    let describe = |(dir, error): &(PathBuf, String)| format!("{}: {error}", dir.display());
     Err(RunError::VolumesFailed {
         failed: failed.len(),
         volumes: config.dirs.len(),
         tolerated,
-        why: failed.iter().map(each).collect::<Vec<_>>().join("; "),
+        details: failed.iter().map(describe).collect::<Vec<_>>().join("; "),
     })
 }

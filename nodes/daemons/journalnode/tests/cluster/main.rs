@@ -98,7 +98,7 @@ impl Cluster {
     }
 }
 
-async fn claimed(nn: &mut Namenode) -> u64 {
+async fn claim_and_verify(nn: &mut Namenode) -> u64 {
     // Retry, because the first claim can fail. A node that has just started must hear from its
     // peers before it votes. Also, a node that promised an epoch to a dead writer only accepts a
     // higher epoch.
@@ -109,9 +109,9 @@ async fn claimed(nn: &mut Namenode) -> u64 {
                 .await
                 .expect("the log should be readable");
             for (n, op) in ops.iter().enumerate() {
-                let wanted = format!("edit {} ", n + 1);
+                let expected = format!("edit {} ", n + 1);
                 assert!(
-                    op.starts_with(wanted.as_bytes()),
+                    op.starts_with(expected.as_bytes()),
                     "edit {} has the wrong content",
                     n + 1
                 );
@@ -129,7 +129,7 @@ fn writes_survive_power_failures() {
     for seed in 1..=8 {
         let cluster = Cluster::formatted(seed);
         cluster.run(seed, |mut nn| async move {
-            assert_eq!(claimed(&mut nn).await, 0);
+            assert_eq!(claim_and_verify(&mut nn).await, 0);
             assert!(nn.begin().await);
             assert!(nn.write(3).await && nn.roll().await && nn.write(5).await);
         });
@@ -137,7 +137,7 @@ fn writes_survive_power_failures() {
             cluster.restart(jn, Crash::Power);
         }
         cluster.run(seed + 100, |mut nn| async move {
-            assert_eq!(claimed(&mut nn).await, 8);
+            assert_eq!(claim_and_verify(&mut nn).await, 8);
             assert!(nn.begin().await && nn.write(2).await && nn.roll().await);
             let (ops, end) = nn.read(Until::Committed).await.unwrap();
             assert_eq!((ops.len(), end.txid), (10, TxId(10)));
@@ -151,14 +151,14 @@ fn recovery_copies_from_a_peer() {
     for seed in 1..=8 {
         let cluster = Cluster::formatted(seed);
         cluster.run(seed, |mut nn| async move {
-            claimed(&mut nn).await;
+            claim_and_verify(&mut nn).await;
             assert!(nn.begin().await && nn.write(3).await);
         });
         // The first writer is gone. The next one loses JN0 in the middle of a segment.
         let world = cluster.world.handle();
         let jns = cluster.journalnodes.clone();
         cluster.run(seed + 1, move |mut nn| async move {
-            assert_eq!(claimed(&mut nn).await, 3);
+            assert_eq!(claim_and_verify(&mut nn).await, 3);
             assert!(nn.begin().await && nn.write(2).await);
             world.crash(jns[0], Crash::Power);
             assert!(nn.write(40).await && nn.write(2).await);
@@ -166,7 +166,7 @@ fn recovery_copies_from_a_peer() {
             world.restart(jns[0]);
         });
         cluster.run(seed + 2, |mut nn| async move {
-            assert_eq!(claimed(&mut nn).await, 47);
+            assert_eq!(claim_and_verify(&mut nn).await, 47);
             assert!(nn.begin().await && nn.write(1).await);
             let call = Call::GetManifest {
                 from: TxId(1),
@@ -191,7 +191,7 @@ fn restarted_node_catches_up_within_the_segment() {
     let world = cluster.world.handle();
     let jns = cluster.journalnodes.clone();
     cluster.run(3, move |mut nn| async move {
-        claimed(&mut nn).await;
+        claim_and_verify(&mut nn).await;
         assert!(nn.begin().await);
         for jn in [0, 1, 2, 1, 0] {
             assert!(nn.write(3).await);
@@ -308,7 +308,7 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
             // Crash another node, so that the quorum has to include the node whose disk failed.
             cluster.world.crash(cluster.journalnodes[2], Crash::Power);
             cluster.run(12, |mut nn| async move {
-                assert_eq!(claimed(&mut nn).await, 6);
+                assert_eq!(claim_and_verify(&mut nn).await, 6);
                 assert!(nn.begin().await && nn.write(1).await);
             });
         }
@@ -317,7 +317,7 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
 }
 
 async fn workload(mut nn: Namenode) {
-    claimed(&mut nn).await;
+    claim_and_verify(&mut nn).await;
     assert!(nn.begin().await && nn.write(3).await && nn.roll().await && nn.write(3).await);
 }
 
@@ -338,7 +338,7 @@ fn node_restored_from_old_disk_image_is_a_learner() {
             panic!("expected the node's state");
         };
         assert_eq!(state.standing, Standing::Learner);
-        assert_eq!(claimed(&mut nn).await, 6);
+        assert_eq!(claim_and_verify(&mut nn).await, 6);
     });
 }
 
@@ -371,7 +371,7 @@ fn missed_segments_are_copied() {
     let world = cluster.world.handle();
     let jn2 = cluster.journalnodes[2];
     cluster.run(41, move |mut nn| async move {
-        claimed(&mut nn).await;
+        claim_and_verify(&mut nn).await;
         assert!(nn.begin().await && nn.write(2).await);
         world.crash(jn2, Crash::Power);
         for _ in 0..4 {
@@ -422,7 +422,7 @@ fn wiped_journalnode_votes_again() {
         let disk = cluster.world.disk_of(cluster.journalnodes[2]);
         let jns = cluster.journalnodes.clone();
         cluster.run(seed, move |mut nn| async move {
-            claimed(&mut nn).await;
+            claim_and_verify(&mut nn).await;
             assert!(nn.begin().await && nn.write(3).await && nn.roll().await);
             assert!(nn.write(3).await);
             world.crash(jns[2], Crash::Power);
@@ -454,7 +454,7 @@ fn wiped_journalnode_votes_again() {
             );
         });
         cluster.run(seed + 100, |mut nn| async move {
-            assert!(claimed(&mut nn).await >= 9);
+            assert!(claim_and_verify(&mut nn).await >= 9);
             assert!(nn.begin().await && nn.write(1).await);
         });
     }

@@ -300,16 +300,16 @@ impl Namenode {
             .collect();
         let zero = Some(LogDigest::default());
         let (namespace_id, verify) = (info().namespace_id, hadal_journalnode::log_digest);
-        let mut pass = Reader::new(names, namespace_id, TxId(0), zero, until, verify);
+        let mut log_reader = Reader::new(names, namespace_id, TxId(0), zero, until, verify);
         let mut ops = Vec::new();
         loop {
-            match pass
+            match log_reader
                 .poll_output()
                 .expect("a read pass always ends with Done or Failed")
             {
                 reader::Output::Call { jn, request } => {
                     let outcome = self.send_request(jn, &request).await;
-                    pass.handle_reply(jn, outcome);
+                    log_reader.handle_reply(jn, outcome);
                 }
                 reader::Output::Edits(edits) => {
                     let before = edits.digest_before.0;

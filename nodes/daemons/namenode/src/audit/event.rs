@@ -108,7 +108,7 @@ impl AuditEvent {
     }
 
     /// Creates the event for an admin request, or returns `None` if the request is not audited.
-    pub(crate) fn of_operator(
+    pub(crate) fn for_admin_request(
         at_ms: u64,
         user: &str,
         address: IpAddr,

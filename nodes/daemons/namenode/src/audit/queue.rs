@@ -12,7 +12,7 @@ use std::time::Duration;
 const BATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// The maximum capacity that a text buffer retains after it is cleared.
-const TEXT_KEPT: usize = 4 << 20;
+const TEXT_CAPACITY_MAX: usize = 4 << 20;
 
 /// The length of a log4j timestamp, such as `2020-08-15 04:08:44,462`.
 const TIME_LEN: usize = 23;
@@ -41,7 +41,7 @@ impl AuditText {
 
     fn clear(&mut self) {
         self.text.clear();
-        self.text.shrink_to(TEXT_KEPT);
+        self.text.shrink_to(TEXT_CAPACITY_MAX);
         self.lines.clear();
     }
 
@@ -94,7 +94,7 @@ struct Queue {
     /// The number of events dropped since the writer last drained the queue.
     dropped: u64,
     /// Whether the writer found the queue empty and is waiting for the next event.
-    is_awaited: bool,
+    writer_is_waiting: bool,
     has_ended: bool,
 }
 
@@ -136,9 +136,9 @@ impl AuditLog {
         if length + 1 == shared.capacity {
             shared.is_full.store(true, Ordering::Relaxed);
         }
-        let is_awaited = std::mem::take(&mut queue.is_awaited);
+        let writer_is_waiting = std::mem::take(&mut queue.writer_is_waiting);
         drop(queue);
-        if is_awaited || length == shared.capacity / 2 {
+        if writer_is_waiting || length == shared.capacity / 2 {
             shared.filled.notify_one();
         }
     }
@@ -166,15 +166,15 @@ impl AuditLog {
     pub fn take(&self, written: &mut AuditText) -> Option<u64> {
         written.clear();
         let shared = &*self.shared;
-        let gathers =
+        let keep_batching =
             |queue: &mut Queue| queue.lines.count() <= shared.capacity / 2 && !queue.has_ended;
         let waited = shared
             .filled
-            .wait_timeout_while(self.queue(), BATCH_DELAY, gathers);
+            .wait_timeout_while(self.queue(), BATCH_DELAY, keep_batching);
         let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let waited = shared.filled.wait_while(queue, |queue| {
-            queue.is_awaited = queue.lines.count() == 0 && !queue.has_ended;
-            queue.is_awaited
+            queue.writer_is_waiting = queue.lines.count() == 0 && !queue.has_ended;
+            queue.writer_is_waiting
         });
         let mut queue = waited.unwrap_or_else(PoisonError::into_inner);
         if queue.lines.count() == 0 {
@@ -216,8 +216,12 @@ mod tests {
     use hadal_proto::admin::Request;
 
     fn event(at_ms: u64) -> AuditEvent {
-        let event =
-            AuditEvent::of_operator(at_ms, "ann", [127, 0, 0, 1].into(), &Request::RefreshNodes);
+        let event = AuditEvent::for_admin_request(
+            at_ms,
+            "ann",
+            [127, 0, 0, 1].into(),
+            &Request::RefreshNodes,
+        );
         event.expect("RefreshNodes is audited")
     }
 
@@ -230,14 +234,14 @@ mod tests {
         let log = AuditLog::new(2, OnFull::Drop);
         (0..5).for_each(|at| log.push(&event(at)));
         assert!(log.room().now_or_never().is_some(), "calls should not wait");
-        let mut taken = AuditText::default();
-        assert_eq!(log.take(&mut taken), Some(3));
-        assert_eq!((times(&mut taken), log.lost()), (vec![0, 1], 3));
+        let mut batch = AuditText::default();
+        assert_eq!(log.take(&mut batch), Some(3));
+        assert_eq!((times(&mut batch), log.lost()), (vec![0, 1], 3));
         log.push(&event(5));
         log.end();
-        assert_eq!(log.take(&mut taken), Some(0));
-        assert_eq!(times(&mut taken), [5]);
-        assert_eq!(log.take(&mut taken), None);
+        assert_eq!(log.take(&mut batch), Some(0));
+        assert_eq!(times(&mut batch), [5]);
+        assert_eq!(log.take(&mut batch), None);
     }
 
     #[test]
@@ -252,9 +256,9 @@ mod tests {
         );
         // Simulate a call that was already in progress.
         log.push(&event(2));
-        let mut taken = AuditText::default();
-        assert_eq!(log.take(&mut taken), Some(0));
-        assert_eq!((times(&mut taken), log.lost()), (vec![0, 1, 2], 0));
+        let mut batch = AuditText::default();
+        assert_eq!(log.take(&mut batch), Some(0));
+        assert_eq!((times(&mut batch), log.lost()), (vec![0, 1, 2], 0));
         assert!(log.room().now_or_never().is_some());
     }
 }

@@ -16,7 +16,7 @@ const CALLS_MAX: usize = 4096;
 const BYTES_MAX: usize = 64 << 20;
 
 /// A call and its responder.
-type Answerable<R> = (ClientCall, R);
+type CallWithResponder<R> = (ClientCall, R);
 
 /// The waiting calls, in arrival order.
 pub(crate) struct AwaitingRole<R = Box<OpenCall>>(RefCell<Queue<R>>);
@@ -59,7 +59,7 @@ impl<R> AwaitingRole<R> {
         shard: u16,
         call: ClientCall,
         responder: R,
-    ) -> Result<(), Answerable<R>> {
+    ) -> Result<(), CallWithResponder<R>> {
         let mut queue = self.0.borrow_mut();
         let bytes = encode(&call, FormatVersion::NEWEST).len();
         if queue.calls.len() >= CALLS_MAX || queue.bytes + bytes > BYTES_MAX {
@@ -112,7 +112,7 @@ mod tests {
 
     /// Large calls cannot exhaust memory, and small calls still fit after a large one is rejected.
     #[test]
-    fn waiting_calls_are_bounded_by_bytes_too() {
+    fn queue_is_bounded_by_total_call_size() {
         let awaiting_role = AwaitingRole::<u32>::default();
         let large = 7 << 20;
         for number in 0..9 {

@@ -23,7 +23,7 @@ const CONTENDED_LIMIT: Duration = Duration::from_micros(100);
 const EARLY_ROUND_AFTER: Duration = Duration::from_millis(1);
 /// How long other users count as active after their last call. This is kept short so that the web
 /// UI's one call per second does not keep other users under the stricter limit.
-const OTHERS_MS: u64 = 100;
+const CONTENTION_WINDOW_MS: u64 = 100;
 /// The total time that all users' calls may take in one round when several users are active.
 const ROUND_LIMIT: Duration = Duration::from_millis(1);
 
@@ -31,7 +31,7 @@ const ROUND_LIMIT: Duration = Duration::from_millis(1);
 /// users are active and the machine is CPU-bound. Encoding, sending, and freeing a listing takes
 /// longer than producing it. Without the pause, a user who lists large directories from many
 /// threads would keep every CPU busy.
-const PAUSE: u32 = 20;
+const PAUSE_FACTOR: u32 = 20;
 /// The shortest pause that the timer resolution allows. Shorter pauses accumulate until they add up
 /// to this minimum, so listings of small directories rarely wait.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -39,7 +39,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// merely because the thread was descheduled.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// The longest combined pause for all of a user's listings.
-const PAUSES_MAX: Duration = Duration::from_millis(100);
+const TOTAL_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How often to check whether the machine is CPU-bound.
 const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the machine is considered CPU-bound after a check detects contention. Pausing listings
@@ -57,9 +57,9 @@ pub(crate) struct FairShare {
     rounds: Cell<u64>,
     last_user: RefCell<String>,
     /// The time until which more than one user counts as active.
-    shared_until: Cell<Tick>,
+    contended_until: Cell<Tick>,
     /// Notified when the only active user has run for at least [`EARLY_ROUND_AFTER`].
-    early: Notify,
+    early_round: Notify,
     cpu_pressure: Cell<CpuPressure>,
 }
 
@@ -79,9 +79,9 @@ struct Usage {
     /// decayed.
     throttled: bool,
     /// The time at which the accumulated listing pauses end.
-    pauses_until: Tick,
+    paused_until: Tick,
     /// Whether the next call has to wait for those pauses to end.
-    pauses: bool,
+    pause_pending: bool,
 }
 
 impl FairShare {
@@ -91,7 +91,7 @@ impl FairShare {
         if let Some(until) = self.take_pause(user) {
             env.sleep_until(until).await;
         }
-        while self.is_used_up(user) {
+        while self.is_share_exhausted(user) {
             self.next_round(env).await;
         }
     }
@@ -100,7 +100,9 @@ impl FairShare {
     pub(crate) fn has_turn(&self, user: &str) -> bool {
         let users = self.users.borrow();
         self.total.get() < ROUND_LIMIT
-            && users.get(user).is_none_or(|it| !it.throttled && !it.pauses)
+            && users
+                .get(user)
+                .is_none_or(|it| !it.throttled && !it.pause_pending)
     }
 
     /// Runs forever, starting new rounds in the background while only one user is active. Each
@@ -109,8 +111,8 @@ impl FairShare {
     /// two.
     pub(crate) async fn begin_rounds<E: Env>(&self, env: &E) {
         loop {
-            let mark = self.early.mark();
-            self.early.changed(mark).await;
+            let mark = self.early_round.mark();
+            self.early_round.changed(mark).await;
             self.next_round(env).await;
         }
     }
@@ -127,22 +129,22 @@ impl FairShare {
         }
     }
 
-    fn is_used_up(&self, user: &str) -> bool {
+    fn is_share_exhausted(&self, user: &str) -> bool {
         let throttled = self.users.borrow().get(user).is_some_and(|it| it.throttled);
         throttled || self.total.get() >= ROUND_LIMIT
     }
 
     /// Records that the user's last call was a listing with the given duration.
-    pub(crate) fn note_listing(&self, env: &(impl Clock + Compute), user: &str, took: Duration) {
+    pub(crate) fn note_listing(&self, env: &(impl Clock + Compute), user: &str, elapsed: Duration) {
         let now = env.now();
-        if now < self.shared_until.get()
+        if now < self.contended_until.get()
             && self.is_cpu_contended(env, now)
             && let Some(usage) = self.users.borrow_mut().get_mut(user)
         {
-            let pause = (took * PAUSE).min(PAUSE_MAX);
-            let until = usage.pauses_until.max(now) + pause;
-            usage.pauses_until = until.min(now + PAUSES_MAX);
-            usage.pauses = until >= now + PAUSE_MIN;
+            let pause = (elapsed * PAUSE_FACTOR).min(PAUSE_MAX);
+            let until = usage.paused_until.max(now) + pause;
+            usage.paused_until = until.min(now + TOTAL_PAUSE_MAX);
+            usage.pause_pending = until >= now + PAUSE_MIN;
         }
     }
 
@@ -162,15 +164,15 @@ impl FairShare {
     /// listings. The user's other calls continue.
     fn take_pause(&self, user: &str) -> Option<Tick> {
         let mut users = self.users.borrow_mut();
-        let usage = users.get_mut(user).filter(|usage| usage.pauses)?;
-        usage.pauses = false;
-        Some(usage.pauses_until)
+        let usage = users.get_mut(user).filter(|usage| usage.pause_pending)?;
+        usage.pause_pending = false;
+        Some(usage.paused_until)
     }
 
     fn begin_round(&self, now: Tick) {
         self.rounds.set(self.rounds.get() + 1);
         self.total.set(Duration::ZERO);
-        let decay = match now < self.shared_until.get() {
+        let decay = match now < self.contended_until.get() {
             // Decaying by half the limit makes a throttled user skip every other round. A skipped
             // round is very short if no other user has work to do.
             true => CONTENDED_LIMIT / 2,
@@ -179,26 +181,26 @@ impl FairShare {
         self.users.borrow_mut().retain(|_, usage| {
             usage.time = usage.time.saturating_sub(decay);
             usage.throttled &= usage.time >= decay;
-            !usage.time.is_zero() || usage.pauses_until > now
+            !usage.time.is_zero() || usage.paused_until > now
         });
     }
 
     /// Runs a call, passing it the current time, and charges its duration to the user. Returns the
     /// duration.
     pub(crate) fn take(&self, clock: &impl Clock, user: &str, call: impl FnOnce(Tick)) -> Duration {
-        let began = clock.now();
-        call(began);
+        let started = clock.now();
+        call(started);
         let now = clock.now();
-        let took = now.since(began);
+        let elapsed = now.since(started);
         let mut last = self.last_user.borrow_mut();
         if *last != user {
             if !last.is_empty() {
-                self.shared_until.set(now.after_ms(OTHERS_MS));
+                self.contended_until.set(now.after_ms(CONTENTION_WINDOW_MS));
             }
             user.clone_into(&mut last);
         }
-        let limit = if now < self.shared_until.get() {
-            self.total.set(self.total.get() + took);
+        let limit = if now < self.contended_until.get() {
+            self.total.set(self.total.get() + elapsed);
             CONTENDED_LIMIT
         } else {
             UNCONTENDED_LIMIT
@@ -208,12 +210,12 @@ impl FairShare {
             Some(usage) => usage,
             None => users.entry(user.to_owned()).or_default(),
         };
-        usage.time += took;
+        usage.time += elapsed;
         usage.throttled |= usage.time >= limit;
         if limit == UNCONTENDED_LIMIT && usage.time >= EARLY_ROUND_AFTER {
-            self.early.notify();
+            self.early_round.notify();
         }
-        took
+        elapsed
     }
 }
 
@@ -245,19 +247,22 @@ mod tests {
         let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(0)));
         for _ in 0..30 {
             share.take(&clock, "greedy", |_| {});
-            assert!(!share.is_used_up("greedy"), "no other user is active");
+            assert!(
+                !share.is_share_exhausted("greedy"),
+                "no other user is active"
+            );
         }
         share.take(&clock, "modest", |_| {});
         share.take(&clock, "greedy", |_| {});
         for _ in 0..2 {
             share.begin_round(clock.now());
         }
-        assert!(share.is_used_up("greedy"));
-        assert!(!share.is_used_up("modest"));
+        assert!(share.is_share_exhausted("greedy"));
+        assert!(!share.is_share_exhausted("modest"));
         for user in 0..10 {
             share.take(&clock, &format!("user {user}"), |_| {});
         }
-        assert!(share.is_used_up("nobody"), "all shares are used up");
+        assert!(share.is_share_exhausted("nobody"), "all shares are used up");
     }
 
     #[test]
@@ -274,16 +279,16 @@ mod tests {
         for _ in 0..100 {
             for _ in 0..15 {
                 share.take(&clock, "alone", |_| {});
-                assert!(!share.is_used_up("alone"));
+                assert!(!share.is_share_exhausted("alone"));
             }
             let_others_run();
         }
-        let in_a_row = (0..1_000).take_while(|_| {
+        let consecutive_calls = (0..1_000).take_while(|_| {
             share.take(&clock, "alone", |_| {});
-            !share.is_used_up("alone")
+            !share.is_share_exhausted("alone")
         });
         assert!(
-            in_a_row.count() < 50,
+            consecutive_calls.count() < 50,
             "the share should run out after 5 ms without yielding"
         );
     }
@@ -315,7 +320,7 @@ mod tests {
             list(1);
         }
         let until = share.take_pause("lister").expect("a pause is pending");
-        assert!(until.since(clock.now()) <= PAUSES_MAX);
+        assert!(until.since(clock.now()) <= TOTAL_PAUSE_MAX);
         assert_eq!(
             share.take_pause("lister"),
             None,
@@ -355,9 +360,9 @@ mod tests {
                 clock.0.set(clock.0.get() + 50_000_000)
             });
             let mut rounds = 0;
-            while share.is_used_up("greedy") {
+            while share.is_share_exhausted("greedy") {
                 share.begin_round(clock.now());
-                assert!(!share.is_used_up("modest"));
+                assert!(!share.is_share_exhausted("modest"));
                 rounds += 1;
             }
             rounds

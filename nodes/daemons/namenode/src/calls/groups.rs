@@ -20,7 +20,7 @@ const IDLE_MS: u64 = 10_000;
 const REFRESH_TIMEOUT_MS: u64 = 1_000;
 /// The age in milliseconds at which cached groups expire, no matter how slow the directory service
 /// is. HDFS caches groups for the same time (`hadoop.security.groups.cache.secs`).
-const OVERDUE_MS: u64 = 300_000;
+const EXPIRY_MS: u64 = 300_000;
 /// The maximum number of cached users. Hadoop clients can make up any number of user names, so the
 /// cache is bounded, and eviction spares recently active users.
 const USERS_MAX: usize = 10_000;
@@ -45,12 +45,12 @@ enum Refresh {
     /// A call requested a refresh, but too many lookups were in progress.
     Wanted,
     /// A refresh is in progress, and calls wait for it until the given time.
-    UnderWay(Tick),
+    InProgress(Tick),
 }
 
 /// What a call must do to obtain its user's groups.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Next {
+enum NextStep {
     Use,
     /// Start a lookup, then check again.
     LookUp,
@@ -68,14 +68,14 @@ pub(crate) struct Groups {
     /// The half of the cache that holds the most recently active users.
     users: RefCell<BTreeMap<String, User>>,
     /// The older half of the cache. A user who calls again is moved to the recent half.
-    earlier: RefCell<BTreeMap<String, User>>,
+    older_users: RefCell<BTreeMap<String, User>>,
     /// Users that are being looked up and have no cached groups.
     new: RefCell<Vec<String>>,
-    under_way: Cell<usize>,
+    lookups_in_progress: Cell<usize>,
     /// The number of calls waiting for a lookup.
     waiting: Cell<usize>,
     /// Notified when a lookup completes.
-    ended: Notify,
+    lookup_done: Notify,
 }
 
 impl Groups {
@@ -91,97 +91,98 @@ impl Groups {
             superuser: superuser.to_owned(),
             supergroup: supergroup.to_owned(),
             users: RefCell::default(),
-            earlier: RefCell::default(),
+            older_users: RefCell::default(),
             new: RefCell::default(),
-            under_way: Cell::new(0),
+            lookups_in_progress: Cell::new(0),
             waiting: Cell::new(0),
-            ended: Notify::new(),
+            lookup_done: Notify::new(),
         }
     }
 
     /// Returns a user and their groups, or `None` if the groups are not known yet. Use
     /// [`ensure_known`] to wait for them.
     pub(crate) fn caller(&self, user: &str) -> Option<Rc<Caller>> {
-        self.with(user, |known| Rc::clone(&known.caller))
+        self.with(user, |cached| Rc::clone(&cached.caller))
     }
 
     /// Returns whether a call that arrived at the given time can use the cached groups without
     /// triggering a refresh.
     pub(crate) fn are_fresh(&self, user: &str, arrived: Tick) -> bool {
-        self.with(user, |known| arrived.ms_since(known.looked_up) < FRESH_MS) == Some(true)
+        self.with(user, |cached| arrived.ms_since(cached.looked_up) < FRESH_MS) == Some(true)
     }
 
     /// Decides what a call that arrived at the given time must do. Expired groups are evicted.
-    fn next(&self, user: &str, arrived: Tick) -> Next {
-        let next = self.with(user, |known| {
-            let age_ms = arrived.ms_since(known.looked_up);
-            match known.refresh {
-                _ if age_ms < FRESH_MS => Next::Use,
-                _ if age_ms >= OVERDUE_MS => Next::Wait,
-                Refresh::UnderWay(until) if arrived < until => Next::WaitUntil(until),
-                Refresh::UnderWay(_) => Next::Use,
-                _ if self.under_way.get() >= LOOKUPS_MAX => {
-                    known.refresh = Refresh::Wanted;
-                    Next::Use
+    fn next(&self, user: &str, arrived: Tick) -> NextStep {
+        let next = self.with(user, |cached| {
+            let age_ms = arrived.ms_since(cached.looked_up);
+            match cached.refresh {
+                _ if age_ms < FRESH_MS => NextStep::Use,
+                _ if age_ms >= EXPIRY_MS => NextStep::Wait,
+                Refresh::InProgress(until) if arrived < until => NextStep::WaitUntil(until),
+                Refresh::InProgress(_) => NextStep::Use,
+                _ if self.lookups_in_progress.get() >= LOOKUPS_MAX => {
+                    cached.refresh = Refresh::Wanted;
+                    NextStep::Use
                 }
                 refresh => {
                     let was_idle = refresh == Refresh::NotRequested && age_ms >= IDLE_MS;
                     let timeout_ms = if was_idle { REFRESH_TIMEOUT_MS } else { 0 };
-                    known.refresh = Refresh::UnderWay(arrived.after_ms(timeout_ms));
-                    Next::LookUp
+                    cached.refresh = Refresh::InProgress(arrived.after_ms(timeout_ms));
+                    NextStep::LookUp
                 }
             }
         });
-        if next == Some(Next::Wait) {
-            let forgotten = self.users.borrow_mut().remove(user);
-            if forgotten.is_some_and(|it| matches!(it.refresh, Refresh::UnderWay(_))) {
+        if next == Some(NextStep::Wait) {
+            let evicted = self.users.borrow_mut().remove(user);
+            if evicted.is_some_and(|it| matches!(it.refresh, Refresh::InProgress(_))) {
                 self.new.borrow_mut().push(user.to_owned());
             }
         }
-        next.unwrap_or(Next::Wait)
+        next.unwrap_or(NextStep::Wait)
     }
 
     /// Runs `f` on a user's cache entry.
     fn with<T>(&self, user: &str, f: impl FnOnce(&mut User) -> T) -> Option<T> {
-        if let Some(known) = self.users.borrow_mut().get_mut(user) {
-            return Some(f(known));
+        if let Some(cached) = self.users.borrow_mut().get_mut(user) {
+            return Some(f(cached));
         }
-        let mut known = self.earlier.borrow_mut().remove(user)?;
-        let found = f(&mut known);
-        self.remember(user.to_owned(), known);
+        let mut cached = self.older_users.borrow_mut().remove(user)?;
+        let found = f(&mut cached);
+        self.remember(user.to_owned(), cached);
         Some(found)
     }
 
-    fn remember(&self, user: String, known: User) {
+    fn remember(&self, user: String, cached: User) {
         let mut users = self.users.borrow_mut();
         if users.len() >= USERS_MAX / 2 {
-            self.earlier.replace(std::mem::take(&mut *users));
+            self.older_users.replace(std::mem::take(&mut *users));
         }
-        users.insert(user, known);
+        users.insert(user, cached);
     }
 
     /// Clears the cache, so that each user is looked up again before their next call is answered.
     pub(crate) fn forget(&self) {
         self.users.borrow_mut().clear();
-        self.earlier.borrow_mut().clear();
+        self.older_users.borrow_mut().clear();
     }
 
-    fn learned(&self, user: String, groups: Vec<String>, now: Tick) {
-        self.under_way.set(self.under_way.get() - 1);
+    fn finish_lookup(&self, user: String, groups: Vec<String>, now: Tick) {
+        self.lookups_in_progress
+            .set(self.lookups_in_progress.get() - 1);
         self.new.borrow_mut().retain(|new| *new != user);
         let caller = Caller {
             superuser: user == self.superuser || groups.contains(&self.supergroup),
             user: user.clone(),
             groups,
         };
-        let known = User {
+        let cached = User {
             caller: Rc::new(caller),
             looked_up: now,
             refresh: Refresh::NotRequested,
         };
-        self.earlier.borrow_mut().remove(&user);
-        self.remember(user, known);
-        self.ended.notify();
+        self.older_users.borrow_mut().remove(&user);
+        self.remember(user, cached);
+        self.lookup_done.notify();
     }
 }
 
@@ -210,19 +211,19 @@ pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &st
     let mut slot = None;
     loop {
         match groups.next(user, arrived) {
-            Next::Use => return,
-            Next::LookUp => {
+            NextStep::Use => return,
+            NextStep::LookUp => {
                 look_up(env, groups, user);
                 continue;
             }
-            Next::WaitUntil(deadline) => {
-                let ended = groups.ended.changed(groups.ended.mark());
-                match until(env, deadline, ended).await {
+            NextStep::WaitUntil(deadline) => {
+                let lookup_done = groups.lookup_done.changed(groups.lookup_done.mark());
+                match until(env, deadline, lookup_done).await {
                     Some(()) => continue,
                     None => return,
                 }
             }
-            Next::Wait => {}
+            NextStep::Wait => {}
         }
         if slot.is_none() {
             slot = WaitSlot::take(&groups.waiting);
@@ -231,17 +232,19 @@ pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &st
             }
         }
         let is_new = !groups.new.borrow().iter().any(|new| new == user);
-        if is_new && groups.under_way.get() < LOOKUPS_MAX {
+        if is_new && groups.lookups_in_progress.get() < LOOKUPS_MAX {
             groups.new.borrow_mut().push(user.to_owned());
             look_up(env, groups, user);
         }
         // Lookups complete on this thread, so none can have completed since the check above.
-        groups.ended.changed(groups.ended.mark()).await;
+        groups.lookup_done.changed(groups.lookup_done.mark()).await;
     }
 }
 
 fn look_up<E: Env>(env: &E, groups: &Rc<Groups>, user: &str) {
-    groups.under_way.set(groups.under_way.get() + 1);
+    groups
+        .lookups_in_progress
+        .set(groups.lookups_in_progress.get() + 1);
     let (lookup, name) = (Arc::clone(&groups.lookup), user.to_owned());
     let found = env.compute(move || {
         let groups = lookup(&name);
@@ -250,7 +253,7 @@ fn look_up<E: Env>(env: &E, groups: &Rc<Groups>, user: &str) {
     let (clock, groups) = (env.clone(), Rc::clone(groups));
     env.spawn("namenode groups", async move {
         let (name, memberships) = found.await;
-        groups.learned(name, memberships, clock.now());
+        groups.finish_lookup(name, memberships, clock.now());
     });
 }
 
@@ -284,14 +287,14 @@ mod tests {
             assert!(groups.caller("ann").is_some());
         }
         assert!(groups.caller("gone").is_none());
-        let known = groups.users.borrow().len() + groups.earlier.borrow().len();
-        assert!(known <= USERS_MAX, "{known}");
+        let cached = groups.users.borrow().len() + groups.older_users.borrow().len();
+        assert!(cached <= USERS_MAX, "{cached}");
     }
 
     fn cache_with_user(name: &str) -> Groups {
         let groups = Groups::with_lookup(Arc::new(|_| Vec::new()), "hdfs", "supergroup");
-        groups.under_way.set(1);
-        groups.learned(name.to_owned(), vec!["supergroup".to_owned()], Tick(0));
+        groups.lookups_in_progress.set(1);
+        groups.finish_lookup(name.to_owned(), vec!["supergroup".to_owned()], Tick(0));
         groups
     }
 
@@ -300,16 +303,16 @@ mod tests {
         let groups = cache_with_user("ann");
         let later = Tick::from_ms(IDLE_MS);
         let deadline = later.after_ms(REFRESH_TIMEOUT_MS);
-        assert_eq!(groups.next("ann", later), Next::LookUp);
-        assert_eq!(groups.next("ann", later), Next::WaitUntil(deadline));
+        assert_eq!(groups.next("ann", later), NextStep::LookUp);
+        assert_eq!(groups.next("ann", later), NextStep::WaitUntil(deadline));
         assert_eq!(
             groups.next("ann", deadline),
-            Next::Use,
+            NextStep::Use,
             "the wait should be bounded"
         );
-        groups.under_way.set(1);
-        groups.learned("ann".to_owned(), Vec::new(), later);
-        assert_eq!(groups.next("ann", later), Next::Use);
+        groups.lookups_in_progress.set(1);
+        groups.finish_lookup("ann".to_owned(), Vec::new(), later);
+        assert_eq!(groups.next("ann", later), NextStep::Use);
         assert!(!groups.caller("ann").unwrap().superuser);
     }
 
@@ -317,14 +320,14 @@ mod tests {
     /// all the threads.
     #[test]
     fn active_user_does_not_wait_for_a_slow_directory_service() {
-        for under_way in [0, LOOKUPS_MAX] {
+        for lookups_in_progress in [0, LOOKUPS_MAX] {
             let groups = cache_with_user("ann");
-            groups.under_way.set(under_way);
-            for ms in (0..OVERDUE_MS).step_by(500) {
+            groups.lookups_in_progress.set(lookups_in_progress);
+            for ms in (0..EXPIRY_MS).step_by(500) {
                 let next = groups.next("ann", Tick::from_ms(ms));
-                assert!(matches!(next, Next::Use | Next::LookUp), "{next:?}");
+                assert!(matches!(next, NextStep::Use | NextStep::LookUp), "{next:?}");
             }
-            assert_eq!(groups.next("ann", Tick::from_ms(OVERDUE_MS)), Next::Wait);
+            assert_eq!(groups.next("ann", Tick::from_ms(EXPIRY_MS)), NextStep::Wait);
         }
     }
 

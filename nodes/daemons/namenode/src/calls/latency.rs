@@ -24,8 +24,8 @@ impl Default for CallTimes {
 
 impl CallTimes {
     /// Records a call with the given wire tag.
-    pub(crate) fn answered(&self, tag: u8, began: Tick, now: Tick) {
-        let us = now.0.saturating_sub(began.0) / 1_000;
+    pub(crate) fn answered(&self, tag: u8, started: Tick, now: Tick) {
+        let us = now.0.saturating_sub(started.0) / 1_000;
         let times = &self.0[usize::from(tag)];
         times.total_us.fetch_add(us, Ordering::Relaxed);
         times.buckets[admin::CallTimes::bucket_of(us)].fetch_add(1, Ordering::Relaxed);
@@ -53,9 +53,9 @@ mod tests {
     #[test]
     fn report_omits_calls_that_never_occurred() {
         let times = CallTimes::default();
-        let (tag, began) = (Request::Msync.tag(), Tick::from_ms(5));
-        times.answered(tag, began, Tick::from_ms(6));
-        times.answered(tag, began, Tick::from_ms(7));
+        let (tag, started) = (Request::Msync.tag(), Tick::from_ms(5));
+        times.answered(tag, started, Tick::from_ms(6));
+        times.answered(tag, started, Tick::from_ms(7));
         let report = times.report();
         let [msync] = &report[..] else {
             panic!("{report:?}");

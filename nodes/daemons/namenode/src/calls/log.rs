@@ -119,12 +119,12 @@ impl CallNotes {
     /// change the file.
     pub fn note_evaluated(
         &mut self,
-        began: Tick,
+        started: Tick,
         done: Tick,
         wall_ms: u64,
         audited: Option<(&Namesystem, InodeId)>,
     ) {
-        self.evaluated = Some((began, done));
+        self.evaluated = Some((started, done));
         let event = &mut self.event;
         event.at_ms = wall_ms;
         let Some((namesystem, newest_before)) = audited else {
@@ -188,9 +188,9 @@ impl CallLog {
         } = *notes;
         let now = clock.now();
         match evaluated {
-            Some((began, _)) => {
-                event.at_ms += now.ms_since(began);
-                self.times.answered(tag, began, now);
+            Some((started, _)) => {
+                event.at_ms += now.ms_since(started);
+                self.times.answered(tag, started, now);
             }
             None => event.at_ms = clock.wall_ms(),
         }
@@ -206,7 +206,7 @@ impl CallLog {
             Ok(reply) => tracing::debug!(%client, call = number.0, txid = reply.txid.0, "{event}"),
             Err(fault) => tracing::debug!(%client, call = number.0, "{event}: {fault}"),
         }
-        if let Some((began, done)) = evaluated
+        if let Some((started, done)) = evaluated
             && self.slow_call_ms > 0
             && now.ms_since(arrived) >= self.slow_call_ms
             && let Some(suppressed) = self.slow_call_limit.admit(now)
@@ -216,8 +216,8 @@ impl CallLog {
                 call = number.0,
                 "a call took {} ms ({} ms queued, {} ms in the namespace, {} ms waiting to respond): {event}{suppressed}",
                 now.ms_since(arrived),
-                began.ms_since(arrived),
-                done.ms_since(began),
+                started.ms_since(arrived),
+                done.ms_since(started),
                 now.ms_since(done)
             );
         }

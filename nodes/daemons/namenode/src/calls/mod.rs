@@ -24,7 +24,7 @@ use hadal_quic::{PendingWake, Responder};
 use hadal_types::TxId;
 use open_call::OpenCall;
 use outbox::Outboxes;
-use responses::{AnswerSender, Answered, NetworkShard};
+use responses::{CompletedCall, NetworkShard, ResponseSender};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -42,7 +42,7 @@ struct Destination {
     shard: Arc<NetworkShard>,
     /// The queued responses, each paired with the txid of the last edit that its call could have
     /// observed.
-    answers: Vec<(TxId, Answered)>,
+    responses: Vec<(TxId, CompletedCall)>,
 }
 
 /// The outstanding calls and the destinations of their responses.
@@ -51,7 +51,7 @@ pub(crate) struct Calls {
     /// that will send the response, and the responder.
     waiting: RefCell<VecDeque<(u64, u16, Waiting)>>,
     next_ticket: Cell<u64>,
-    sender: Arc<AnswerSender>,
+    sender: Arc<ResponseSender>,
     /// Wakeups for responses sent from this shard. They are deferred to the end of the event loop
     /// turn, so that each client's stream is woken only once.
     wakes: RefCell<Vec<PendingWake>>,
@@ -73,7 +73,7 @@ impl Calls {
         Self {
             waiting: RefCell::default(),
             next_ticket: Cell::new(1),
-            sender: Arc::new(AnswerSender::new(env, config)),
+            sender: Arc::new(ResponseSender::new(env, config)),
             wakes: RefCell::default(),
             are_relayed: Cell::new(false),
             destinations: RefCell::default(),
@@ -110,13 +110,13 @@ impl Calls {
     }
 
     /// Adds a network shard. Its responses wait for the commits announced through `outboxes`.
-    pub(crate) fn add_shard(&self, shard: &Arc<NetworkShard>, outboxes: &Outboxes<Answered>) {
+    pub(crate) fn add_shard(&self, shard: &Arc<NetworkShard>, outboxes: &Outboxes<CompletedCall>) {
         let first = shard.sender.set(Arc::clone(&self.sender));
         debug_assert!(first.is_ok(), "a network shard belongs to one NameNode");
         outboxes.add(Arc::clone(&shard.outbox));
         let destination = Destination {
             shard: Arc::clone(shard),
-            answers: Vec::new(),
+            responses: Vec::new(),
         };
         let mut destinations = self.destinations.borrow_mut();
         destinations.insert(shard.number, destination);
@@ -129,10 +129,10 @@ impl Calls {
         env: &E,
         shard: u16,
         after: TxId,
-        answered: Answered,
+        answered: CompletedCall,
     ) {
         if let Some(destination) = self.destinations.borrow_mut().get_mut(&shard) {
-            return destination.answers.push((after, answered));
+            return destination.responses.push((after, answered));
         }
         debug_assert_eq!(
             after,
@@ -148,9 +148,9 @@ impl Calls {
     /// Sends the responses that were queued during this event loop turn.
     pub(crate) fn flush(&self) {
         self.wakes.borrow_mut().clear();
-        for Destination { shard, answers } in self.destinations.borrow_mut().values_mut() {
-            if !answers.is_empty() {
-                shard.outbox.put(answers.drain(..));
+        for Destination { shard, responses } in self.destinations.borrow_mut().values_mut() {
+            if !responses.is_empty() {
+                shard.outbox.put(responses.drain(..));
             }
         }
     }
@@ -159,7 +159,7 @@ impl Calls {
     /// Those edits may still be committed later.
     pub(crate) fn fail_held(&self, fault: &Fault) {
         for Destination { shard, .. } in self.destinations.borrow().values() {
-            shard.outbox.give_up(|answered| answered.failed(fault));
+            shard.outbox.abort_held(|answered| answered.failed(fault));
         }
     }
 

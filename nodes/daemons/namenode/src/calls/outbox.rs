@@ -62,14 +62,14 @@ impl<A> Outbox<A> {
 
     /// Adds responses, each paired with the txid of the last edit that its call could have
     /// observed. A txid of zero means that the response can be sent immediately.
-    pub(crate) fn put(&self, answers: impl IntoIterator<Item = (TxId, A)>) {
+    pub(crate) fn put(&self, responses: impl IntoIterator<Item = (TxId, A)>) {
         self.change(|state| {
-            for (after, answer) in answers {
+            for (after, response) in responses {
                 if after <= state.committed {
-                    state.ready.push(answer);
+                    state.ready.push(response);
                 } else {
                     debug_assert!(state.held.back().is_none_or(|(last, _)| *last <= after));
-                    state.held.push_back((after, answer));
+                    state.held.push_back((after, response));
                 }
             }
         });
@@ -82,15 +82,15 @@ impl<A> Outbox<A> {
             let count = state
                 .held
                 .partition_point(|(after, _)| *after <= state.committed);
-            let released = state.held.drain(..count).map(|(_, answer)| answer);
+            let released = state.held.drain(..count).map(|(_, response)| response);
             state.ready.extend(released);
         });
     }
 
     /// Stops waiting for commits and releases each held response after passing it through `change`.
-    pub(crate) fn give_up(&self, change: impl FnMut(A) -> A) {
+    pub(crate) fn abort_held(&self, change: impl FnMut(A) -> A) {
         self.change(|state| {
-            let held = state.held.drain(..).map(|(_, answer)| answer);
+            let held = state.held.drain(..).map(|(_, response)| response);
             state.ready.extend(held.map(change));
         });
     }
@@ -173,10 +173,10 @@ mod tests {
     use futures_util::FutureExt;
 
     /// Takes the responses that are ready to send.
-    fn taken(outbox: &Outbox<&'static str>) -> Vec<&'static str> {
-        let mut answers = Vec::new();
-        let _ = outbox.take(&mut answers).now_or_never();
-        answers
+    fn take_ready(outbox: &Outbox<&'static str>) -> Vec<&'static str> {
+        let mut responses = Vec::new();
+        let _ = outbox.take(&mut responses).now_or_never();
+        responses
     }
 
     #[test]
@@ -189,13 +189,13 @@ mod tests {
             (TxId(0), "c"),
             (TxId(7), "d"),
         ]);
-        assert_eq!(taken(&outbox), ["a", "c"]);
-        assert_eq!(taken(&outbox), [""; 0]);
+        assert_eq!(take_ready(&outbox), ["a", "c"]);
+        assert_eq!(take_ready(&outbox), [""; 0]);
         outboxes.commit(TxId(6));
         outbox.put([(TxId(7), "e"), (TxId(0), "f")]);
-        assert_eq!(taken(&outbox), ["b", "f"]);
+        assert_eq!(take_ready(&outbox), ["b", "f"]);
         outboxes.commit(TxId(7));
-        assert_eq!(taken(&outbox), ["d", "e"]);
+        assert_eq!(take_ready(&outbox), ["d", "e"]);
     }
 
     /// An outbox that is added after a commit was announced does not wait for that commit.
@@ -205,7 +205,7 @@ mod tests {
         outboxes.commit(TxId(9));
         outboxes.add(Arc::clone(&outbox));
         outbox.put([(TxId(9), "a"), (TxId(10), "b")]);
-        assert_eq!(taken(&outbox), ["a"]);
+        assert_eq!(take_ready(&outbox), ["a"]);
     }
 
     /// When a NameNode loses the active role, the txids of its uncommitted edits are reused for
@@ -214,9 +214,9 @@ mod tests {
     fn responses_for_lost_edits_become_faults() {
         let outbox = Outbox::default();
         outbox.put([(TxId(5), "made")]);
-        outbox.give_up(|_| "lost");
+        outbox.abort_held(|_| "lost");
         outbox.commit(TxId(5));
-        assert_eq!(taken(&outbox), ["lost"]);
+        assert_eq!(take_ready(&outbox), ["lost"]);
     }
 
     #[test]

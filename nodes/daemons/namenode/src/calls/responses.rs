@@ -15,7 +15,7 @@ use hadal_quic::{PendingWake, Responder};
 use std::sync::{Arc, OnceLock};
 
 /// The outcome of a call and the responder to send it to.
-pub(crate) enum Answered {
+pub(crate) enum CompletedCall {
     Client(Box<OpenCall>, Result<Reply, Fault>),
     Datanode(
         Responder<DatanodeProtocol>,
@@ -24,7 +24,7 @@ pub(crate) enum Answered {
     Admin(Responder<AdminProtocol>, Result<admin::Response, Fault>),
 }
 
-impl Answered {
+impl CompletedCall {
     /// Replaces the call's outcome with the given fault.
     pub(crate) fn failed(self, fault: &Fault) -> Self {
         let fault = fault.clone();
@@ -37,12 +37,12 @@ impl Answered {
 }
 
 /// The state needed to send responses, shared by all NameNode threads that send them.
-pub(crate) struct AnswerSender {
+pub(crate) struct ResponseSender {
     pub(crate) tokens: Tokens,
     pub(crate) log: CallLog,
 }
 
-impl AnswerSender {
+impl ResponseSender {
     pub(crate) fn new<E: Clock + Random>(env: &E, config: &NamenodeConfig) -> Self {
         Self {
             tokens: Tokens::new(env, config),
@@ -52,23 +52,23 @@ impl AnswerSender {
 
     /// Sends a response. Waking the stream's writer task may be deferred until the returned value
     /// is dropped.
-    pub(crate) fn send<E: Clock + Random>(&self, env: &E, answered: Answered) -> PendingWake {
+    pub(crate) fn send<E: Clock + Random>(&self, env: &E, answered: CompletedCall) -> PendingWake {
         match answered {
-            Answered::Client(mut open, mut outcome) => {
+            CompletedCall::Client(mut open, mut outcome) => {
                 if let Ok(reply) = &mut outcome {
                     self.tokens.sign(env, open.user(), open.block, reply);
                 }
                 self.log.answered(env, &mut open.notes, &outcome);
                 open.responder.answer_deferred(outcome)
             }
-            Answered::Datanode(responder, mut outcome) => {
+            CompletedCall::Datanode(responder, mut outcome) => {
                 if let Ok(response) = &mut outcome {
                     self.tokens.add_keys(env, response);
                     self.tokens.sign_for_datanode(env, response);
                 }
                 responder.answer_deferred(outcome)
             }
-            Answered::Admin(responder, outcome) => responder.answer_deferred(outcome),
+            CompletedCall::Admin(responder, outcome) => responder.answer_deferred(outcome),
         }
     }
 }
@@ -79,9 +79,9 @@ pub(crate) struct NetworkShard {
     /// The shard number, starting at 1. The namespace shard is 0.
     pub(crate) number: u16,
     /// The responses queued for this shard to send.
-    pub(crate) outbox: Arc<Outbox<Answered>>,
+    pub(crate) outbox: Arc<Outbox<CompletedCall>>,
     /// The shared state for sending responses. It is set before the first response is queued.
-    pub(crate) sender: OnceLock<Arc<AnswerSender>>,
+    pub(crate) sender: OnceLock<Arc<ResponseSender>>,
 }
 
 impl NetworkShard {

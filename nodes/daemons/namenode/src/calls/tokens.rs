@@ -17,40 +17,40 @@ pub(crate) struct Tokens(Option<RwLock<Signer>>);
 /// A token to be signed.
 struct PendingToken<'a> {
     block: BlockId,
-    right: Right<'a>,
+    right: TokenGrant<'a>,
     token: &'a mut BlockToken,
 }
 
 /// The access that a token grants.
-enum Right<'a> {
+enum TokenGrant<'a> {
     /// Access to replicas that already exist.
     Use(Access),
     /// Permission to create and write replicas on these DataNodes.
     Create(GenerationStamp, &'a [ReplicaTarget]),
 }
 
-fn to_read(block: &mut LocatedBlock) -> PendingToken<'_> {
+fn read_token(block: &mut LocatedBlock) -> PendingToken<'_> {
     PendingToken {
         block: block.block.id,
-        right: Right::Use(Access::Read),
+        right: TokenGrant::Use(Access::Read),
         token: &mut block.token,
     }
 }
 
 /// Prepares a token for writing to existing replicas. The token is tied to the generation stamp, so
 /// the writer gets a new token with each new stamp.
-fn to_append(block: &mut LocatedBlock) -> PendingToken<'_> {
+fn append_token(block: &mut LocatedBlock) -> PendingToken<'_> {
     PendingToken {
         block: block.block.id,
-        right: Right::Use(Access::Write(block.block.generation_stamp)),
+        right: TokenGrant::Use(Access::Write(block.block.generation_stamp)),
         token: &mut block.token,
     }
 }
 
-fn to_create(block: &mut LocatedBlock) -> PendingToken<'_> {
+fn create_token(block: &mut LocatedBlock) -> PendingToken<'_> {
     PendingToken {
         block: block.block.id,
-        right: Right::Create(block.block.generation_stamp, &block.locations),
+        right: TokenGrant::Create(block.block.generation_stamp, &block.locations),
         token: &mut block.token,
     }
 }
@@ -93,31 +93,31 @@ impl Tokens {
             return;
         }
         let to_sign: Vec<PendingToken<'_>> = match &mut reply.response {
-            Response::Locations { locations } => locations.all_mut().map(to_read).collect(),
+            Response::Locations { locations } => locations.all_mut().map(read_token).collect(),
             Response::FileInfo {
                 status:
                     Some(FileStatus {
                         locations: Some(locations),
                         ..
                     }),
-            } if locations.is_readable => locations.all_mut().map(to_read).collect(),
+            } if locations.is_readable => locations.all_mut().map(read_token).collect(),
             // This is a response to `GetAdditionalDatanode`, in which the caller chose most of the
             // DataNodes, so the token must not allow creating replicas. The new DataNode does not
             // need that right, because one of the others transfers the replica to it.
             Response::LocatedBlock { block } if requested_block != BlockId::default() => {
-                block.iter_mut().map(to_append).collect()
+                block.iter_mut().map(append_token).collect()
             }
             Response::LocatedBlock { block } | Response::Created { block, .. } => {
-                block.iter_mut().map(to_create).collect()
+                block.iter_mut().map(create_token).collect()
             }
-            Response::Appended { reopened, .. } => reopened.iter_mut().map(to_append).collect(),
+            Response::Appended { reopened, .. } => reopened.iter_mut().map(append_token).collect(),
             Response::NewStamp {
                 generation_stamp,
                 token,
                 creates_on,
             } => vec![PendingToken {
                 block: requested_block,
-                right: Right::Create(*generation_stamp, creates_on),
+                right: TokenGrant::Create(*generation_stamp, creates_on),
                 token,
             }],
             _ => return,
@@ -125,8 +125,8 @@ impl Tokens {
         self.with_signer(env, |now, signer| {
             for pending in to_sign {
                 *pending.token = match pending.right {
-                    Right::Use(access) => signer.sign(now, user, pending.block, access),
-                    Right::Create(stamp, targets) => {
+                    TokenGrant::Use(access) => signer.sign(now, user, pending.block, access),
+                    TokenGrant::Create(stamp, targets) => {
                         let names = targets.iter().map(|target| &*target.name);
                         signer.sign_new(now, user, (pending.block, stamp), names)
                     }
@@ -168,8 +168,8 @@ impl Tokens {
         if let Registered { keys, .. } | Heartbeat { keys, .. } = response
             && is_registered
         {
-            let own = self.with_signer(env, |now, signer| signer.keys(now));
-            *keys = own.unwrap_or_default();
+            let current_keys = self.with_signer(env, |now, signer| signer.keys(now));
+            *keys = current_keys.unwrap_or_default();
         }
     }
 }

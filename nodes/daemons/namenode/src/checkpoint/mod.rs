@@ -38,7 +38,7 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<(Namesystem, LogD
     let config = &node.config;
     let dir = images_dir(&config.dir);
     let disk = node.env.disk();
-    disk_ready(node, &dir).await?;
+    ensure_dir(node, &dir).await?;
     let namespace_id = config.namesystem.info.namespace_id;
     let (env, namesystem) = (&node.env, &config.namesystem);
     let found = newest_read(disk, &dir, namespace_id, async |image: Image<E::Disk>| {
@@ -104,7 +104,7 @@ pub async fn read_image<D: Disk>(
     })
 }
 
-async fn disk_ready<E: Env>(node: &Rc<Node<E>>, dir: &Path) -> Result<(), RunError> {
+async fn ensure_dir<E: Env>(node: &Rc<Node<E>>, dir: &Path) -> Result<(), RunError> {
     node.env.disk().create_dir_all(dir).await?;
     Ok(())
 }
@@ -115,7 +115,10 @@ async fn read<D: Disk>(
     config: &NamesystemConfig,
 ) -> Result<(Loaded, LogDigest), RunError> {
     let txid = image.info().txid;
-    let broken = |what: String| RunError::BrokenImage { txid: txid.0, what };
+    let broken_image = |description: String| RunError::BrokenImage {
+        txid: txid.0,
+        description,
+    };
     let mut log: Option<BytesMut> = None;
     let mut loading = ImageLoading::new(compute.clone(), config);
     let (mut at, mut pending) = (None, BytesMut::new());
@@ -125,7 +128,7 @@ async fn read<D: Disk>(
         let piece_section = piece.as_ref().map(|(id, _)| *id);
         if piece_section != at && !pending.is_empty() {
             let section = at.and_then(section_of);
-            return Err(broken(format!(
+            return Err(broken_image(format!(
                 "section {section:?} ends in the middle of a chunk"
             )));
         }
@@ -146,7 +149,7 @@ async fn read<D: Disk>(
                     .expect("the slice is four bytes long"),
             ) as usize;
             if length > CHUNK_MAX {
-                return Err(broken(format!(
+                return Err(broken_image(format!(
                     "a chunk of {length} bytes exceeds the limit of {CHUNK_MAX}"
                 )));
             }
@@ -156,7 +159,7 @@ async fn read<D: Disk>(
             pending.advance(4);
             let chunk = pending.split_to(length).freeze();
             let fed = loading.feed(section, chunk).await;
-            fed.map_err(|error| broken(error.to_string()))?;
+            fed.map_err(|error| broken_image(error.to_string()))?;
         }
     }
     let log = log.ok_or(ImageError::NoSection {
@@ -166,9 +169,9 @@ async fn read<D: Disk>(
     let digest: [u8; 16] = log
         .as_ref()
         .try_into()
-        .map_err(|_| broken("the journal digest is not 16 bytes long".into()))?;
+        .map_err(|_| broken_image("the journal digest is not 16 bytes long".into()))?;
     let loaded = loading.finish().await;
-    let loaded = loaded.map_err(|error| broken(error.to_string()))?;
+    let loaded = loaded.map_err(|error| broken_image(error.to_string()))?;
     Ok((loaded, LogDigest(digest)))
 }
 
@@ -196,7 +199,7 @@ pub(crate) async fn save_namespace<E: Env>(node: Rc<Node<E>>) -> Result<TxId, Fa
 }
 
 async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
-    let refused = {
+    let rejection = {
         let slot = node.namesystem.borrow();
         match slot.as_ref() {
             None => Some(Fault::new(
@@ -214,7 +217,7 @@ async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
             Some(_) => None,
         }
     };
-    if let Some(fault) = refused {
+    if let Some(fault) = rejection {
         return Err(fault);
     }
     let (view, digest) = node.view_with_digest().ok_or_else(|| {
@@ -298,7 +301,7 @@ pub(crate) async fn save_standby<E: Env>(
     }
     let saved = match node.view_with_digest() {
         Some((view, digest)) if !stop() => {
-            let rate = node.images.gentle_rate(view.image_bytes());
+            let rate = node.images.checkpoint_rate(view.image_bytes());
             write(node, view, digest, rate, stop).await
         }
         _ => Ok(Saved::Cancelled),
@@ -371,8 +374,8 @@ pub(crate) async fn fill<E: Env>(
     let mut pace = Pace::new(env.now(), bytes_per_second);
     let mut current = None;
     while let Some((section, chunk)) = chunks.next(node).await {
-        let counts = pace.piece_bytes().max(chunk.len() as u64);
-        let paced = pace.after(env, counts, &mut stopped).await;
+        let charged_bytes = pace.piece_bytes().max(chunk.len() as u64);
+        let paced = pace.after(env, charged_bytes, &mut stopped).await;
         if paced.is_none() || stop() {
             writer.abort().await?;
             return Ok(Saved::Cancelled);

@@ -68,7 +68,7 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
     }
     let (disk, dir) = (node.env.disk(), images_dir(&node.config.dir));
     let (info, version) = (&node.config.namesystem.info, view.format_version());
-    let rate = node.images.gentle_rate(view.image_bytes());
+    let rate = node.images.checkpoint_rate(view.image_bytes());
     let written = async {
         if list_rollback(disk, &dir).await?.contains(&txid) {
             // The image was already written before a restart.
@@ -183,7 +183,8 @@ fn prepare<E: Env>(node: &Rc<Node<E>>, shard: u16, responder: Responder<AdminPro
     let (now, journal) = (node.env.now(), &node.edit_log.writer);
     node.execute_outputs();
     let state = node.namesystem.borrow().as_ref().map(Namesystem::state);
-    let has_room = journal.digest_of_all(now).is_some() && journal.read(Writer::can_append);
+    let has_room =
+        journal.digest_after_submitted(now).is_some() && journal.read(Writer::can_append);
     if state == Some(HaState::Active) && !has_room {
         let fault = Fault::new(
             FaultClass::Retry,
@@ -197,7 +198,7 @@ fn prepare<E: Env>(node: &Rc<Node<E>>, shard: u16, responder: Responder<AdminPro
     let mut slot = node.namesystem.borrow_mut();
     // There is no view if the request was rejected or an upgrade is already in progress.
     if let Some(view) = slot.as_mut().and_then(Namesystem::take_rollback_view) {
-        match journal.digest_of_all(now) {
+        match journal.digest_after_submitted(now) {
             Some(digest) => node.upgrade.save(view, digest, node.edit_log.losses()),
             // The writer had room for this edit, so the failure means that another NameNode has
             // since taken over. If the edit is committed anyway, every NameNode will find it in the
@@ -231,11 +232,13 @@ async fn status<E: Env>(node: &Rc<Node<E>>) -> Result<Response, Fault> {
 /// an error when it next starts.
 async fn common_version<E: Env>(node: &Rc<Node<E>>) -> FormatVersion {
     let others = others(node).await;
-    let others = others.iter().map(|other| other.speaks);
+    let others = others.iter().map(|other| other.negotiated_version);
     let members = node.edit_log.members.iter();
     let members = members.filter_map(|member| member.version());
-    let own = node.env.net().formats().newest;
-    others.chain(members).fold(own, FormatVersion::min)
+    let local_version = node.env.net().formats().newest;
+    others
+        .chain(members)
+        .fold(local_version, FormatVersion::min)
 }
 
 /// Returns the descriptions of the other NameNodes that respond.
@@ -243,6 +246,6 @@ async fn others<E: Env>(node: &Rc<Node<E>>) -> Vec<Description> {
     let peers = node.config.peers.iter();
     let queries =
         peers.map(|peer| within(&node.env, RESPONSE_TIMEOUT_MS, describe(&node.env, peer)));
-    let answers = join_all(queries).await.into_iter();
-    answers.flatten().flatten().collect()
+    let responses = join_all(queries).await.into_iter();
+    responses.flatten().flatten().collect()
 }

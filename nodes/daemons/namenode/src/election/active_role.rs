@@ -24,7 +24,7 @@ pub(crate) struct ActiveRole {
     /// The failover controller, which is shared with the lease keeper.
     pub(crate) controller: SharedController,
     /// Commands from the controller that the role loop has not picked up yet.
-    orders: RefCell<VecDeque<RoleCommand>>,
+    role_commands: RefCell<VecDeque<RoleCommand>>,
     /// Role changes in progress.
     commands: RefCell<BTreeMap<CommandId, Requester>>,
     next_command: Cell<u64>,
@@ -41,7 +41,7 @@ impl ActiveRole {
     pub(crate) fn new(controller: SharedController) -> Self {
         Self {
             controller,
-            orders: RefCell::default(),
+            role_commands: RefCell::default(),
             commands: RefCell::default(),
             next_command: Cell::new(1),
             handing_over: Cell::new(false),
@@ -51,15 +51,15 @@ impl ActiveRole {
     }
 
     /// Queues a command for the role loop and returns the queue length.
-    pub(crate) fn push_role_command(&self, order: RoleCommand) -> usize {
-        let mut orders = self.orders.borrow_mut();
-        orders.push_back(order);
-        orders.len()
+    pub(crate) fn push_role_command(&self, command: RoleCommand) -> usize {
+        let mut role_commands = self.role_commands.borrow_mut();
+        role_commands.push_back(command);
+        role_commands.len()
     }
 
     /// Takes the next command for the role loop.
     pub(crate) fn take_role_command(&self) -> Option<RoleCommand> {
-        self.orders.borrow_mut().pop_front()
+        self.role_commands.borrow_mut().pop_front()
     }
 
     /// Registers the caller that receives the outcome of a role change.
@@ -81,8 +81,8 @@ impl ActiveRole {
     }
 
     /// Marks the start or end of a handover.
-    pub(crate) fn set_handing_over(&self, begins: bool) {
-        self.handing_over.set(begins);
+    pub(crate) fn set_handing_over(&self, in_progress: bool) {
+        self.handing_over.set(in_progress);
     }
 
     /// Returns whether this NameNode may serve as active, meaning that it holds the lease for this
@@ -98,11 +98,11 @@ impl ActiveRole {
     }
 
     /// Returns the name of the NameNode that clients should try instead of this one, whose name is
-    /// `own`. Prefers the active NameNode last reported by the JournalNodes, and falls back to the
+    /// `local_name`. Prefers the active NameNode last reported by the JournalNodes, and falls back to the
     /// successor from a recent handover. Returns an empty string if there is neither.
-    pub(crate) fn active_hint(&self, now: Tick, own: &str) -> String {
+    pub(crate) fn active_hint(&self, now: Tick, local_name: &str) -> String {
         let hint = self.controller.read().active_hint(now);
-        if let Some(other) = hint.filter(|hint| hint.name != own) {
+        if let Some(other) = hint.filter(|hint| hint.name != local_name) {
             return other.name;
         }
         let successor = self.successor.borrow();

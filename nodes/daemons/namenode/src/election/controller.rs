@@ -20,7 +20,7 @@ struct ControllerState {
     /// Calls to JournalNodes and peers, for the lease keeper to make.
     calls: VecDeque<Output>,
     /// All other outputs, for the serving shard to execute.
-    orders: VecDeque<Output>,
+    commands: VecDeque<Output>,
     /// Whether this NameNode was a candidate when the controller was last used. A change wakes the
     /// serving shard.
     was_candidate: bool,
@@ -41,7 +41,7 @@ impl SharedController {
         let state = ControllerState {
             controller,
             calls: VecDeque::new(),
-            orders: VecDeque::new(),
+            commands: VecDeque::new(),
             was_candidate: false,
         };
         let shared = Self {
@@ -80,10 +80,10 @@ impl SharedController {
 
     /// Takes the next command for the serving shard. Also returns the queue length, including that
     /// command.
-    pub(crate) fn next_order(&self) -> Option<(Output, usize)> {
+    pub(crate) fn next_shard_command(&self) -> Option<(Output, usize)> {
         let mut state = self.lock();
-        let waiting = state.orders.len();
-        state.orders.pop_front().map(|order| (order, waiting))
+        let waiting = state.commands.len();
+        state.commands.pop_front().map(|command| (command, waiting))
     }
 }
 
@@ -135,7 +135,7 @@ impl Drop for WriteGuard<'_> {
         while let Some(output) = state.controller.poll_output() {
             match output {
                 Output::Call { .. } | Output::CallPeer { .. } => state.calls.push_back(output),
-                order => state.orders.push_back(order),
+                command => state.commands.push_back(command),
             }
         }
         // Client calls wait while this NameNode is a candidate, so the serving shard has to be
@@ -143,11 +143,11 @@ impl Drop for WriteGuard<'_> {
         let is_candidate = state.controller.is_candidate();
         let candidacy_changed =
             std::mem::replace(&mut state.was_candidate, is_candidate) != is_candidate;
-        let has_orders = !state.orders.is_empty();
+        let has_commands = !state.commands.is_empty();
         drop(guard);
         // The controller's next timer may have changed.
         self.shared.keeper.notify();
-        if has_orders || candidacy_changed {
+        if has_commands || candidacy_changed {
             self.shared.server.notify();
         }
     }

@@ -123,7 +123,7 @@ async fn make_call<E: Env>(keeper: Rc<Keeper<E>>, call: Output) {
                 Err(reason) => controller.handle_peer_failed(now, &peer, id, &reason),
             }
         }
-        order => unreachable!("`next_call` only returns calls: {order:?}"),
+        other => unreachable!("`next_call` only returns calls: {other:?}"),
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) struct Peer {
     member: NamenodePeer,
     client: RefCell<Option<CallClient<HaProtocol>>>,
     /// An error message, set if the peer belongs to another cluster.
-    foreign: RefCell<Option<String>>,
+    cluster_mismatch: RefCell<Option<String>>,
 }
 
 impl Peer {
@@ -29,19 +29,19 @@ impl Peer {
         Self {
             member,
             client: RefCell::default(),
-            foreign: RefCell::default(),
+            cluster_mismatch: RefCell::default(),
         }
     }
 }
 
 /// Keeps a connection to another NameNode. Never returns.
-pub(crate) async fn run<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
+pub(crate) async fn run<E: Env>(env: &E, local_info: &NamespaceInfo, peer: &Peer) {
     let member = &peer.member;
     let expect = Expect::node(Role::Namenode, member.name.clone());
     loop {
-        check_identity(env, own, peer).await;
+        check_identity(env, local_info, peer).await;
         match CallClient::dial(env.net(), member.address, &expect).await {
-            Ok(_) if peer.foreign.borrow().is_some() => {}
+            Ok(_) if peer.cluster_mismatch.borrow().is_some() => {}
             Ok((_conn, client, driver)) => {
                 tracing::debug!("connected to NameNode {}", member.name);
                 *peer.client.borrow_mut() = Some(client);
@@ -57,26 +57,27 @@ pub(crate) async fn run<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
 
 /// Checks that the peer serves the same namespace. If the peer does not respond because it is
 /// starting or down, the previous result is kept.
-async fn check_identity<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
+async fn check_identity<E: Env>(env: &E, local_info: &NamespaceInfo, peer: &Peer) {
     let member = &peer.member;
     let Ok(description) = describe(env, member).await else {
         return;
     };
-    let theirs = &description.info;
-    let same = (own.namespace_id, &own.cluster_id) == (theirs.namespace_id, &theirs.cluster_id);
+    let peer_info = &description.info;
+    let same = (local_info.namespace_id, &local_info.cluster_id)
+        == (peer_info.namespace_id, &peer_info.cluster_id);
     let reason = (!same).then(|| {
         format!(
             "{} at {} belongs to cluster {}, namespace {}, but this NameNode belongs to cluster {}, namespace {}: the configuration lists NameNodes from two clusters",
             member.name,
             member.address,
-            theirs.cluster_id,
-            theirs.namespace_id,
-            own.cluster_id,
-            own.namespace_id
+            peer_info.cluster_id,
+            peer_info.namespace_id,
+            local_info.cluster_id,
+            local_info.namespace_id
         )
     });
-    let known = peer.foreign.replace(reason.clone());
-    if let Some(reason) = reason.filter(|reason| known.as_ref() != Some(reason)) {
+    let previous = peer.cluster_mismatch.replace(reason.clone());
+    if let Some(reason) = reason.filter(|reason| previous.as_ref() != Some(reason)) {
         tracing::error!("{reason}");
     }
 }
@@ -93,8 +94,8 @@ pub(crate) async fn ask(
         .expect("the controller only calls configured peers");
     let client = peer.client.borrow().clone();
     let Some(client) = client else {
-        let foreign = peer.foreign.borrow().clone();
-        return Err(foreign.unwrap_or_else(|| "not connected".into()));
+        let cluster_mismatch = peer.cluster_mismatch.borrow().clone();
+        return Err(cluster_mismatch.unwrap_or_else(|| "not connected".into()));
     };
     match client.call(request).await {
         Ok(response) => Ok(Ok(response)),

@@ -18,10 +18,10 @@ use std::rc::Rc;
 /// send responses. A client that pipelines many reads thus gets the first responses while the rest
 /// are being evaluated. Mutations have no such limit, because they benefit from large batches: each
 /// journal batch costs a write on every JournalNode.
-const READS_IN_A_ROW: usize = 16;
+const CONSECUTIVE_READS_MAX: usize = 16;
 /// The number of calls that a network shard posts from one stream before yielding to its other
 /// streams.
-const POSTS_IN_A_ROW: usize = 64;
+const CONSECUTIVE_POSTS_MAX: usize = 64;
 
 /// A call and the state needed to respond to it.
 pub(crate) type Opened = (ClientCall, Box<OpenCall>);
@@ -47,7 +47,7 @@ impl<C: Conn> ClientStream<C> {
     /// Reads calls on a network shard and posts them to the namespace.
     pub(crate) async fn post(mut self, env: impl Env, mut poster: Poster<Opened>) {
         loop {
-            for _ in 0..POSTS_IN_A_ROW {
+            for _ in 0..CONSECUTIVE_POSTS_MAX {
                 let Some(opened) = self.next(&env).await else {
                     return;
                 };
@@ -85,10 +85,10 @@ impl Reads {
     }
 
     fn at_limit(self) -> bool {
-        self.0 == READS_IN_A_ROW
+        self.0 == CONSECUTIVE_READS_MAX
     }
 
-    /// Yields to other tasks after [`READS_IN_A_ROW`] consecutive reads.
+    /// Yields to other tasks after [`CONSECUTIVE_READS_MAX`] consecutive reads.
     async fn yield_if_needed(&mut self, env: &impl Env) {
         if self.at_limit() {
             self.0 = 0;
@@ -131,9 +131,9 @@ type Backlogs = Rc<RefCell<BTreeMap<StreamNumber, VecDeque<Posted<Opened>>>>>;
 pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches: Batches<Opened>) {
     let (count, backlogs) = (node.calls.requests_of(shard), Backlogs::default());
     while let Ok(first) = batches.recv().await {
-        let more = (0..batches.len()).map_while(|_| batches.try_recv().ok());
+        let queued_batches = (0..batches.len()).map_while(|_| batches.try_recv().ok());
         let (mut last, mut reads) = (None, Reads::default());
-        for posted in std::iter::once(first).chain(more).flatten() {
+        for posted in std::iter::once(first).chain(queued_batches).flatten() {
             count.set(count.get() + 1);
             let stream = posted.stream;
             if last.replace(stream) != Some(stream) {

@@ -47,10 +47,10 @@ pub(crate) struct Mailbox<T> {
 struct BatchBuilder<T> {
     calls: RefCell<Vec<Posted<T>>>,
     /// Notified when the batch gets its first call.
-    begun: Notify,
+    batch_started: Notify,
     /// Streams wait here while the batch is full, and are woken in FIFO order.
     room: Event,
-    to: Sender<Vec<Posted<T>>>,
+    batch_tx: Sender<Vec<Posted<T>>>,
 }
 
 impl<T> BatchBuilder<T> {
@@ -59,23 +59,23 @@ impl<T> BatchBuilder<T> {
         while self.calls.borrow().len() == BATCH {
             self.room.listen().await;
         }
-        if self.to.is_closed() {
+        if self.batch_tx.is_closed() {
             return false;
         }
         if self.calls.borrow().is_empty() {
-            self.begun.notify();
+            self.batch_started.notify();
         }
         self.calls.borrow_mut().push(posted);
         true
     }
 
-    async fn carry(self: Rc<Self>) {
+    async fn forward_batches(self: Rc<Self>) {
         loop {
-            let mark = self.begun.mark();
+            let mark = self.batch_started.mark();
             if self.calls.borrow().is_empty() {
                 // The first call wakes this task, but the task runs only after all the streams that
                 // are already ready. Their calls therefore join the same batch.
-                self.begun.changed(mark).await;
+                self.batch_started.changed(mark).await;
             }
             let length = self.calls.borrow().len();
             let batch = self.calls.replace(Vec::with_capacity(length));
@@ -84,7 +84,7 @@ impl<T> BatchBuilder<T> {
             if Planted::LoseCalls.is_on() {
                 continue;
             }
-            if self.to.send(batch).await.is_err() {
+            if self.batch_tx.send(batch).await.is_err() {
                 // Release every stream that is waiting for room or for a receipt.
                 self.room.notify(usize::MAX);
                 return drop(self.calls.take());
@@ -97,21 +97,21 @@ impl<T> Mailbox<T> {
     /// Returns both ends and a future that moves calls between them. Spawn the future on the
     /// network shard.
     pub(crate) fn new() -> (Self, Batches<T>, impl Future<Output = ()>) {
-        let (to, batches) = async_channel::bounded(BATCHES_MAX);
+        let (batch_tx, batches) = async_channel::bounded(BATCHES_MAX);
         let batch_builder = Rc::new(BatchBuilder {
             calls: RefCell::default(),
-            begun: Notify::new(),
+            batch_started: Notify::new(),
             room: Event::new(),
-            to,
+            batch_tx,
         });
-        let (carrying, streams) = (Rc::clone(&batch_builder).carry(), Cell::new(0));
+        let (forwarder, streams) = (Rc::clone(&batch_builder).forward_batches(), Cell::new(0));
         (
             Self {
                 batch_builder,
                 streams,
             },
             batches,
-            carrying,
+            forwarder,
         )
     }
 
@@ -158,10 +158,10 @@ impl<T> Poster<T> {
     /// `false` if the namespace has shut down.
     pub(crate) async fn post(&mut self, call: T, bytes: usize) -> bool {
         self.bytes += bytes;
-        let (mut receipt, mut earlier) = (None, None);
+        let (mut receipt, mut previous_receipt) = (None, None);
         if self.bytes >= RECEIPT_BYTES {
             let (sender, receiver) = async_channel::bounded(1);
-            (receipt, earlier) = (Some(sender), self.outstanding.replace(receiver));
+            (receipt, previous_receipt) = (Some(sender), self.outstanding.replace(receiver));
             self.bytes = 0;
         }
         let stream = self.stream;
@@ -176,8 +176,8 @@ impl<T> Poster<T> {
         {
             return false;
         }
-        if let Some(earlier) = earlier {
-            let Err(_closed) = earlier.recv().await;
+        if let Some(previous_receipt) = previous_receipt {
+            let Err(_closed) = previous_receipt.recv().await;
         }
         true
     }
@@ -192,13 +192,13 @@ mod tests {
 
     #[test]
     fn concurrent_calls_are_batched_in_order() {
-        let (mailbox, batches, carrying) = Mailbox::new();
-        let mut carrying = pin!(carrying);
+        let (mailbox, batches, forwarder) = Mailbox::new();
+        let mut forwarder = pin!(forwarder);
         let mut posters = [mailbox.poster(), mailbox.poster()];
         for call in 0..6 {
             assert_eq!(posters[call % 2].post(call, 1).now_or_never(), Some(true));
         }
-        assert!(carrying.as_mut().now_or_never().is_none());
+        assert!(forwarder.as_mut().now_or_never().is_none());
         let batch = batches.try_recv().unwrap();
         let batch: Vec<_> = batch.iter().map(|it| (it.stream.0, it.call)).collect();
         assert_eq!(batch, [(0, 0), (1, 1), (0, 2), (1, 3), (0, 4), (1, 5)]);
@@ -210,8 +210,8 @@ mod tests {
     fn full_mailbox_applies_backpressure_without_losing_calls() {
         const STREAMS: usize = 3 * BATCH * BATCHES_MAX;
         for namespace_ends in [false, true] {
-            let (mailbox, batches, carrying) = Mailbox::new();
-            let mut carrying = pin!(carrying.fuse());
+            let (mailbox, batches, forwarder) = Mailbox::new();
+            let mut forwarder = pin!(forwarder.fuse());
             let post = |call| {
                 let mut poster = mailbox.poster();
                 async move { poster.post(call, 1).await }
@@ -221,7 +221,7 @@ mod tests {
             let mut run = || {
                 for _ in 0..2 * BATCHES_MAX {
                     while let Some(Some(_)) = posts.next().now_or_never() {}
-                    carrying.as_mut().now_or_never();
+                    forwarder.as_mut().now_or_never();
                 }
                 posts.len()
             };
@@ -244,13 +244,13 @@ mod tests {
 
     #[test]
     fn large_waiting_calls_block_only_their_own_stream() {
-        let (mailbox, batches, carrying) = Mailbox::new();
-        let mut carrying = pin!(carrying);
+        let (mailbox, batches, forwarder) = Mailbox::new();
+        let mut forwarder = pin!(forwarder);
         let (mut large, mut small) = (mailbox.poster(), mailbox.poster());
         assert_eq!(large.post((), RECEIPT_BYTES).now_or_never(), Some(true));
         let mut second = pin!(large.post((), RECEIPT_BYTES));
         assert_eq!(second.as_mut().now_or_never(), None);
-        assert!(carrying.as_mut().now_or_never().is_none());
+        assert!(forwarder.as_mut().now_or_never().is_none());
         let mut waiting = batches.try_recv().unwrap();
         assert_eq!(second.as_mut().now_or_never(), None);
         assert_eq!(small.post((), 1).now_or_never(), Some(true));

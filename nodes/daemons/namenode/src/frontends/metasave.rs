@@ -15,8 +15,8 @@ const PIECE: usize = 1 << 20;
 /// log.
 fn path_of(dir: &Path, name: &str) -> Result<PathBuf, Fault> {
     let is_name = !matches!(name, "" | "." | "..") && !name.contains(['/', '\0']);
-    let is_taken = name.contains("-audit.log");
-    if is_name && !is_taken {
+    let is_audit_log = name.contains("-audit.log");
+    if is_name && !is_audit_log {
         Ok(dir.join(name))
     } else {
         Err(Fault::new(
@@ -34,19 +34,19 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, name: String) -> Result<Respo
     let path = path_of(&node.config.log_dir, &name)?;
     // On a standby, this fails before anything is written.
     let mut text = part(&node, 0)?.unwrap_or_default();
-    let file = create(node.env.disk(), &path).await.map_err(failed)?;
+    let file = create(node.env.disk(), &path).await.map_err(disk_fault)?;
     let (mut next, mut written) = (1, 0);
     loop {
-        let more = part(&node, next)?;
-        let is_last = more.is_none();
-        text += &more.unwrap_or_default();
+        let next_part = part(&node, next)?;
+        let is_last = next_part.is_none();
+        text += &next_part.unwrap_or_default();
         next += 1;
         if text.len() >= PIECE || is_last {
             for piece in text.as_bytes().chunks(PIECE) {
                 let mut buf = node.env.disk().buf(PIECE).await;
                 buf.as_mut()[..piece.len()].copy_from_slice(piece);
                 let (outcome, _) = file.write_at(buf, 0..piece.len(), written).await;
-                outcome.map_err(failed)?;
+                outcome.map_err(disk_fault)?;
                 written += piece.len() as u64;
             }
             text.clear();
@@ -74,7 +74,7 @@ async fn create<D: Disk>(disk: &D, path: &Path) -> Result<D::File, DiskError> {
     Ok(file)
 }
 
-fn failed(error: DiskError) -> Fault {
+fn disk_fault(error: DiskError) -> Fault {
     Fault::new(FaultClass::DiskFailed, error.to_string())
 }
 

@@ -32,18 +32,18 @@ use std::sync::Arc;
 
 /// A mailbox or stream that a network shard hands to the namespace shard.
 pub struct Arrival<C: Conn> {
-    by: Arc<NetworkShard>,
-    what: Arrived<C>,
+    source: Arc<NetworkShard>,
+    payload: ArrivalPayload<C>,
 }
 
-enum Arrived<C: Conn> {
+enum ArrivalPayload<C: Conn> {
     /// The mailbox for the calls of all the shard's clients. This is sent once, before anything
     /// else.
     Mailbox {
         batches: Batches<Opened>,
         admin_calls: async_channel::Receiver<AdminCall>,
         /// Notifies the network shard that its calls are now being served.
-        taken: async_channel::Sender<()>,
+        ready_tx: async_channel::Sender<()>,
     },
     /// Any other stream.
     Stream(Box<PeerStream<C>>),
@@ -91,8 +91,8 @@ pub(crate) async fn accept_connections<E: Env>(node: Rc<Node<E>>) {
 
 /// Starts a front end on the namespace shard.
 pub(crate) fn start_front_end<E: Env>(node: &Rc<Node<E>>, start: StartFrontEnd) {
-    let (mailbox, batches, carrying) = Mailbox::new();
-    node.env.spawn("namenode mailbox", carrying);
+    let (mailbox, batches, forwarder) = Mailbox::new();
+    node.env.spawn("namenode mailbox", forwarder);
     let (local, admin_calls) = LocalCalls::new(Rc::new(mailbox));
     serve_mailbox(node, 0, batches, admin_calls);
     start(local);
@@ -119,19 +119,20 @@ pub(crate) async fn take_arrivals<E: Env>(
     node: &Rc<Node<E>>,
     arrivals: async_channel::Receiver<Arrival<NetConn<E>>>,
 ) {
-    while let Ok(Arrival { by, what }) = arrivals.recv().await {
-        match what {
-            Arrived::Mailbox {
+    while let Ok(Arrival { source, payload }) = arrivals.recv().await {
+        match payload {
+            ArrivalPayload::Mailbox {
                 batches,
                 admin_calls,
-                taken,
+                ready_tx,
             } => {
-                node.calls.add_shard(&by, &node.edit_log.writer.outboxes);
-                serve_mailbox(node, by.number, batches, admin_calls);
+                node.calls
+                    .add_shard(&source, &node.edit_log.writer.outboxes);
+                serve_mailbox(node, source.number, batches, admin_calls);
                 // Ignore send errors, because a shard that has no front end drops the receiver.
-                let _ = taken.try_send(());
+                let _ = ready_tx.try_send(());
             }
-            Arrived::Stream(stream) => serve(node, by.number, *stream),
+            ArrivalPayload::Stream(stream) => serve(node, source.number, *stream),
         }
     }
 }
@@ -146,36 +147,38 @@ pub async fn receive<E: Env>(
     front_end: Option<StartFrontEnd>,
 ) {
     let shard = Arc::new(NetworkShard::new(shard));
-    let sending = send_answers(env.clone(), Arc::clone(&shard));
+    let sending = send_responses(env.clone(), Arc::clone(&shard));
     env.spawn("namenode answers of the namespace", sending);
-    let (mailbox, batches, carrying) = Mailbox::new();
-    env.spawn("namenode mailbox", carrying);
-    let (mailbox, by) = (Rc::new(mailbox), Arc::clone(&shard));
+    let (mailbox, batches, forwarder) = Mailbox::new();
+    env.spawn("namenode mailbox", forwarder);
+    let (mailbox, source) = (Rc::new(mailbox), Arc::clone(&shard));
     let (local, admin_calls) = LocalCalls::new(Rc::clone(&mailbox));
-    let (taken, is_taken) = async_channel::bounded(1);
+    let (ready_tx, ready_rx) = async_channel::bounded(1);
     if let Some(start) = front_end {
         env.spawn("namenode front end", async move {
-            if is_taken.recv().await.is_ok() {
+            if ready_rx.recv().await.is_ok() {
                 start(local);
             }
         });
     }
     let mailbox_arrival = Arrival {
-        by: Arc::clone(&by),
-        what: Arrived::Mailbox {
+        source: Arc::clone(&source),
+        payload: ArrivalPayload::Mailbox {
             batches,
             admin_calls,
-            taken,
+            ready_tx,
         },
     };
     if arrivals.send(mailbox_arrival).await.is_err() {
         return shard.outbox.end();
     }
     while let Some(conn) = env.net().accept().await {
-        let (on, mailbox) = (env.clone(), Rc::clone(&mailbox));
-        let (arrivals, by) = (arrivals.clone(), Arc::clone(&by));
+        let (task_env, mailbox) = (env.clone(), Rc::clone(&mailbox));
+        let (arrivals, source) = (arrivals.clone(), Arc::clone(&source));
         env.spawn("namenode connection", async move {
-            let relaying = pin!(relay_streams(&on, &conn, &mailbox, &by, &arrivals));
+            let relaying = pin!(relay_streams(
+                &task_env, &conn, &mailbox, &source, &arrivals
+            ));
             // Close the connection if the `arrivals` channel closes, which means that the namespace
             // has stopped. Waiting for the mailbox to close is not enough. If the namespace never
             // received the mailbox, it stays open inside the channel, and calls posted to it would
@@ -209,22 +212,22 @@ async fn relay_streams<E: Env>(
         if Planted::LoseArrivals.is_on() && matches!(other.stream, Stream::Datanode(_)) {
             continue;
         }
-        let (by, what) = (Arc::clone(shard), Arrived::Stream(other));
-        if arrivals.send(Arrival { by, what }).await.is_err() {
+        let (source, payload) = (Arc::clone(shard), ArrivalPayload::Stream(other));
+        if arrivals.send(Arrival { source, payload }).await.is_err() {
             return;
         }
     }
 }
 
 /// Sends the responses produced by the namespace shard.
-async fn send_answers<E: Env>(env: E, shard: Arc<NetworkShard>) {
-    let mut answers = Vec::new();
-    while shard.outbox.take(&mut answers).await {
+async fn send_responses<E: Env>(env: E, shard: Arc<NetworkShard>) {
+    let mut responses = Vec::new();
+    while shard.outbox.take(&mut responses).await {
         let sender = shard.sender.get();
         let sender = sender.expect("the sender is set before the first response");
         // Waking the stream writers right away is cheap, because they run on this thread and only
         // after this task yields.
-        for answered in answers.drain(..) {
+        for answered in responses.drain(..) {
             drop(sender.send(&env, answered));
         }
     }
@@ -241,7 +244,7 @@ enum ReadBy {
 async fn next_stream<E: Env>(
     env: &E,
     conn: &NetConn<E>,
-    by: ReadBy,
+    source: ReadBy,
 ) -> Option<Accepted<NetConn<E>>> {
     loop {
         let incoming = match accept(conn).await {
@@ -259,10 +262,10 @@ async fn next_stream<E: Env>(
                     requests: split(env, it),
                 }));
             }
-            Incoming::Call(ProtocolId::Datanode, it) => Stream::Datanode(requests(env, it, by)),
-            Incoming::Call(ProtocolId::Admin, it) => Stream::Admin(requests(env, it, by)),
-            Incoming::Call(ProtocolId::Ha, it) => Stream::Ha(requests(env, it, by)),
-            Incoming::Call(ProtocolId::Image, it) => Stream::Image(requests(env, it, by)),
+            Incoming::Call(ProtocolId::Datanode, it) => Stream::Datanode(requests(env, it, source)),
+            Incoming::Call(ProtocolId::Admin, it) => Stream::Admin(requests(env, it, source)),
+            Incoming::Call(ProtocolId::Ha, it) => Stream::Ha(requests(env, it, source)),
+            Incoming::Call(ProtocolId::Image, it) => Stream::Image(requests(env, it, source)),
             Incoming::Append(ProtocolId::Image, it) => Stream::ImageUpload(it),
             Incoming::Read(ProtocolId::Image, it) => Stream::ImageDownload(it),
             other => {
@@ -293,10 +296,10 @@ fn split<E: Env, P: Protocol>(
 fn requests<E: Env, P: Protocol>(
     env: &E,
     stream: CallStream<NetConn<E>>,
-    by: ReadBy,
+    source: ReadBy,
 ) -> Requests<P, NetConn<E>> {
     let requests = split(env, stream);
-    if by == ReadBy::Namespace {
+    if source == ReadBy::Namespace {
         return Requests::Local(requests);
     }
     let (relayed, reading) = requests.relay();
@@ -318,9 +321,9 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
             let count = node.calls.requests_of(shard);
             while let Some((request, responder)) = requests.next().await {
                 count.set(count.get() + 1);
-                let is_long = matches!(request, datanode::Request::BlockReport { .. });
+                let is_block_report = matches!(request, datanode::Request::BlockReport { .. });
                 node.datanode_call(shard, &peer, origin, request, responder);
-                if is_long {
+                if is_block_report {
                     // Yield between parts of a block report. Comparing a part with the block map
                     // blocks all other callers, and the next part may already be queued.
                     node.env.yield_now().await;

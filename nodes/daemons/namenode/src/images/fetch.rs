@@ -41,7 +41,7 @@ pub(crate) async fn serve<E: Env, C: Conn>(images: Rc<Images<E>>, stream: ReadRe
 }
 
 async fn serve_one<E: Env, C: Conn>(images: &Rc<Images<E>>, stream: ReadResponder<C>) {
-    let image = match choose(images, stream.header()).await {
+    let image = match open_requested_image(images, stream.header()).await {
         Ok(image) => image,
         Err(fault) => return stream.refuse(fault).await,
     };
@@ -74,14 +74,14 @@ async fn serve_one<E: Env, C: Conn>(images: &Rc<Images<E>>, stream: ReadResponde
     }
 }
 
-type Chosen<E> = Option<(Image<<E as Env>::Disk>, u64)>;
+type RequestedImage<E> = Option<(Image<<E as Env>::Disk>, u64)>;
 
 /// Opens and verifies the requested image, and returns it with the offset to start from. Returns
 /// `None` if there is no image yet.
-async fn choose<E: Env>(
+async fn open_requested_image<E: Env>(
     images: &Images<E>,
     header: Result<GetImage, DecodeError>,
-) -> Result<Chosen<E>, Fault> {
+) -> Result<RequestedImage<E>, Fault> {
     let request = header.map_err(|error| Fault::new(FaultClass::BadRequest, error.to_string()))?;
     if !images.ready.get() {
         let reason = "the NameNode is starting; try again";
@@ -150,7 +150,7 @@ pub struct Description {
     /// The starting txid of the upgrade for which the NameNode has a rollback image, if any.
     pub rollback_image: Option<TxId>,
     /// The newest format version that both the caller and the NameNode support.
-    pub speaks: FormatVersion,
+    pub negotiated_version: FormatVersion,
 }
 
 /// Queries a NameNode for its identity and state.
@@ -160,21 +160,21 @@ pub struct Description {
 pub async fn describe<E: Env>(env: &E, peer: &NamenodePeer) -> Result<Description, CallError> {
     let expect = Expect::node(Role::Namenode, peer.name.clone());
     let conn = env.net().connect(peer.address, &expect).await?;
-    let answer = CallClient::<ImageProtocol>::call_once(&conn, &Call::Describe).await;
+    let response = CallClient::<ImageProtocol>::call_once(&conn, &Call::Describe).await;
     let Response::Description {
         info,
         state,
         committed,
         format,
         rollback_image,
-    } = answer?;
+    } = response?;
     Ok(Description {
         info,
         state,
         committed,
         format,
         rollback_image,
-        speaks: conn.version(),
+        negotiated_version: conn.version(),
     })
 }
 
@@ -294,18 +294,20 @@ async fn attempt_fetch<E: Env>(
     };
     let expect = Expect::node(Role::Namenode, from.name.clone());
     let conn = env.net().connect(from.address, &expect).await?;
-    let begun = partial.as_ref();
+    let in_progress = partial.as_ref();
     let request = GetImage {
         namespace_id,
-        txid: begun.map_or(txid, |(offer, _)| offer.txid),
-        offset: begun.map_or(0, |(_, copy)| copy.offset()),
+        txid: in_progress.map_or(txid, |(offer, _)| offer.txid),
+        offset: in_progress.map_or(0, |(_, copy)| copy.offset()),
     };
     let protocol = ImageProtocol::ID;
     let opened = open_read::<_, _, ImageReply>(&conn, protocol, &request).await;
     let (reply, mut frames) = match opened {
         // The source deleted the partially fetched image after saving a newer one, so start over
         // with the newest.
-        Err(CallError::Fault(fault)) if fault.class == FaultClass::NotFound && begun.is_some() => {
+        Err(CallError::Fault(fault))
+            if fault.class == FaultClass::NotFound && in_progress.is_some() =>
+        {
             if let Some((_, copy)) = partial.take() {
                 copy.abort().await.map_err(local)?;
             }
@@ -321,7 +323,7 @@ async fn attempt_fetch<E: Env>(
     };
     transfer::check_offer(&offer).map_err(CallError::Fault)?;
     match partial {
-        Some((begun, _)) if *begun == offer => {}
+        Some((in_progress, _)) if *in_progress == offer => {}
         Some(_) => {
             let reason = format!("image {} changed during the transfer", offer.txid);
             return Err(CallError::Fault(Fault::new(FaultClass::Corrupt, reason)));
@@ -337,8 +339,8 @@ async fn attempt_fetch<E: Env>(
     let (_, copy) = partial
         .as_mut()
         .expect("the partial image was created above");
-    let taken = transfer::take(env, &mut frames, copy, &offer).await;
-    if !taken.map_err(CallError::Fault)? {
+    let received = transfer::take(env, &mut frames, copy, &offer).await;
+    if !received.map_err(CallError::Fault)? {
         return Ok(None);
     }
     let (_, copy) = partial.take().expect("the partial image was created above");

@@ -42,7 +42,7 @@ impl<C: Compute> ImageLoading<C> {
     /// Returns an [`ImageError`] if this chunk or an earlier one is invalid.
     pub async fn feed(&mut self, section: Section, chunk: Bytes) -> Result<(), ImageError> {
         if section != self.section {
-            self.take_until(0).await?;
+            self.drain_to(0).await?;
             self.section = section;
         }
         match self.loader.begin(section, chunk)? {
@@ -57,23 +57,23 @@ impl<C: Compute> ImageLoading<C> {
     /// Fails for the same reasons as [`Self::feed`], or if the sections contradict the header or
     /// each other.
     pub async fn finish(mut self) -> Result<Loaded, ImageError> {
-        self.take_until(0).await?;
+        self.drain_to(0).await?;
         for work in self.loader.end()? {
             self.push(work).await?;
         }
-        self.take_until(0).await?;
+        self.drain_to(0).await?;
         self.loader.finish()
     }
 
     async fn push(&mut self, work: ChunkWork) -> Result<(), ImageError> {
         let done = self.compute.compute(move || work.run());
         self.in_flight.push_back(Box::pin(done));
-        self.take_until(IN_FLIGHT_PER_CORE * self.compute.parallelism())
+        self.drain_to(IN_FLIGHT_PER_CORE * self.compute.parallelism())
             .await
     }
 
     /// Collects results until at most `limit` work items are in flight.
-    async fn take_until(&mut self, limit: usize) -> Result<(), ImageError> {
+    async fn drain_to(&mut self, limit: usize) -> Result<(), ImageError> {
         while self.in_flight.len() > limit {
             let done = self.in_flight.next().await.expect("work is in flight");
             self.loader.take(done)?;

@@ -20,7 +20,7 @@ use hadal_types::{NamespaceInfo, TxId};
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use store_fsimage::{ImageCopy, ImageInfo};
-use transfer::gentle_rate;
+use transfer::checkpoint_rate;
 
 /// Returns the image directory.
 pub(crate) fn images_dir(dir: &Path) -> PathBuf {
@@ -95,8 +95,8 @@ impl<E: Env> Images<E> {
 
     /// Returns the rate, in bytes per second, at which to write and send a checkpoint image of this
     /// length.
-    pub(crate) fn gentle_rate(&self, length: u64) -> u64 {
-        gentle_rate(length, self.period_ms, self.bytes_per_second)
+    pub(crate) fn checkpoint_rate(&self, length: u64) -> u64 {
+        checkpoint_rate(length, self.period_ms, self.bytes_per_second)
     }
 
     /// Records that the namespace is loaded. `image` is the txid of the image it was loaded from,

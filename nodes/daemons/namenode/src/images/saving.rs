@@ -45,14 +45,14 @@ impl<C: Compute> ImageSaving<C> {
                 let Some(piece) = self.source.next_piece() else {
                     break;
                 };
-                let begun = self.begin(piece);
-                self.in_flight.push_back(begun);
+                let task = self.begin(piece);
+                self.in_flight.push_back(task);
             }
             let (encoded, rest) = self.in_flight.next().await?;
             self.encoded = encoded.into_iter();
             if let Some(rest) = rest {
-                let begun = self.begin(rest);
-                self.in_flight.push_front(begun);
+                let task = self.begin(rest);
+                self.in_flight.push_front(task);
             }
         }
     }

@@ -33,7 +33,7 @@ use std::time::Duration;
 use store_fsimage::{Image, ImageError, ImageWriter, SectionId, list};
 
 /// The content size of the test images, in bytes.
-const CONTENT: usize = 3 << 20;
+const CONTENT_LEN: usize = 3 << 20;
 
 fn address(number: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 1, number], 8020))
@@ -168,7 +168,7 @@ impl Pair {
         self.world.block_on(node, async move {
             let dir = images_dir(&PathBuf::from("/name"));
             env.disk().create_dir_all(&dir).await.unwrap();
-            let made = ImageWriter::create(
+            let created = ImageWriter::create(
                 env.disk(),
                 &dir,
                 &info(namespace_id),
@@ -176,9 +176,9 @@ impl Pair {
                 FormatVersion::OLDEST,
             )
             .await;
-            let mut writer = made.unwrap();
+            let mut writer = created.unwrap();
             writer.section(SectionId(1), false);
-            let content: Vec<u8> = (0..CONTENT as u64)
+            let content: Vec<u8> = (0..CONTENT_LEN as u64)
                 .map(|n| (n * n % 251 + txid) as u8)
                 .collect();
             writer.write(Bytes::from(content)).await.unwrap();
@@ -566,7 +566,7 @@ fn bootstrap_copies_identity_and_image_or_changes_nothing() {
 #[test]
 fn corruption_in_any_section_is_reported() {
     let pair = Pair::new(3, 0);
-    let mut made = Namesystem::format(config(1, 0).namesystem, BlockConfig::default(), 1);
+    let mut created = Namesystem::format(config(1, 0).namesystem, BlockConfig::default(), 1);
     let op = EditOp::Mkdir {
         parent: InodeId::ROOT,
         inode: InodeId(InodeId::ROOT.0 + 1),
@@ -581,9 +581,9 @@ fn corruption_in_any_section_is_reported() {
         call: CallId(0),
         op,
     };
-    made.replay(Tick::from_ms(1), TxId(1), &edit);
+    created.replay(Tick::from_ms(1), TxId(1), &edit);
     let mut sections: Vec<(u32, Vec<u8>)> = vec![(0, vec![7; 16])];
-    for (section, chunk) in ImageSource::new(made.view()) {
+    for (section, chunk) in ImageSource::new(created.view()) {
         let mut framed = (chunk.len() as u32).to_le_bytes().to_vec();
         framed.extend_from_slice(&chunk);
         sections.push((u32::from(section as u8), framed));
@@ -597,10 +597,10 @@ fn corruption_in_any_section_is_reported() {
         pair.world.block_on(pair.local, async move {
             let dir = images_dir(&PathBuf::from("/name"));
             env.disk().create_dir_all(&dir).await.unwrap();
-            let made =
+            let created =
                 ImageWriter::create(env.disk(), &dir, &info(7), TxId(9), FormatVersion::OLDEST)
                     .await;
-            let mut writer = made.unwrap();
+            let mut writer = created.unwrap();
             for (id, content) in sections {
                 writer.section(SectionId(id), false);
                 writer.write(Bytes::from(content)).await.unwrap();
@@ -623,14 +623,14 @@ fn corruption_in_any_section_is_reported() {
         // Test two cases: truncate only the section, or also shorten the length prefix so that the
         // framing is valid but the chunk is truncated.
         for reframed in [false, true] {
-            let mut cut = sections.clone();
-            let content = &mut cut[at].1;
+            let mut truncated = sections.clone();
+            let content = &mut truncated[at].1;
             content.truncate(content.len() - 1);
             if reframed && id > 0 {
                 let length = content.len() as u32 - 4;
                 content[..4].copy_from_slice(&length.to_le_bytes());
             }
-            let error = load(cut, None).unwrap_err();
+            let error = load(truncated, None).unwrap_err();
             assert!(
                 matches!(error, RunError::BrokenImage { txid: 9, .. }),
                 "section {id}: {error}"

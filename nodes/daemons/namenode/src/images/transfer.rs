@@ -27,18 +27,18 @@ const FRAMES_PER_SECOND: u64 = 128;
 const PIECES_PER_SECOND: u64 = 256;
 /// Checkpoints are not urgent, so writing an image and sending it are each spread over 1/120 of the
 /// checkpoint period.
-const SPREAD: u64 = 120;
+const PERIOD_DIVISOR: u64 = 120;
 /// The minimum rate for a checkpoint, unless the configured limit is lower.
-const GENTLE_BYTES_PER_SECOND: u64 = 8 << 20;
+const CHECKPOINT_RATE_MIN: u64 = 8 << 20;
 /// The ratio of the verification read rate to the transfer rate. Reading an image is cheaper than
 /// sending it.
-const READ_BACK: u64 = 8;
+const VERIFY_RATE_FACTOR: u64 = 8;
 /// A transfer is aborted if the receiver accepts no frames for this long. Only a few transfers run
 /// at once, so idle connections would otherwise lock everyone else out.
 pub(crate) const STALL_MS: u64 = 30_000;
 /// A transfer is aborted if the sender sends nothing for this long. The sender may read the whole
 /// image before sending the first frame.
-const SILENCE_MS: u64 = 600_000;
+const SENDER_TIMEOUT_MS: u64 = 600_000;
 
 /// The reason that sending an image stopped early.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ pub(crate) async fn stopped<E: Env>(env: &E, stop: &dyn Fn() -> bool) {
 }
 
 /// Returns the output of `future`, or drops it and returns `None` if `stopped` resolves first.
-pub(crate) async fn unless<T>(
+pub(crate) async fn unless_stopped<T>(
     stopped: &mut Pin<&mut impl Future<Output = ()>>,
     future: impl Future<Output = T>,
 ) -> Option<T> {
@@ -75,10 +75,10 @@ pub(crate) async fn unless<T>(
 /// `limit`. The work is spread over a small fraction of the checkpoint period, so that it does not
 /// slow down the active NameNode's clients or other processes on the standby's host. A `limit` of 0
 /// disables throttling.
-pub(crate) fn gentle_rate(length: u64, period_ms: u64, limit: u64) -> u64 {
-    let spread_ms = (period_ms / SPREAD).max(1);
-    let even = length.saturating_mul(1_000) / spread_ms;
-    even.max(GENTLE_BYTES_PER_SECOND).min(limit)
+pub(crate) fn checkpoint_rate(length: u64, period_ms: u64, limit: u64) -> u64 {
+    let spread_ms = (period_ms / PERIOD_DIVISOR).max(1);
+    let spread_rate = length.saturating_mul(1_000) / spread_ms;
+    spread_rate.max(CHECKPOINT_RATE_MIN).min(limit)
 }
 
 /// Rate-limits an image transfer or a standby's image write.
@@ -101,10 +101,12 @@ impl Pace {
     /// Returns a rate limiter for the read that verifies an image, given the image's transfer rate.
     /// The read rate has a lower bound, because the other side only waits a limited time for the
     /// result.
-    pub(crate) fn reading_back(start: Tick, bytes_per_second: u64) -> Self {
+    pub(crate) fn for_verification(start: Tick, bytes_per_second: u64) -> Self {
         let rate = match bytes_per_second {
             0 => 0,
-            rate => rate.max(GENTLE_BYTES_PER_SECOND).saturating_mul(READ_BACK),
+            rate => rate
+                .max(CHECKPOINT_RATE_MIN)
+                .saturating_mul(VERIFY_RATE_FACTOR),
         };
         Self::new(start, rate)
     }
@@ -124,7 +126,7 @@ impl Pace {
         bytes: u64,
         stopped: &mut Pin<&mut impl Future<Output = ()>>,
     ) -> Option<()> {
-        unless(stopped, self.wait(env, bytes)).await
+        unless_stopped(stopped, self.wait(env, bytes)).await
     }
 
     /// Returns the minimum number of bytes charged per work item.
@@ -167,9 +169,12 @@ pub(crate) async fn send<E: Env, C: Conn>(
     let mut pace = Pace::new(env.now(), bytes_per_second);
     let mut at = offset;
     while at < length {
-        let wanted = usize::try_from((length - at).min(pace.frame_bytes()))
+        let frame_len = usize::try_from((length - at).min(pace.frame_bytes()))
             .expect("the frame size fits in a usize");
-        let bytes = image.read_raw(at, wanted).await.map_err(SendError::Image)?;
+        let bytes = image
+            .read_raw(at, frame_len)
+            .await
+            .map_err(SendError::Image)?;
         let count = bytes.len() as u64;
         let aux = Bytes::copy_from_slice(&crc32c(&bytes).to_le_bytes());
         let mut payload = [bytes];
@@ -200,7 +205,7 @@ async fn send_frame<E: Env>(
     stopped: &mut Pin<&mut impl Future<Output = ()>>,
     sending: impl Future<Output = Result<u64, NetError>>,
 ) -> Result<(), SendError> {
-    let sent = unless(stopped, within(env, STALL_MS, sending)).await;
+    let sent = unless_stopped(stopped, within(env, STALL_MS, sending)).await;
     let sent = sent.ok_or(SendError::Stopped)?.ok_or(SendError::Stalled)?;
     sent.map(drop).map_err(SendError::Net)
 }
@@ -208,11 +213,11 @@ async fn send_frame<E: Env>(
 /// Rejects offers that cannot describe a valid image.
 pub(crate) fn check_offer(offer: &ImageOffer) -> Result<(), Fault> {
     let length = offer.length;
-    let fits = length >= 2 * ALIGN as u64
+    let is_valid = length >= 2 * ALIGN as u64
         && length.is_multiple_of(ALIGN as u64)
         && length <= IMAGE_BYTES_MAX
         && offer.txid.0 > 0;
-    if fits {
+    if is_valid {
         Ok(())
     } else {
         Err(Fault::new(
@@ -234,7 +239,7 @@ pub(crate) async fn take<E: Env, C: Conn, D: Disk>(
     offer: &ImageOffer,
 ) -> Result<bool, Fault> {
     loop {
-        let frame = match within(env, SILENCE_MS, frames.next()).await {
+        let frame = match within(env, SENDER_TIMEOUT_MS, frames.next()).await {
             Some(Ok(Some(frame))) => frame,
             Some(Ok(None)) => return Ok(false),
             Some(Err(error)) => {
@@ -246,7 +251,7 @@ pub(crate) async fn take<E: Env, C: Conn, D: Disk>(
             }
             None => {
                 tracing::warn!(
-                    "received no data for image {} in {SILENCE_MS} ms",
+                    "received no data for image {} in {SENDER_TIMEOUT_MS} ms",
                     offer.txid
                 );
                 return Ok(false);
@@ -329,17 +334,17 @@ mod tests {
     fn checkpoint_rate_scales_with_image_size_and_period() {
         const MIB: u64 = 1 << 20;
         const HOUR_MS: u64 = 3_600_000;
-        let rate = |length| gentle_rate(length, HOUR_MS, 64 * MIB);
+        let rate = |length| checkpoint_rate(length, HOUR_MS, 64 * MIB);
         assert_eq!(rate(0), 8 * MIB);
         assert_eq!(rate(54 * MIB), 8 * MIB);
         // With a one-hour period, the work is spread over 30 seconds.
         assert_eq!(rate(600 * MIB), 20 * MIB);
         assert_eq!(rate(54 << 30), 64 * MIB);
         // A limit below the minimum rate is respected, and 0 still means no limit.
-        assert_eq!(gentle_rate(54 * MIB, HOUR_MS, MIB), MIB);
-        assert_eq!(gentle_rate(54 * MIB, HOUR_MS, 0), 0);
+        assert_eq!(checkpoint_rate(54 * MIB, HOUR_MS, MIB), MIB);
+        assert_eq!(checkpoint_rate(54 * MIB, HOUR_MS, 0), 0);
         // A one-second period leaves no time to spread out the work.
-        assert_eq!(gentle_rate(54 * MIB, 1_000, 64 * MIB), 64 * MIB);
+        assert_eq!(checkpoint_rate(54 * MIB, 1_000, 64 * MIB), 64 * MIB);
     }
 
     /// Frames are small at low rates and never larger than the protocol allows.

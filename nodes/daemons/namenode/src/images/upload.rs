@@ -1,6 +1,6 @@
 //! The sending and receiving sides of image uploads between NameNodes.
 
-use super::transfer::{self, Pace, SendError, stopped, unless};
+use super::transfer::{self, Pace, SendError, stopped, unless_stopped};
 use super::{Images, Partial, offer_of};
 use crate::config::NamenodePeer;
 use hadal_env::{Conn, Env, Expect, Net};
@@ -34,7 +34,7 @@ pub(crate) async fn upload<E: Env>(
 ) -> UploadOutcome {
     let mut cancelled = pin!(stopped(&images.env, stop));
     let sent = try_upload(images, peer, txid, stop);
-    match unless(&mut cancelled, sent).await {
+    match unless_stopped(&mut cancelled, sent).await {
         None | Some(Err(Failure::Stopped)) => UploadOutcome::Cancelled,
         Some(Ok(())) => UploadOutcome::Published,
         Some(Err(Failure::Refused(fault))) => match fault.class {
@@ -85,8 +85,8 @@ async fn try_upload<E: Env>(
     let opened = open_append(&conn, protocol, &header).await;
     let (mut sender, mut acks) = opened.map_err(broken)?;
     let mut next_ack = async |limit_ms: u64| -> Result<Ack, Failure> {
-        let mut late = pin!(env.sleep_until(env.now().after_ms(limit_ms)));
-        match unless(&mut late, acks.next()).await {
+        let mut timeout = pin!(env.sleep_until(env.now().after_ms(limit_ms)));
+        match unless_stopped(&mut timeout, acks.next()).await {
             None => Err(Failure::Broken(format!("no response within {limit_ms} ms"))),
             Some(Err(error)) => Err(broken(error)),
             Some(Ok(None)) => Err(broken("the receiver closed the stream")),
@@ -103,8 +103,8 @@ async fn try_upload<E: Env>(
             "the receiver did not respond with a valid start offset",
         ));
     }
-    let rate = images.gentle_rate(length);
-    let mut pace = Pace::reading_back(env.now(), rate);
+    let rate = images.checkpoint_rate(length);
+    let mut pace = Pace::for_verification(env.now(), rate);
     let verified = image.verify_paced(async |bytes| pace.wait(env, bytes).await);
     verified.await.map_err(broken)?;
     let sent = transfer::send(env, &image, &mut sender, start.offset, rate, stop).await;
@@ -168,7 +168,7 @@ pub(crate) async fn receive<E: Env, C: Conn>(
         return None;
     }
     let outcome = incoming.take(&mut frames).await;
-    let answer = match &outcome {
+    let final_ack = match &outcome {
         Ok(None) => return None,
         Ok(Some(offer)) => Ack::of_stream(offer.length),
         Err(fault) => {
@@ -178,7 +178,7 @@ pub(crate) async fn receive<E: Env, C: Conn>(
         }
     };
     let published = outcome.ok().flatten().map(|offer| offer.txid);
-    if acks.send(&answer).await.is_ok() {
+    if acks.send(&final_ack).await.is_ok() {
         acks.finish();
     }
     published
@@ -338,7 +338,7 @@ async fn publish<E: Env>(
     // Read the image back slowly to avoid delaying calls to this NameNode, which is probably the
     // active one.
     let env = &images.env;
-    let mut pace = Pace::reading_back(env.now(), images.gentle_rate(offer.length));
+    let mut pace = Pace::for_verification(env.now(), images.checkpoint_rate(offer.length));
     let wait = async |bytes| pace.wait(env, bytes).await;
     copy.finish_paced(images.info.namespace_id, digest, wait)
         .await?;

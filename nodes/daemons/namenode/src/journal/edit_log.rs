@@ -74,12 +74,12 @@ impl<E: Env> EditLog<E> {
         self.members[jn].call(request).await
     }
 
-    /// Records a description of a member's namespace mismatch, or clears it if `what` is `None`. If
+    /// Records a description of a member's namespace mismatch, or clears it if `mismatch` is `None`. If
     /// a majority of the members hold a different namespace, returns their descriptions.
-    pub(crate) fn note_foreign(&self, jn: Jn, what: Option<String>) -> Option<String> {
+    pub(crate) fn note_foreign(&self, jn: Jn, mismatch: Option<String>) -> Option<String> {
         let mut foreign = self.foreign.borrow_mut();
-        match what {
-            Some(what) => drop(foreign.insert(jn, what)),
+        match mismatch {
+            Some(mismatch) => drop(foreign.insert(jn, mismatch)),
             None => drop(foreign.remove(&jn)),
         }
         let all: Vec<&str> = foreign.values().map(String::as_str).collect();
@@ -113,9 +113,9 @@ impl<E: Env> EditLog<E> {
             let members = self.names.iter().zip(&self.members);
             members.filter(|(_, member)| !member.is_connected())
         };
-        let spare = (self.members.len() - 1) / 2;
+        let tolerated = (self.members.len() - 1) / 2;
         // This runs for every mutation, so only collect the names when they are needed.
-        if disconnected().count() <= spare {
+        if disconnected().count() <= tolerated {
             return None;
         }
         let disconnected: Vec<&str> = disconnected().map(|(name, _)| name.as_str()).collect();

@@ -32,7 +32,7 @@ pub struct JournalKeeper {
 }
 
 /// State shared by the tasks of a running [`JournalKeeper`].
-struct Running<E: Env> {
+struct KeeperState<E: Env> {
     env: E,
     journal: SharedWriter,
     controller: SharedController,
@@ -66,7 +66,7 @@ impl JournalKeeper {
             member,
             stream: RefCell::new(None),
         });
-        let keeper = Rc::new(Running {
+        let keeper = Rc::new(KeeperState {
             env: env.clone(),
             journal: self.journal,
             controller: self.controller,
@@ -102,7 +102,7 @@ impl JournalKeeper {
     }
 }
 
-fn execute<E: Env>(keeper: &Rc<Running<E>>, output: Output) {
+fn execute<E: Env>(keeper: &Rc<KeeperState<E>>, output: Output) {
     match output {
         Output::Call { jn, id, request } => {
             if let Call::NewEpoch { epoch, .. } = &request.call {
@@ -150,8 +150,8 @@ impl<E: Env> Link<E> {
 
 /// Maintains a connection to member `jn` forever. Failures are not logged here, because
 /// [`crate::role::links`] connects to the same JournalNodes and logs them.
-async fn connect<E: Env>(keeper: Rc<Running<E>>, jn: Jn) {
-    let Running { env, journal, .. } = &*keeper;
+async fn connect<E: Env>(keeper: Rc<KeeperState<E>>, jn: Jn) {
+    let KeeperState { env, journal, .. } = &*keeper;
     let link = &keeper.links[jn];
     let on_change = |change| match change {
         Change::Connected(()) => journal.update(|writer| writer.handle_connected(env.now(), jn)),
@@ -167,7 +167,7 @@ async fn connect<E: Env>(keeper: Rc<Running<E>>, jn: Jn) {
 }
 
 /// Makes a call for the writer and passes the outcome back to it.
-async fn call<E: Env>(keeper: Rc<Running<E>>, jn: Jn, id: RequestId, request: Request) {
+async fn call<E: Env>(keeper: Rc<KeeperState<E>>, jn: Jn, id: RequestId, request: Request) {
     let outcome = keeper.links[jn].member.call(&request).await;
     let now = keeper.env.now();
     let journal = &keeper.journal;
@@ -175,7 +175,12 @@ async fn call<E: Env>(keeper: Rc<Running<E>>, jn: Jn, id: RequestId, request: Re
 }
 
 /// Opens the writer's append stream and sends batches on it until it ends.
-fn open_stream<E: Env>(keeper: &Rc<Running<E>>, jn: Jn, stream: StreamId, header: JournalStream) {
+fn open_stream<E: Env>(
+    keeper: &Rc<KeeperState<E>>,
+    jn: Jn,
+    stream: StreamId,
+    header: JournalStream,
+) {
     let batches = Rc::new(Batches::default());
     let new = (stream, Rc::clone(&batches));
     if let Some((_, old)) = keeper.links[jn].stream.borrow_mut().replace(new) {
@@ -185,11 +190,11 @@ fn open_stream<E: Env>(keeper: &Rc<Running<E>>, jn: Jn, stream: StreamId, header
     let env = keeper.env.clone();
     env.spawn("namenode journal stream", async move {
         let (link, journal) = (&keeper.links[jn], &keeper.journal);
-        let acknowledged = |ack: &Ack| {
+        let on_ack = |ack: &Ack| {
             let now = keeper.env.now();
             journal.update(|writer| writer.handle_ack(now, jn, stream, ack));
         };
-        let reason = link.member.write(&header, &batches, acknowledged).await;
+        let reason = link.member.write(&header, &batches, on_ack).await;
         if !batches.is_closed() {
             tracing::debug!("stream to {}: {reason}", link.name);
         }

@@ -81,12 +81,12 @@ impl<E: Env> Member<E> {
         }
     }
 
-    /// Maintains a connection forever and calls `on` with each state change. A directory is always
+    /// Maintains a connection forever and calls `on_change` with each state change. A directory is always
     /// connected.
-    pub(crate) async fn keep_connected(&self, env: &E, mut on: impl FnMut(Change<()>)) {
+    pub(crate) async fn keep_connected(&self, env: &E, mut on_change: impl FnMut(Change<()>)) {
         let node = match self {
             Self::Journalnode(node) => node,
-            Self::Directory(_) => return on(Change::Connected(())),
+            Self::Directory(_) => return on_change(Change::Connected(())),
         };
         connection::keep(env, &node.peer, |change| {
             let (connected, change) = match change {
@@ -95,7 +95,7 @@ impl<E: Env> Member<E> {
                 Change::Unreachable(error) => (None, Change::Unreachable(error)),
             };
             *node.connected.borrow_mut() = connected;
-            on(change);
+            on_change(change);
         })
         .await;
     }
@@ -123,16 +123,16 @@ impl<E: Env> Member<E> {
             Self::Journalnode(node) => node,
             Self::Directory(directory) => return directory.call(request).await,
         };
-        let lost = |reason: String| {
+        let retry_fault = |reason: String| {
             let message = format!("JournalNode {}: {reason}", node.peer.name);
             Fault::new(FaultClass::Retry, message)
         };
         let client = node.connected.borrow().as_ref().map(|it| it.1.clone());
-        let client = client.ok_or_else(|| lost("not connected".into()))?;
+        let client = client.ok_or_else(|| retry_fault("not connected".into()))?;
         match client.call(request).await {
             Ok(response) => Ok(response),
             Err(CallError::Fault(fault)) => Err(fault),
-            Err(error) => Err(lost(error.to_string())),
+            Err(error) => Err(retry_fault(error.to_string())),
         }
     }
 

@@ -6,7 +6,7 @@
 //! sending, and acks.
 
 use crate::calls::outbox::Outboxes;
-use crate::calls::responses::Answered;
+use crate::calls::responses::CompletedCall;
 use bytes::Bytes;
 use hadal_env::Notify;
 use hadal_proto::qjournal::{BatchHead, LogDigest};
@@ -41,7 +41,7 @@ struct WriterState {
 /// namespace thread never waits while edits are being framed. Code that needs both this and
 /// [`WriterState`] must lock [`WriterState`] first.
 #[derive(Default)]
-struct Front {
+struct NamespaceQueues {
     /// Submitted groups of encoded edits, each with its first txid.
     edits: Mutex<Vec<(TxId, Vec<Bytes>)>>,
     inbox: Mutex<Inbox>,
@@ -74,13 +74,13 @@ struct Wakeups {
 #[derive(Clone)]
 pub(crate) struct SharedWriter {
     state: Arc<Mutex<WriterState>>,
-    front: Arc<Front>,
+    front: Arc<NamespaceQueues>,
     /// Wakes the keeper.
     pub(crate) keeper: Notify,
     /// Wakes the role loop.
     server: Notify,
     /// The outboxes where responses wait for commits on threads other than the namespace thread.
-    pub(crate) outboxes: Outboxes<Answered>,
+    pub(crate) outboxes: Outboxes<CompletedCall>,
 }
 
 impl SharedWriter {
@@ -220,7 +220,7 @@ impl SharedWriter {
 
     /// Returns the running digest after all submitted edits, or `None` while some are still waiting
     /// for the writer.
-    pub(crate) fn digest_of_all(&self, now: Tick) -> Option<LogDigest> {
+    pub(crate) fn digest_after_submitted(&self, now: Tick) -> Option<LogDigest> {
         self.change(|state| {
             state.enqueue_submitted(&self.front);
             while state.send_batch(now) {}
@@ -258,7 +258,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl WriterState {
     /// Moves the submitted edits into the send queue.
-    fn enqueue_submitted(&mut self, front: &Front) {
+    fn enqueue_submitted(&mut self, front: &NamespaceQueues) {
         for (first, records) in lock(&front.edits).drain(..) {
             self.edits.extend((first.0..).map(TxId).zip(records));
         }
@@ -305,7 +305,7 @@ impl WriterState {
     }
 
     /// Drains the writer's outputs and routes each one to its consumer.
-    fn route_outputs(&mut self, front: &Front) -> Wakeups {
+    fn route_outputs(&mut self, front: &NamespaceQueues) -> Wakeups {
         let mut wakeups = Wakeups::default();
         while let Some(output) = self.writer.poll_output() {
             match output {

@@ -5,7 +5,7 @@ use super::Node;
 use crate::audit::{AuditEvent, AuditLog};
 use crate::calls::Waiting;
 use crate::calls::open_call::OpenCall;
-use crate::calls::responses::Answered;
+use crate::calls::responses::CompletedCall;
 use hadal_env::Env;
 use hadal_namesystem::{Answer, Caller, Namesystem};
 use hadal_proto::admin::{self, AdminProtocol, JournalLag};
@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long to process waiting calls before yielding to other tasks.
-const TURN: Duration = Duration::from_millis(2);
+const TIME_SLICE: Duration = Duration::from_millis(2);
 
 impl<E: Env> Node<E> {
     /// Handles a client call that arrived on the given shard.
@@ -34,18 +34,18 @@ impl<E: Env> Node<E> {
             );
             return open.answer(Err(Fault::new(FaultClass::Retry, message)));
         };
-        let (share, lists) = (&self.calls.share, call.request.cost() == Cost::Listing);
-        let took = share.take(&self.env, &caller.user, |now| {
-            self.answer_client(now, &caller, shard, call, open);
+        let (share, is_listing) = (&self.calls.share, call.request.cost() == Cost::Listing);
+        let elapsed = share.take(&self.env, &caller.user, |now| {
+            self.evaluate_client_call(now, &caller, shard, call, open);
         });
-        if lists {
-            share.note_listing(&self.env, &caller.user, took);
+        if is_listing {
+            share.note_listing(&self.env, &caller.user, elapsed);
         }
     }
 
     /// Evaluates a client call. The current time is passed in as `now`, because reading the clock
     /// is a noticeable part of the cost of a short call.
-    fn answer_client(
+    fn evaluate_client_call(
         &self,
         now: Tick,
         caller: &Caller,
@@ -54,10 +54,10 @@ impl<E: Env> Node<E> {
         mut open: Box<OpenCall>,
     ) {
         let mutation = call.request.is_mutation();
-        let asks_for_state = matches!(call.request, client::Request::GetServiceState);
+        let is_state_query = matches!(call.request, client::Request::GetServiceState);
         let standby_read = call.from_standby && call.request.is_standby_read();
         // Calls wait for a role change to finish, except for reads that a standby can serve.
-        if !asks_for_state && self.is_changing_role() && !(standby_read && self.follows()) {
+        if !is_state_query && self.is_changing_role() && !(standby_read && self.is_follower()) {
             match self.calls.awaiting_role.push(shard, call, open) {
                 Ok(()) => return,
                 Err(full) => (call, open) = full,
@@ -68,13 +68,13 @@ impl<E: Env> Node<E> {
             return open.answer(Err(self.starting()));
         };
         if namesystem.state() == HaState::Active {
-            if !self.role.may_serve(now, namesystem.epoch()) && !asks_for_state {
+            if !self.role.may_serve(now, namesystem.epoch()) && !is_state_query {
                 let fault = self.majority_lost_with_peers();
                 return open.answer(Err(fault.unwrap_or_else(|| self.standby_fault())));
             }
         } else {
             if let Some(fault) = self.majority_lost_with_peers()
-                && !asks_for_state
+                && !is_state_query
                 && !standby_read
             {
                 return open.answer(Err(fault));
@@ -92,14 +92,14 @@ impl<E: Env> Node<E> {
                 let read = namesystem.read_committed(now, &caller, &call);
                 read.unwrap_or(Err(fault))
             });
-            return self.answer_at_once(shard, open, read);
+            return self.respond_immediately(shard, open, read);
         }
         if mutation && let Some(fault) = self.edit_log.majority_lost() {
             return open.answer(Err(fault));
         }
         let caller = match effective {
             Ok(caller) => caller,
-            Err(fault) => return self.answer_at_once(shard, open, Err(fault)),
+            Err(fault) => return self.respond_immediately(shard, open, Err(fault)),
         };
         let wall_ms = self.env.wall_ms();
         let ticket = self.calls.ticket();
@@ -119,8 +119,8 @@ impl<E: Env> Node<E> {
     }
 
     /// Responds to a call that was never given a ticket.
-    fn answer_at_once(&self, shard: u16, open: Box<OpenCall>, outcome: Result<Reply, Fault>) {
-        let answered = Answered::Client(open, outcome);
+    fn respond_immediately(&self, shard: u16, open: Box<OpenCall>, outcome: Result<Reply, Fault>) {
+        let answered = CompletedCall::Client(open, outcome);
         self.calls.send(&self.env, shard, TxId(0), answered);
         self.kick();
     }
@@ -135,7 +135,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns whether this NameNode is a standby or observer and has loaded its namespace.
-    fn follows(&self) -> bool {
+    fn is_follower(&self) -> bool {
         let slot = self.namesystem.borrow();
         let state = slot.as_ref().map(Namesystem::state);
         matches!(state, Some(HaState::Standby | HaState::Observer))
@@ -160,7 +160,7 @@ impl<E: Env> Node<E> {
         // Do not respond without the lease. The response could carry commands that conflict with
         // decisions another NameNode has made since the lease expired.
         if !self.may_edit(namesystem) {
-            return responder.answer(Err(self.leaving()));
+            return responder.answer(Err(self.leaving_fault()));
         }
         let ticket = self.calls.ticket();
         self.calls.wait(ticket, shard, Waiting::Datanode(responder));
@@ -190,7 +190,7 @@ impl<E: Env> Node<E> {
                 }
         );
         if edits && !self.may_edit(namesystem) {
-            return responder.answer(Err(self.leaving()));
+            return responder.answer(Err(self.leaving_fault()));
         }
         let ticket = self.calls.ticket();
         self.calls.wait(ticket, shard, Waiting::Admin(responder));
@@ -198,7 +198,7 @@ impl<E: Env> Node<E> {
         self.kick();
     }
 
-    fn leaving(&self) -> Fault {
+    fn leaving_fault(&self) -> Fault {
         Fault::new(
             FaultClass::Retry,
             format!("{} is leaving the active role; try again", self.config.name),
@@ -246,13 +246,15 @@ impl<E: Env> Node<E> {
             return;
         };
         let answered = match (waiting, answer) {
-            (Waiting::Client(open), Answer::Client(outcome)) => Answered::Client(open, outcome),
+            (Waiting::Client(open), Answer::Client(outcome)) => {
+                CompletedCall::Client(open, outcome)
+            }
             (Waiting::Datanode(responder), Answer::Datanode(outcome)) => {
-                Answered::Datanode(responder, outcome)
+                CompletedCall::Datanode(responder, outcome)
             }
             (Waiting::Admin(responder), Answer::Admin(outcome)) => {
-                let outcome = outcome.map(|response| self.with_journal(response));
-                Answered::Admin(responder, outcome)
+                let outcome = outcome.map(|response| self.add_runtime_stats(response));
+                CompletedCall::Admin(responder, outcome)
             }
             _ => unreachable!("a response uses the same protocol as its call"),
         };
@@ -260,7 +262,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Adds the statistics that only the journal writer, checkpointer, and controller know.
-    fn with_journal(&self, response: admin::Response) -> admin::Response {
+    fn add_runtime_stats(&self, response: admin::Response) -> admin::Response {
         let admin::Response::NamenodeStats { mut stats } = response else {
             return response;
         };
@@ -294,7 +296,7 @@ impl<E: Env> Node<E> {
         if let Some(audit) = &self.config.audit
             && peer.role == Role::Admin
             && let Some(event) =
-                AuditEvent::of_operator(self.env.wall_ms(), &peer.name, address, request)
+                AuditEvent::for_admin_request(self.env.wall_ms(), &peer.name, address, request)
         {
             audit.push(&event);
         }
@@ -307,7 +309,7 @@ pub(crate) fn release_waiting_calls<E: Env>(node: &Rc<Node<E>>) {
     if node.calls.awaiting_role.is_empty() || node.is_changing_role() {
         return;
     }
-    let until = node.env.now() + TURN;
+    let until = node.env.now() + TIME_SLICE;
     while let Some(first) = node.calls.awaiting_role.pop() {
         node.client_call(first.shard, first.call, first.responder);
         if node.env.now() >= until {

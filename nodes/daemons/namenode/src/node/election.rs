@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 /// How long checkpoints are blocked after a claim starts (HDFS's `preventCheckpointsUntil`). This
 /// is longer than a claim is allowed to take.
-const PREVENT_MS: u64 = 30_000;
+const CHECKPOINT_BLOCK_MS: u64 = 30_000;
 /// The interval between health reports to the controller.
 const PROBE_INTERVAL_MS: u64 = 1_000;
 
@@ -20,13 +20,13 @@ const PROBE_INTERVAL_MS: u64 = 1_000;
 pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
     let mut any = false;
     loop {
-        let Some((order, waiting)) = node.role.controller.next_order() else {
+        let Some((next_command, waiting)) = node.role.controller.next_shard_command() else {
             return any;
         };
         any = true;
         node.env
             .queue_length("orders of the controller", waiting, ROLE_COMMANDS_MAX);
-        match order {
+        match next_command {
             Output::StartClaim => match report_barred(node) {
                 Some(reason) => {
                     let mut controller = node.role.controller.update();
@@ -34,7 +34,7 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
                 }
                 None => {
                     // A checkpoint must not delay the failover.
-                    let until = node.env.now().after_ms(PREVENT_MS);
+                    let until = node.env.now().after_ms(CHECKPOINT_BLOCK_MS);
                     node.images.policy.borrow_mut().prevent(until);
                     push(node, RoleCommand::Claim);
                 }
@@ -60,8 +60,8 @@ fn report_barred<E: Env>(node: &Rc<Node<E>>) -> Option<String> {
 }
 
 /// Queues a command for the role loop.
-fn push<E: Env>(node: &Rc<Node<E>>, order: RoleCommand) {
-    let waiting = node.role.push_role_command(order);
+fn push<E: Env>(node: &Rc<Node<E>>, next_command: RoleCommand) {
+    let waiting = node.role.push_role_command(next_command);
     node.env
         .queue_length("orders for the role loop", waiting, ROLE_COMMANDS_MAX);
     node.kick();
@@ -131,13 +131,13 @@ pub(crate) fn peer_call<E: Env>(
         }
         ha::Request::Stand { from } => {
             report_barred(node);
-            let stood = node
+            let outcome = node
                 .role
                 .controller
                 .update()
                 .handle_stand(node.env.now(), &from);
             node.kick();
-            responder.answer(stood.map(|()| ha::Response::Done));
+            responder.answer(outcome.map(|()| ha::Response::Done));
         }
         ha::Request::Yield { to, force_active } => command(
             node,

@@ -30,9 +30,9 @@ impl<E: Env> Node<E> {
         // connect or edits could not be sent.
         let stuck = self.env.stuck_shard();
         let stuck = stuck.map(|shard| format!("its shard {shard} is stuck"));
-        let cut_off = self.edit_log.majority_lost().filter(|_| !is_reachable);
+        let journal_fault = self.edit_log.majority_lost().filter(|_| !is_reachable);
         let reason = stuck
-            .or(cut_off.map(|fault| fault.message))
+            .or(journal_fault.map(|fault| fault.message))
             .or_else(|| self.edit_log.members.iter().find_map(Member::trouble))
             .unwrap_or_default();
         let not_ready = if namesystem.in_safe_mode() {
@@ -71,8 +71,10 @@ impl<E: Env> Node<E> {
             .filter(|namesystem| {
                 barred && namesystem.in_safe_mode() && !namesystem.has_stale_metadata()
             })?;
-        let why = in_safe_mode(namesystem);
-        Some(format!("{why} (ha.not_become_active_in_safe_mode is set)"))
+        let reason = in_safe_mode(namesystem);
+        Some(format!(
+            "{reason} (ha.not_become_active_in_safe_mode is set)"
+        ))
     }
 }
 

@@ -95,7 +95,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Drops the namespace because it may contain uncommitted edits.
-    pub(crate) fn drop_tree(&self) {
+    pub(crate) fn discard_namespace(&self) {
         let dropped = self.namesystem.borrow_mut().take();
         // Freeing millions of inodes is slow, so do it on another core.
         drop(self.env.compute(move || drop(dropped)));

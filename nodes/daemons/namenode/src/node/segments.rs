@@ -6,7 +6,7 @@ use hadal_types::{HaState, TxId};
 
 /// Without a checkpoint, a segment is rolled once its edit count reaches this multiple of the
 /// checkpoint threshold (HDFS's `dfs.namenode.edit.log.autoroll.multiplier.threshold`).
-const ROLL_CHECKPOINTS: u64 = 2;
+const AUTOROLL_MULTIPLIER: u64 = 2;
 
 impl<E: Env> Node<E> {
     /// Rolls the segment if an image was published or the segment is too long. Also purges the
@@ -25,8 +25,12 @@ impl<E: Env> Node<E> {
             .applied()
             .0
             .saturating_sub(self.edit_log.segment.get().0);
-        let long = self.config.checkpoint.txns.saturating_mul(ROLL_CHECKPOINTS);
-        if oldest_image.is_some() || length > long {
+        let roll_threshold = self
+            .config
+            .checkpoint
+            .txns
+            .saturating_mul(AUTOROLL_MULTIPLIER);
+        if oldest_image.is_some() || length > roll_threshold {
             self.edit_log
                 .segment
                 .set(namesystem.roll_edits(self.env.wall_ms()));

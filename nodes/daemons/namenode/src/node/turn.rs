@@ -14,13 +14,13 @@ impl<E: Env> Node<E> {
     /// are left.
     pub(crate) fn turn(self: &Rc<Self>) {
         loop {
-            let mut quiet = !self.execute_outputs();
+            let mut is_idle = !self.execute_outputs();
             self.begin_walks();
             dispatch::release_waiting_calls(self);
             self.roll_and_purge_segments();
-            quiet &= !election::turn(self);
-            quiet &= !self.note_commits();
-            if quiet {
+            is_idle &= !election::turn(self);
+            is_idle &= !self.note_commits();
+            if is_idle {
                 return self.calls.flush();
             }
         }
@@ -98,7 +98,10 @@ impl<E: Env> Node<E> {
     /// yet.
     pub(crate) fn view_with_digest(self: &Rc<Self>) -> Option<(View, LogDigest)> {
         self.turn();
-        let digest = self.edit_log.writer.digest_of_all(self.env.now())?;
+        let digest = self
+            .edit_log
+            .writer
+            .digest_after_submitted(self.env.now())?;
         let view = self.namesystem.borrow().as_ref().map(Namesystem::view)?;
         Some((view, digest))
     }

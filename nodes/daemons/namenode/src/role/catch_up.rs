@@ -43,7 +43,7 @@ pub(crate) async fn catch_up<E: Env>(
             });
         }
         let limit_ms = RESPONSE_TIMEOUT_MS << passes.min(TIMEOUT_DOUBLINGS);
-        let asked = match pass(node, digest, end, limit_ms).await? {
+        let asked = match run_pass(node, digest, end, limit_ms).await? {
             Ok(()) => return Ok(()),
             Err(ReadError::Missing { asked, .. } | ReadError::NoMajority { reasons: asked }) => {
                 asked.join("; ")
@@ -71,7 +71,7 @@ pub(crate) async fn catch_up<E: Env>(
 }
 
 /// Runs one pass. Any edits it finds stay applied, even if the pass fails.
-async fn pass<E: Env>(
+async fn run_pass<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,
     end: CommitMark,
@@ -96,8 +96,8 @@ async fn pass<E: Env>(
                 Output::Failed(error) => return Ok(Err(error)),
             }
         }
-        let answered = calls.next().await;
-        let (jn, outcome) = answered.expect("an unfinished pass has an outstanding call");
+        let completed = calls.next().await;
+        let (jn, outcome) = completed.expect("an unfinished pass has an outstanding call");
         reader.handle_reply(jn, outcome);
     }
 }
@@ -116,18 +116,18 @@ async fn ask<E: Env>(
     request: Request,
     limit_ms: u64,
 ) -> (usize, Result<Response, Fault>) {
-    let answer = node.edit_log.ask(jn, &request);
+    let response = node.edit_log.ask(jn, &request);
     if node.edit_log.directory().is_some() {
         // There is no other source to fall back on, so wait without a timeout.
-        return (jn, answer.await);
+        return (jn, response.await);
     }
     let deadline = node.env.now().after_ms(limit_ms);
-    let answer = until(&node.env, deadline, answer).await;
-    let late = || {
+    let response = until(&node.env, deadline, response).await;
+    let timed_out = || {
         let message = format!("no response within {limit_ms} ms");
         Err(Fault::new(FaultClass::Retry, message))
     };
-    (jn, answer.unwrap_or_else(late))
+    (jn, response.unwrap_or_else(timed_out))
 }
 
 /// Applies verified edits that follow the last applied one.
@@ -141,8 +141,8 @@ pub(crate) fn apply<E: Env>(
     while let Some(record) = records.next() {
         let record = record.expect("the records have been verified");
         if let Some(view) = apply_record(node, record.txid, record.op)? {
-            let so_far = all.slice(..all.len() - records.left());
-            let verified = log_digest(edits.digest_before, edits.first, &so_far);
+            let applied_records = all.slice(..all.len() - records.remaining());
+            let verified = log_digest(edits.digest_before, edits.first, &applied_records);
             let (_, digest) = verified.expect("the records have been verified");
             node.upgrade.save(view, digest, node.edit_log.losses());
         }

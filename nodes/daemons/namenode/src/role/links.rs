@@ -58,9 +58,9 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, jn: Jn) {
 /// was down when a rolling upgrade was rolled back. A mismatch on a minority is only logged, since
 /// the journal works without those nodes.
 async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
-    let own = &node.config.namesystem.info;
+    let local_info = &node.config.namesystem.info;
     let request = Request {
-        namespace_id: own.namespace_id,
+        namespace_id: local_info.namespace_id,
         call: Call::GetState,
     };
     let Ok(Response::State { state }) = node.edit_log.ask(jn, &request).await else {
@@ -69,12 +69,12 @@ async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     // A learner gets its identity from the other JournalNodes, so its current identity does not
     // matter.
     let other = state.info.filter(|info| {
-        let differs = info.namespace_id != own.namespace_id || info.replaces(own);
+        let differs = info.namespace_id != local_info.namespace_id || info.replaces(local_info);
         differs && state.standing != Standing::Learner
     });
     let dir = node.config.dir.display();
-    let (id, cluster) = (own.namespace_id, &own.cluster_id);
-    let is_outdated = other.as_ref().is_some_and(|info| info.replaces(own));
+    let (id, cluster) = (local_info.namespace_id, &local_info.cluster_id);
+    let is_outdated = other.as_ref().is_some_and(|info| info.replaces(local_info));
     let foreign = other.map(|info| {
         let name = &node.config.journalnodes[jn].name;
         if is_outdated {
@@ -83,8 +83,8 @@ async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
         let (id, cluster) = (info.namespace_id, info.cluster_id);
         format!("JournalNode {name} holds namespace {id} of cluster {cluster}")
     });
-    if let Some(what) = &foreign {
-        tracing::error!("{what}, but {dir} holds namespace {id} of cluster {cluster}");
+    if let Some(mismatch) = &foreign {
+        tracing::error!("{mismatch}, but {dir} holds namespace {id} of cluster {cluster}");
     }
     if let Some(foreign) = node.edit_log.note_foreign(jn, foreign) {
         let text = if is_outdated {

@@ -26,7 +26,7 @@ use std::sync::Arc;
 const HINT_MS: u64 = 2_000;
 
 /// The state of the in-memory namespace after leaving the active role.
-enum Tree {
+enum NamespaceState {
     /// All applied edits are committed, so the NameNode continues as a standby from this state.
     Clean,
     /// Some applied edits may not be committed, and the next active NameNode may write different
@@ -45,9 +45,9 @@ pub(crate) async fn run_roles<E: Env>(node: &Rc<Node<E>>) -> Result<(), RunError
         ready(false);
         let mut digest = load(node).await?;
         ready(true);
-        node.env.serves();
-        while let Tree::Clean = follow_then_serve(node, &mut digest).await? {}
-        node.drop_tree();
+        node.env.notify_ready();
+        while let NamespaceState::Clean = follow_then_serve(node, &mut digest).await? {}
+        node.discard_namespace();
     }
 }
 
@@ -84,17 +84,17 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunErr
 async fn follow_then_serve<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,
-) -> Result<Tree, RunError> {
+) -> Result<NamespaceState, RunError> {
     follow_until_claim(node, digest).await?;
     let lease_won = node.env.now();
     let Some((epoch, end)) = claim(node).await else {
-        return Ok(Tree::Clean);
+        return Ok(NamespaceState::Clean);
     };
     let claimed = node.env.now();
-    let stopped_because = {
+    let stop_reason = {
         let catching_up = pin!(catch_up(node, digest, end));
-        let ordered = pin!(stop_order(node));
-        match drive(node, select(catching_up, ordered)).await {
+        let commanded = pin!(wait_for_stop_command(node));
+        match drive(node, select(catching_up, commanded)).await {
             Either::Left((Ok(()), _)) => None,
             // Stay a standby, since another NameNode may have the edits that the journal is
             // missing. If there is no other NameNode, the process exits with the error.
@@ -104,23 +104,23 @@ async fn follow_then_serve<E: Env>(
             )) if !node.config.peers.is_empty() => {
                 tracing::error!("cannot become active in epoch {epoch}: {mismatch}");
                 claim_failed(node, &mismatch.to_string());
-                return Ok(Tree::Clean);
+                return Ok(NamespaceState::Clean);
             }
             Either::Left((Err(error), _)) => return Err(error),
             Either::Right((reason, _)) => Some(reason),
         }
     };
-    if let Some(reason) = stopped_because {
+    if let Some(reason) = stop_reason {
         tracing::warn!("abandoned the claim of epoch {epoch} while catching up: {reason}");
         abandon_claim(node);
-        return Ok(Tree::Clean);
+        return Ok(NamespaceState::Clean);
     }
     if !start_serving(node, epoch, end) {
         return Ok(leave(node));
     }
     note_promotion(node, epoch, lease_won, claimed);
-    let tree = serve_until_left(node).await;
-    if let Tree::Clean = tree {
+    let tree = serve_as_active(node).await;
+    if let NamespaceState::Clean = tree {
         *digest = node.edit_log.writer.digest();
     }
     Ok(tree)
@@ -132,15 +132,15 @@ async fn follow_until_claim<E: Env>(
     digest: &mut LogDigest,
 ) -> Result<(), RunError> {
     loop {
-        let order = {
+        let command = {
             let following = pin!(tail::follow(node, digest));
-            let ordered = pin!(next_order(node));
-            match drive(node, select(following, ordered)).await {
+            let commanded = pin!(next_role_command(node));
+            match drive(node, select(following, commanded)).await {
                 Either::Left((error, _)) => return Err(error),
-                Either::Right((order, _)) => order,
+                Either::Right((command, _)) => command,
             }
         };
-        match order {
+        match command {
             RoleCommand::Claim => {
                 node.edit_log.set_behind(0, node.env.now());
                 return Ok(());
@@ -183,8 +183,8 @@ pub(crate) async fn claim<E: Env>(node: &Rc<Node<E>>) -> Option<(Epoch, CommitMa
             Event::ClaimFailed { error } => Some(Err(error)),
             _ => None,
         }));
-        let ordered = pin!(stop_order(node));
-        match drive(node, select(claimed, ordered)).await {
+        let commanded = pin!(wait_for_stop_command(node));
+        match drive(node, select(claimed, commanded)).await {
             Either::Left((outcome, _)) => Ok(outcome),
             Either::Right((reason, _)) => Err(reason),
         }
@@ -279,9 +279,9 @@ enum LeaveReason {
 
 /// Serves until a newer writer appears, the journal fails, the lease is lost, or the role is handed
 /// over.
-async fn serve_until_left<E: Env>(node: &Rc<Node<E>>) -> Tree {
+async fn serve_as_active<E: Env>(node: &Rc<Node<E>>) -> NamespaceState {
     node.kick();
-    let end = serve_until_ordered(node).await;
+    let end = wait_for_leave_reason(node).await;
     let is_graceful = match &end {
         LeaveReason::Handover { to, reason } => {
             tracing::info!("handing the active role over to {to}: {reason}");
@@ -300,30 +300,30 @@ async fn serve_until_left<E: Env>(node: &Rc<Node<E>>) -> Tree {
     };
     if is_graceful {
         node.role.set_handing_over(true);
-        let cut_short = {
+        let interruption = {
             let finished = pin!(finish(node));
-            let stopped = pin!(stop_order(node));
+            let stopped = pin!(wait_for_stop_command(node));
             match drive(node, select(finished, stopped)).await {
                 Either::Left((outcome, _)) => outcome.err(),
                 Either::Right((reason, _)) => Some(reason),
             }
         };
-        if let Some(reason) = cut_short {
+        if let Some(reason) = interruption {
             tracing::error!("graceful exit from the active role was interrupted: {reason}");
         }
     }
     leave(node)
 }
 
-async fn serve_until_ordered<E: Env>(node: &Rc<Node<E>>) -> LeaveReason {
+async fn wait_for_leave_reason<E: Env>(node: &Rc<Node<E>>) -> LeaveReason {
     loop {
         let next = {
             let lost = pin!(journal_lost(node));
-            let ordered = pin!(next_order(node));
+            let commanded = pin!(next_role_command(node));
             let too_low = pin!(epoch_too_low(node));
-            match drive(node, select(lost, select(ordered, too_low))).await {
+            match drive(node, select(lost, select(commanded, too_low))).await {
                 Either::Left((reason, _)) => return LeaveReason::Lost(reason),
-                Either::Right((Either::Left((order, _)), _)) => order,
+                Either::Right((Either::Left((command, _)), _)) => command,
                 Either::Right((Either::Right(_), _)) => return LeaveReason::EpochTooLow,
             }
         };
@@ -437,7 +437,7 @@ async fn all_committed<E: Env>(node: &Rc<Node<E>>) {
 
 /// Becomes a standby. The writer is stopped first, because nothing may be written after the
 /// namespace has left the active role.
-fn leave<E: Env>(node: &Rc<Node<E>>) -> Tree {
+fn leave<E: Env>(node: &Rc<Node<E>>) -> NamespaceState {
     node.edit_log.set_silent(None);
     node.note_commits();
     node.edit_log.resign();
@@ -456,9 +456,9 @@ fn leave<E: Env>(node: &Rc<Node<E>>) -> Tree {
     fail_held(node);
     if dirty {
         tracing::warn!("some applied edits may not be committed: reloading the namespace");
-        Tree::Dirty
+        NamespaceState::Dirty
     } else {
-        Tree::Clean
+        NamespaceState::Clean
     }
 }
 
@@ -475,21 +475,21 @@ fn fail_held<E: Env>(node: &Rc<Node<E>>) {
 }
 
 /// Waits for a command from the controller.
-async fn next_order<E: Env>(node: &Rc<Node<E>>) -> RoleCommand {
+async fn next_role_command<E: Env>(node: &Rc<Node<E>>) -> RoleCommand {
     loop {
         let mark = node.wake.mark();
-        let order = node.role.take_role_command();
-        if let Some(order) = order {
-            return order;
+        let command = node.role.take_role_command();
+        if let Some(command) = command {
+            return command;
         }
         node.wake.changed(mark).await;
     }
 }
 
 /// Waits for a command that aborts a claim or a handover, and returns the reason.
-async fn stop_order<E: Env>(node: &Rc<Node<E>>) -> String {
+async fn wait_for_stop_command<E: Env>(node: &Rc<Node<E>>) -> String {
     loop {
-        match next_order(node).await {
+        match next_role_command(node).await {
             RoleCommand::StepDown(reason) => return reason.to_string(),
             RoleCommand::Handover { to, .. } => {
                 return format!("the role is being handed over to {to}");

@@ -17,7 +17,7 @@ use std::rc::Rc;
 /// How long a caught-up standby lets new edits accumulate before requesting them. There may be a
 /// commit every millisecond, and fetching each one separately would cost the JournalNode and this
 /// NameNode more in per-response overhead than the edits themselves do.
-const GATHER_MS: u64 = 10;
+const BATCH_DELAY_MS: u64 = 10;
 
 /// Applies committed edits forever. `digest` is the journal's running digest at the last applied
 /// edit. Returns only on an error that retrying cannot fix.
@@ -41,7 +41,7 @@ pub(crate) async fn follow<E: Env>(node: &Rc<Node<E>>, digest: &mut LogDigest) -
                 Output::Call { jn, id, request } => {
                     let mut at = node.env.now();
                     if tail.position().txid >= tail.committed() && may_wait(node) {
-                        at = at.after_ms(GATHER_MS);
+                        at = at.after_ms(BATCH_DELAY_MS);
                     }
                     let node = Rc::clone(node);
                     call = Box::pin(async move {
@@ -71,8 +71,8 @@ pub(crate) async fn follow<E: Env>(node: &Rc<Node<E>>, digest: &mut LogDigest) -
             node.kick();
         }
         let deadline = tail.poll_timeout().unwrap_or(Tick::NEVER);
-        let answered = until(&node.env, deadline, call.as_mut()).await;
-        match answered {
+        let completed = until(&node.env, deadline, call.as_mut()).await;
+        match completed {
             Some((id, outcome)) => {
                 call = Box::pin(pending());
                 tail.handle_reply(node.env.now(), id, outcome);

@@ -96,9 +96,9 @@ async fn find_peer<'a, E: Env>(
         .map(|(at, peer)| async move { (at, describe_when_started(env, peer, deadline).await) })
         .collect();
     let mut reasons = BTreeMap::new();
-    while let Some((at, answered)) = asked.next().await {
+    while let Some((at, outcome)) = asked.next().await {
         let peer = &config.peers[at];
-        match answered {
+        match outcome {
             Ok(description) => return Ok((peer, description)),
             Err(reason) => {
                 let (name, address) = (&peer.name, peer.address);

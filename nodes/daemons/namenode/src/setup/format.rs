@@ -118,21 +118,21 @@ pub(crate) async fn format_journalnode<E: Env>(
         namespace_id: info.namespace_id,
         call,
     };
-    match ask(env, journalnode, &request).await? {
+    match call_journalnode(env, journalnode, &request).await? {
         Response::Done => Ok(()),
         other => Err(format!("unexpected response to Format: {}", other.name())),
     }
 }
 
 /// Calls a JournalNode, retrying while it is unreachable. On failure, returns the reason.
-pub(crate) async fn ask<E: Env>(
+pub(crate) async fn call_journalnode<E: Env>(
     env: &E,
     journalnode: &JournalnodePeer,
     request: &Request,
 ) -> Result<Response, String> {
     let deadline = env.now().after_ms(JOURNALNODE_WAIT_MS);
     loop {
-        match until(env, deadline, try_ask(env, journalnode, request)).await {
+        match until(env, deadline, try_call(env, journalnode, request)).await {
             Some(Ok(response)) => return Ok(response),
             Some(Err((reason, retry))) if retry && env.now() < deadline => {
                 tracing::debug!("{reason}");
@@ -145,7 +145,7 @@ pub(crate) async fn ask<E: Env>(
 }
 
 /// Makes one attempt. On failure, returns the reason and whether to retry.
-async fn try_ask<E: Env>(
+async fn try_call<E: Env>(
     env: &E,
     peer: &JournalnodePeer,
     request: &Request,
@@ -156,6 +156,6 @@ async fn try_ask<E: Env>(
         .connect(peer.address, &expect)
         .await
         .map_err(|error| (error.to_string(), true))?;
-    let answer = CallClient::<QjournalProtocol>::call_once(&conn, request).await;
-    answer.map_err(|error| (error.to_string(), error.is_retriable()))
+    let response = CallClient::<QjournalProtocol>::call_once(&conn, request).await;
+    response.map_err(|error| (error.to_string(), error.is_retriable()))
 }

@@ -3,7 +3,7 @@
 //! discarded. Only a majority of the JournalNodes needs to be up. A JournalNode that is down resets
 //! its journal later, when a NameNode from the new history contacts it.
 
-use super::format::{JOURNALNODE_WAIT_MS, ask, format_journalnode, format_shared};
+use super::format::{JOURNALNODE_WAIT_MS, call_journalnode, format_journalnode, format_shared};
 use crate::config::NamenodeConfig;
 use crate::error::{FormatError, RollbackError};
 use crate::journal::shared_dir;
@@ -23,7 +23,7 @@ const STRAGGLER_WAIT_MS: u64 = 2_000;
 pub(crate) async fn next<E: Env>(
     env: &E,
     config: &NamenodeConfig,
-    own: &NamespaceInfo,
+    current: &NamespaceInfo,
 ) -> Result<NamespaceInfo, RollbackError> {
     let request = &Request {
         namespace_id: 0,
@@ -31,7 +31,7 @@ pub(crate) async fn next<E: Env>(
     };
     let queries = config.journalnodes.iter().map(|journalnode| async move {
         let name = &journalnode.name;
-        match ask(env, journalnode, request).await {
+        match call_journalnode(env, journalnode, request).await {
             Ok(Response::State { state }) => Ok(state.info.map(|info| (info, state.last))),
             Ok(other) => Err(format!(
                 "{name}: unexpected response to GetState: {}",
@@ -48,16 +48,16 @@ pub(crate) async fn next<E: Env>(
             reason: fault.message,
         })?);
     }
-    let mut latest = own.created_ms;
+    let mut latest = current.created_ms;
     for (info, last) in held.into_iter().flatten() {
-        if info.replaces(own) && last > TxId(0) {
-            return Err(RollbackError::TakenBack);
+        if info.replaces(current) && last > TxId(0) {
+            return Err(RollbackError::AlreadyRolledBack);
         }
         latest = latest.max(info.created_ms);
     }
     Ok(NamespaceInfo {
         created_ms: env.wall_ms().max(latest + 1),
-        ..own.clone()
+        ..current.clone()
     })
 }
 
@@ -77,26 +77,26 @@ pub(crate) async fn format<E: Env>(
 }
 
 /// Runs one call per JournalNode. Returns the results from a majority, plus any others that arrive
-/// within `more_ms` after that.
+/// within `grace_ms` after that.
 async fn majority<E: Env, T>(
     env: &E,
     mut calls: FuturesUnordered<impl Future<Output = Result<T, String>>>,
-    more_ms: u64,
+    grace_ms: u64,
 ) -> Result<Vec<T>, FormatError> {
     let count = calls.len();
-    let (mut answers, mut reasons) = (Vec::new(), Vec::new());
+    let (mut responses, mut reasons) = (Vec::new(), Vec::new());
     loop {
-        let is_enough = count == 0 || 2 * answers.len() > count;
+        let has_majority = count == 0 || 2 * responses.len() > count;
         // Each call has its own timeout, so this limit only matters once there is a majority.
-        let limit_ms = if is_enough {
-            more_ms
+        let limit_ms = if has_majority {
+            grace_ms
         } else {
             2 * JOURNALNODE_WAIT_MS
         };
         match within(env, limit_ms, calls.next()).await {
-            Some(Some(Ok(answer))) => answers.push(answer),
+            Some(Some(Ok(response))) => responses.push(response),
             Some(Some(Err(reason))) => reasons.push(reason),
-            _ if is_enough => return Ok(answers),
+            _ if has_majority => return Ok(responses),
             _ => {
                 let reasons = reasons.join("; ");
                 return Err(FormatError::NoMajority { reasons });

@@ -20,7 +20,7 @@ const BEGIN_MS: u64 = 60_000;
 /// The amount added to the image's epoch when claiming the new journal. DataNodes ignore epochs
 /// below the highest they have seen, so this must exceed the number of times the old journal was
 /// claimed after the image was saved.
-const CLAIMS_SINCE: u64 = 1 << 20;
+const EPOCH_MARGIN: u64 = 1 << 20;
 
 /// The result of initializing the journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,18 +48,18 @@ pub async fn initialize_shared_edits<E: Env>(
     let info = identity.info.clone();
     format_journal(&env, &config, &info, force).await?;
     let first_edit = Namesystem::begin_new_journal;
-    let behind = begin_journal(env, config, identity, force, CLAIMS_SINCE, first_edit).await?;
+    let behind = begin_journal(env, config, identity, force, EPOCH_MARGIN, first_edit).await?;
     Ok(Initialized { info, behind })
 }
 
 /// Starts a formatted journal after the newest image, writes `first_edit`, and returns the image's
-/// txid. See [`initialize_shared_edits`] for `force` and [`CLAIMS_SINCE`] for `claims_since`.
+/// txid. See [`initialize_shared_edits`] for `force` and [`EPOCH_MARGIN`] for `epoch_margin`.
 pub(crate) async fn begin_journal<E: Env>(
     env: E,
     mut config: NamenodeConfig,
     identity: Identity,
     force: bool,
-    claims_since: u64,
+    epoch_margin: u64,
     first_edit: fn(&mut Namesystem, u64) -> TxId,
 ) -> Result<TxId, InitializeError> {
     let starts = identity::count_start(env.disk(), &config.dir, env.wall_ms()).await?;
@@ -69,7 +69,7 @@ pub(crate) async fn begin_journal<E: Env>(
     keepers.start(&node, None, None)?;
     let digest = load(&node).await?;
     let behind = crate::role::catch_up::applied(&node);
-    let failed = |reason: &str| InitializeError::NotBegun {
+    let failed = |reason: &str| InitializeError::JournalNotStarted {
         txid: behind.0,
         reason: reason.to_owned(),
     };
@@ -81,7 +81,7 @@ pub(crate) async fn begin_journal<E: Env>(
     let known = known.unwrap_or_default();
     node.edit_log
         .writer
-        .update(|writer| writer.claim_above(Epoch(known.0 + claims_since)));
+        .update(|writer| writer.claim_above(Epoch(known.0 + epoch_margin)));
     let Some((epoch, end)) = claim(&node).await else {
         return Err(failed("it could not be claimed (see the log for details)"));
     };

@@ -62,14 +62,14 @@ pub async fn recover<E: Env>(
     confirm: impl FnOnce(&Damage) -> bool,
 ) -> Result<Recovered, RecoverError> {
     let (info, damage) = match read(&env, &config, confirm).await? {
-        Read::Begin(info, damage) => (info, damage),
-        Read::Done(recovered) => return Ok(recovered),
+        ReadOutcome::Begin(info, damage) => (info, damage),
+        ReadOutcome::Done(recovered) => return Ok(recovered),
     };
     initialize_shared_edits(env, config, true).await?;
     Ok(Recovered::Begun { info, damage })
 }
 
-enum Read {
+enum ReadOutcome {
     Begin(NamespaceInfo, Damage),
     Done(Recovered),
 }
@@ -80,14 +80,14 @@ async fn read<E: Env>(
     env: &E,
     config: &NamenodeConfig,
     confirm: impl FnOnce(&Damage) -> bool,
-) -> Result<Read, RecoverError> {
+) -> Result<ReadOutcome, RecoverError> {
     let (_lock, identity) = identity::open(env, &config.dir).await?;
     require_finished(env.disk(), &config.dir).await?;
     let starts = identity::count_start(env.disk(), &config.dir, env.wall_ms()).await?;
     // All NameNodes are stopped, so clear the peers to run without a lease.
-    let mut alone = config.clone();
-    alone.peers.clear();
-    let (node, keepers) = assemble(env.clone(), alone, identity.clone(), starts);
+    let mut standalone_config = config.clone();
+    standalone_config.peers.clear();
+    let (node, keepers) = assemble(env.clone(), standalone_config, identity.clone(), starts);
     keepers.start(&node, None, None)?;
     let info = identity.info;
     let mut digest = load(&node).await?;
@@ -100,7 +100,7 @@ async fn read<E: Env>(
     let reason = match outcome {
         Ok(()) => {
             let end = end.txid;
-            return Ok(Read::Done(Recovered::Undamaged { info, end }));
+            return Ok(ReadOutcome::Done(Recovered::Undamaged { info, end }));
         }
         Err(error @ (RunError::Gap { .. } | RunError::Edit { .. })) => error.to_string(),
         Err(error) => return Err(error.into()),
@@ -111,7 +111,7 @@ async fn read<E: Env>(
         reason,
     };
     if !confirm(&damage) {
-        return Ok(Read::Done(Recovered::Declined(damage)));
+        return Ok(ReadOutcome::Done(Recovered::Declined(damage)));
     }
     if damage.applied > image {
         match checkpoint::save_standby(&node, &|| false).await {
@@ -120,5 +120,5 @@ async fn read<E: Env>(
             Err(fault) => return Err(RecoverError::NotSaved(fault)),
         }
     }
-    Ok(Read::Begin(info, damage))
+    Ok(ReadOutcome::Begin(info, damage))
 }

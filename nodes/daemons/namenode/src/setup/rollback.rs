@@ -26,7 +26,7 @@ const RESPONSE_TIMEOUT_MS: u64 = 2_000;
 /// The amount added to the image's epoch when claiming the new journal. It is large because an
 /// operator may have started several new journals since the image was saved, each of which raised
 /// the epoch by a large step.
-const CLAIMS_SINCE: u64 = 1 << 32;
+const EPOCH_MARGIN: u64 = 1 << 32;
 
 /// Restores the namespace from the rollback image, discarding all later edits and all newer local
 /// images. All NameNodes must be stopped, and a majority of the JournalNodes must be up. If the
@@ -53,12 +53,12 @@ pub async fn roll_back<E: Env>(
     let info = history::next(&env, &config, &info).await?;
     // Create the marker before removing the journal. A NameNode that started without a journal
     // could assume that the namespace is empty and delete the image.
-    let begun = async {
+    let started = async {
         disk.open(&unfinished, OpenOptions::create()).await?;
         disk.sync_dir(&images).await?;
         identity::replace(&disk, &config.dir, &info, version).await
     };
-    begun.await.map_err(InitializeError::from)?;
+    started.await.map_err(InitializeError::from)?;
     history::format(&env, &config, &info)
         .await
         .map_err(InitializeError::from)?;
@@ -71,7 +71,7 @@ pub async fn roll_back<E: Env>(
         info: info.clone(),
         version,
     };
-    let behind = begin_journal(env, config, identity, true, CLAIMS_SINCE, first_edit).await?;
+    let behind = begin_journal(env, config, identity, true, EPOCH_MARGIN, first_edit).await?;
     let finished = async {
         disk.remove_file(&unfinished).await?;
         disk.sync_dir(&images).await?;
@@ -88,10 +88,10 @@ async fn require_others_stopped<E: Env>(
     config: &NamenodeConfig,
 ) -> Result<(), RollbackError> {
     let probes = config.peers.iter().map(|peer| async move {
-        let answer = within(env, RESPONSE_TIMEOUT_MS, describe(env, peer)).await;
+        let response = within(env, RESPONSE_TIMEOUT_MS, describe(env, peer)).await;
         // Any response means that the peer is running. A peer that is still starting responds with
         // a fault.
-        let is_down = matches!(answer, None | Some(Err(CallError::Net(_))));
+        let is_down = matches!(response, None | Some(Err(CallError::Net(_))));
         (!is_down).then(|| peer.name.clone())
     });
     let mut running = join_all(probes).await.into_iter().flatten();

@@ -5,11 +5,11 @@ use crate::options::Member;
 use hadal_proto::transfer::DatanodeInfo;
 use serde_json::{Map, Value, json};
 
-pub(crate) fn beans(own: &Member, info: Option<&DatanodeInfo>) -> Vec<Value> {
-    let host = own.address.ip().to_string();
+pub(crate) fn beans(local: &Member, info: Option<&DatanodeInfo>) -> Vec<Value> {
+    let host = local.address.ip().to_string();
     let mut beans = process("DataNode", &host);
     if let Some(info) = info {
-        beans.extend([dataset(info, &host), node(own, info, &host)]);
+        beans.extend([dataset(info, &host), node(local, info, &host)]);
     }
     beans
 }
@@ -38,7 +38,7 @@ fn dataset(info: &DatanodeInfo, host: &str) -> Value {
 }
 
 /// Builds the `DataNodeInfo` bean. As in HDFS, some attributes are strings that contain JSON.
-fn node(own: &Member, info: &DatanodeInfo, host: &str) -> Value {
+fn node(local: &Member, info: &DatanodeInfo, host: &str) -> Value {
     let served = info.namenodes.iter();
     let namenodes: Map<String, Value> = served
         .map(|served| (served.name.clone(), served.pool.to_string().into()))
@@ -70,8 +70,8 @@ fn node(own: &Member, info: &DatanodeInfo, host: &str) -> Value {
         "XmitsInProgress": info.copies,
         "SoftwareVersion": info.software,
         "Version": info.software,
-        "DataPort": own.address.port().to_string(),
-        "HttpPort": own.http.map(|http| http.port().to_string()),
+        "DataPort": local.address.port().to_string(),
+        "HttpPort": local.http.map(|http| http.port().to_string()),
         "DatanodeHostname": host,
         "ClusterId": info.namespace.cluster_id.to_string(),
         "NamenodeAddresses": Value::Object(namenodes).to_string(),

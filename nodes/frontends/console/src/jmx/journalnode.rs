@@ -8,25 +8,25 @@ use serde_json::{Map, Value, json};
 
 /// Builds the beans. The journal's bean is named after the nameservice, as in HDFS, where one
 /// JournalNode can host several journals.
-pub(crate) fn beans(own: &Member, nameservice: &str, state: Option<&JournalState>) -> Vec<Value> {
-    let host = own.address.ip().to_string();
+pub(crate) fn beans(local: &Member, nameservice: &str, state: Option<&JournalState>) -> Vec<Value> {
+    let host = local.address.ip().to_string();
     let mut beans = process("JournalNode", &host);
     if let Some(state) = state {
         beans.extend([
-            info(own, nameservice, state),
+            info(local, nameservice, state),
             journal(nameservice, state, &host),
         ]);
     }
     beans
 }
 
-fn info(own: &Member, nameservice: &str, state: &JournalState) -> Value {
+fn info(local: &Member, nameservice: &str, state: &JournalState) -> Value {
     let mut journals = Map::new();
     let is_formatted = state.info.is_some().to_string();
     journals.insert(nameservice.to_owned(), json!({"Formatted": is_formatted}));
     let clusters = state.info.iter().map(|info| info.cluster_id.to_string());
     let attributes = json!({
-        "HostAndPort": own.address.to_string(),
+        "HostAndPort": local.address.to_string(),
         "ClusterIds": clusters.collect::<Vec<_>>(),
         "Version": env!("CARGO_PKG_VERSION"),
         "JNStartedTimeInMillis": started_ms(&Usage::now()),

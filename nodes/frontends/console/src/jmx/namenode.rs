@@ -2,7 +2,7 @@
 
 use super::{bean, process, share, started_ms};
 use crate::process::Usage;
-use crate::snapshot::{Own, Snapshot, count_dead, count_in};
+use crate::snapshot::{LocalState, Snapshot, count_dead, count_in};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, NamenodeStats};
 use serde_json::{Map, Value, json};
 
@@ -27,14 +27,14 @@ pub(crate) fn beans(snapshot: &Snapshot) -> Vec<Value> {
     let host = snapshot.member.address.ip().to_string();
     let mut beans = process("NameNode", &host);
     beans.push(status(snapshot));
-    if let Ok(own) = &snapshot.own {
+    if let Ok(local) = &snapshot.local {
         beans.extend([
-            namesystem(snapshot, &own.stats, &host),
-            namesystem_state(snapshot, &own.stats),
-            info(snapshot, own),
-            activity(&own.stats.calls, &host),
-            rpc(snapshot, &own.stats.calls, &host),
-            rpc_detailed(snapshot, &own.stats.calls, &host),
+            namesystem(snapshot, &local.stats, &host),
+            namesystem_state(snapshot, &local.stats),
+            info(snapshot, local),
+            activity(&local.stats.calls, &host),
+            rpc(snapshot, &local.stats.calls, &host),
+            rpc_detailed(snapshot, &local.stats.calls, &host),
         ]);
     }
     beans
@@ -110,7 +110,7 @@ fn namesystem(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
     let fs = &snapshot.report.stats;
     let gigabytes = |bytes: u64| (bytes as f64 / f64::from(1 << 30)).round();
     let mut all = counts(snapshot, stats);
-    let more = json!({
+    let extra = json!({
         "tag.Context": "dfs",
         "tag.HAState": snapshot.state().to_string(),
         "tag.Hostname": host,
@@ -137,8 +137,8 @@ fn namesystem(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
         "Snapshots": 0,
         "LockQueueLength": 0,
     });
-    if let Value::Object(more) = more {
-        all.extend(more);
+    if let Value::Object(extra) = extra {
+        all.extend(extra);
     }
     let name = "Hadoop:service=NameNode,name=FSNamesystem";
     bean(name, "FSNamesystem", Value::Object(all))
@@ -166,14 +166,14 @@ fn namesystem_state(snapshot: &Snapshot, stats: &NamenodeStats) -> Value {
 }
 
 /// Builds the `NameNodeInfo` bean. As in HDFS, some attributes are strings that contain JSON.
-fn info(snapshot: &Snapshot, own: &Own) -> Value {
-    let (fs, stats) = (&snapshot.report.stats, &own.stats);
-    let nodes = |wanted: &dyn Fn(&DatanodeStatus) -> bool| {
-        let nodes = snapshot.report.nodes.iter().filter(|node| wanted(node));
+fn info(snapshot: &Snapshot, local: &LocalState) -> Value {
+    let (fs, stats) = (&snapshot.report.stats, &local.stats);
+    let nodes = |predicate: &dyn Fn(&DatanodeStatus) -> bool| {
+        let nodes = snapshot.report.nodes.iter().filter(|node| predicate(node));
         let nodes: Map<String, Value> = nodes.map(node_info).collect();
         Value::Object(nodes).to_string()
     };
-    let software = &own.status.software;
+    let software = &local.status.software;
     let attributes = json!({
         "Total": fs.capacity,
         "Used": fs.used,
@@ -187,16 +187,16 @@ fn info(snapshot: &Snapshot, own: &Own) -> Value {
         "CacheUsed": 0,
         "UpgradeFinalized": true,
         "RollingUpgradeStatus": stats.upgrade.map(|upgrade| json!({
-            "blockPoolId": own.status.info.block_pool_id.to_string(),
+            "blockPoolId": local.status.info.block_pool_id.to_string(),
             "startTime": upgrade.started_ms,
             "finalizeTime": 0,
             "createdRollbackImages": stats.has_rollback_image,
         })),
-        "BlockPoolId": own.status.info.block_pool_id.to_string(),
-        "ClusterId": own.status.info.cluster_id.to_string(),
+        "BlockPoolId": local.status.info.block_pool_id.to_string(),
+        "ClusterId": local.status.info.cluster_id.to_string(),
         "Version": software,
         "SoftwareVersion": software,
-        "Safemode": own.safe_mode,
+        "Safemode": local.safe_mode,
         "TotalBlocks": fs.blocks,
         "NumberOfMissingBlocks": stats.missing,
         "NumberOfMissingBlocksWithReplicationFactorOne": 0,

@@ -1,10 +1,10 @@
 //! Tests the routes against fixed data instead of a cluster.
 
 use super::*;
-use crate::history::{Change, Work};
+use crate::history::{Change, ThreadActivity};
 use crate::journalnode;
 use crate::metrics::{DatanodeMetrics, JournalnodeMetrics};
-use crate::snapshot::{Absent, Own, Report, Seen, Snapshot};
+use crate::snapshot::{LocalState, PollResult, Report, Snapshot, Unavailable};
 use axum::body::{Body, to_bytes};
 use expect_test::expect_file;
 use hadal_client::{Fault, FaultClass, ProxiedUser};
@@ -84,7 +84,7 @@ fn stats() -> NamenodeStats {
 }
 
 fn snapshot(state: HaState) -> Snapshot {
-    let own = Own {
+    let local = LocalState {
         status: NodeStatus {
             name: "nn1".into(),
             state,
@@ -109,16 +109,16 @@ fn snapshot(state: HaState) -> Snapshot {
     };
     Snapshot {
         member: member("nn1", 8020),
-        own: Ok(own),
+        local: Ok(local),
         report: Arc::new(report),
         active: "nn1".into(),
-        peers: vec![Seen {
+        peers: vec![PollResult {
             member: member("nn2", 8021),
-            answer: Err("timed out".into()),
+            reply: Err("timed out".into()),
         }],
-        journalnodes: vec![Seen {
+        journalnodes: vec![PollResult {
             member: member("jn1", 8485),
-            answer: Ok(JournalStats {
+            reply: Ok(JournalStats {
                 promised: Epoch(4),
                 writer: Epoch(4),
                 committed: TxId(88),
@@ -136,9 +136,9 @@ fn snapshot(state: HaState) -> Snapshot {
     }
 }
 
-struct Fake(Snapshot);
+struct FakeSource(Snapshot);
 
-impl Source for Fake {
+impl Source for FakeSource {
     async fn snapshot(&self) -> Snapshot {
         self.0.clone()
     }
@@ -155,8 +155,8 @@ impl Source for Fake {
         Vec::new()
     }
 
-    fn work(&self) -> Work {
-        Work {
+    fn work(&self) -> ThreadActivity {
+        ThreadActivity {
             loads: vec![
                 ("first shard".into(), 0.5),
                 ("nn1 net1".into(), 0.25),
@@ -166,7 +166,7 @@ impl Source for Fake {
         }
     }
 
-    async fn ask(
+    async fn send_query(
         &self,
         user: ProxiedUser,
         _request: client::Request,
@@ -194,7 +194,7 @@ async fn get_from(snapshot: Snapshot, access: Access, path: &str) -> (u16, Strin
 fn server(snapshot: Snapshot, access: Access) -> Router {
     let access_control = AccessControl::new(access, Hosts::default(), &[]);
     routes(Console {
-        source: Fake(snapshot),
+        source: FakeSource(snapshot),
         access_control,
         configuration: Vec::new(),
         has_webhdfs: true,
@@ -203,7 +203,7 @@ fn server(snapshot: Snapshot, access: Access) -> Router {
 
 async fn send(snapshot: Snapshot, access: Access, mut request: Request) -> (u16, String) {
     let mut routes = server(snapshot, access);
-    let local = Origin::of([127, 0, 0, 1].into(), [127, 0, 0, 1].into());
+    let local = Origin::from_addresses([127, 0, 0, 1].into(), [127, 0, 0, 1].into());
     request.extensions_mut().insert(Peer(local));
     let response = routes.call(request).await.unwrap();
     let policy = response.headers().get("content-security-policy");
@@ -247,16 +247,19 @@ async fn is_active_succeeds_only_on_the_active_namenode() {
 #[tokio::test]
 async fn healthz_passes_while_starting_and_fails_when_unresponsive() {
     let absent = |absent| Snapshot {
-        own: Err(absent),
+        local: Err(absent),
         ..snapshot(HaState::Active)
     };
     let health = async |snapshot| fetch(snapshot, "/healthz").await.0;
     assert_eq!(health(snapshot(HaState::Standby)).await, 200);
     assert_eq!(
-        health(absent(Absent::Starting("loading".into()))).await,
+        health(absent(Unavailable::Starting("loading".into()))).await,
         200
     );
-    assert_eq!(health(absent(Absent::Silent("timeout".into()))).await, 503);
+    assert_eq!(
+        health(absent(Unavailable::Unresponsive("timeout".into()))).await,
+        503
+    );
 }
 
 #[tokio::test]
@@ -279,7 +282,7 @@ async fn metrics_use_the_prometheus_format() {
     assert!(text.ends_with("# EOF\n"));
     let (_, starting) = fetch(
         Snapshot {
-            own: Err(Absent::Starting("loading".into())),
+            local: Err(Unavailable::Starting("loading".into())),
             ..snapshot(HaState::Active)
         },
         "/metrics",
@@ -321,14 +324,14 @@ async fn the_handbook_lists_every_metric() {
         pools: Vec::new(),
     };
     let journalnode = JournalnodeMetrics(Some(journalnode::tests::state()));
-    for answer in [
-        metrics::answer(DatanodeMetrics(Some(datanode)), transport()),
-        metrics::answer(journalnode, transport()),
+    for reply in [
+        metrics::reply(DatanodeMetrics(Some(datanode)), transport()),
+        metrics::reply(journalnode, transport()),
     ] {
-        let bytes = to_bytes(answer.into_body(), usize::MAX).await.unwrap();
+        let bytes = to_bytes(reply.into_body(), usize::MAX).await.unwrap();
         text += std::str::from_utf8(&bytes).unwrap();
     }
-    let (kinds, meanings) = (comments(&text, "TYPE"), comments(&text, "HELP"));
+    let (kinds, descriptions) = (comments(&text, "TYPE"), comments(&text, "HELP"));
     let mut page = LIST_OF_METRICS.to_owned();
     let common_prefixes = [
         "hadal_build",
@@ -336,15 +339,15 @@ async fn the_handbook_lists_every_metric() {
         "hadal_peer_",
         "process_",
     ];
-    for (title, starts) in [
+    for (title, prefixes) in [
         ("NameNodes", &["hadal_namenode_"][..]),
         ("JournalNodes", &["hadal_journalnode_"]),
         ("DataNodes", &["hadal_datanode_"]),
         ("All nodes", &common_prefixes),
     ] {
         page += &format!("\n## {title}\n\n| Name | Type | Meaning |\n|---|---|---|\n");
-        for (name, meaning) in &meanings {
-            if starts.iter().any(|start| name.starts_with(start)) {
+        for (name, meaning) in &descriptions {
+            if prefixes.iter().any(|start| name.starts_with(start)) {
                 page += &format!("| `{name}` | {} | {meaning} |\n", kinds[name]);
             }
         }
@@ -363,8 +366,8 @@ fn alerts_and_dashboard_use_metrics_that_exist() {
         let names: Vec<&str> = words.filter(|word| word.starts_with("hadal_")).collect();
         assert!(!names.is_empty());
         for name in names {
-            let endings = ["_total", "_bucket", "_sum", "_count"];
-            let bare = endings.iter().find_map(|ending| name.strip_suffix(ending));
+            let suffixes = ["_total", "_bucket", "_sum", "_count"];
+            let bare = suffixes.iter().find_map(|suffix| name.strip_suffix(suffix));
             let entry = format!("| `{}` |", bare.unwrap_or(name));
             assert!(list.contains(&entry), "there is no metric {name}");
         }
@@ -375,16 +378,16 @@ fn alerts_and_dashboard_use_metrics_that_exist() {
 async fn beans_use_hadoop_names() {
     let query = "/jmx?qry=Hadoop:service=NameNode,name=FSNamesystemState";
     let (_, text) = fetch(snapshot(HaState::Active), query).await;
-    let answer: Value = serde_json::from_str(&text).unwrap();
-    let beans = answer["beans"].as_array().unwrap();
+    let reply: Value = serde_json::from_str(&text).unwrap();
+    let beans = reply["beans"].as_array().unwrap();
     assert_eq!(beans.len(), 1);
     assert_eq!(beans[0]["NumLiveDataNodes"], 1);
     assert_eq!(beans[0]["NumDeadDataNodes"], 1);
     assert_eq!(beans[0]["FSState"], "Operational");
     let one = "/jmx?get=Hadoop:service=NameNode,name=NameNodeStatus::State";
     let (_, text) = fetch(snapshot(HaState::Active), one).await;
-    let answer: Value = serde_json::from_str(&text).unwrap();
-    assert_eq!(answer["beans"][0]["State"], "active");
+    let reply: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(reply["beans"][0]["State"], "active");
     let (status, _) = fetch(snapshot(HaState::Active), "/jmx?get=none").await;
     assert_eq!(status, 400);
 }
@@ -410,21 +413,21 @@ async fn dns_rebinding_is_rejected() {
         let request = Request::get("/api/overview").header("host", host);
         let request = request.header("accept-language", "en");
         let request = request.body(Body::empty()).unwrap();
-        let answer = send(snapshot(HaState::Active), Access::default(), request).await;
-        assert_eq!(answer.0, status, "{host}: {}", answer.1);
+        let reply = send(snapshot(HaState::Active), Access::default(), request).await;
+        assert_eq!(reply.0, status, "{host}: {}", reply.1);
     }
 }
 
 #[tokio::test]
 async fn threads_report_load_and_request_rate() {
     let (_, text) = fetch(snapshot(HaState::Active), "/api/threads").await;
-    let answer: Value = serde_json::from_str(&text).unwrap();
+    let reply: Value = serde_json::from_str(&text).unwrap();
     let expected = serde_json::json!([
         {"name": "first shard", "load": 0.5, "requests": 3.0},
         {"name": "net1", "load": 0.25, "requests": 40.0},
         {"name": "lease", "load": 0.0, "requests": null},
     ]);
-    assert_eq!(answer, expected);
+    assert_eq!(reply, expected);
 }
 
 #[tokio::test]
@@ -461,10 +464,10 @@ async fn rejections_do_not_flood_the_log() {
         ..Access::default()
     };
     let mut server = server(snapshot(HaState::Active), access);
-    let stranger = Origin::of([192, 0, 2, 7].into(), [10, 0, 0, 1].into());
+    let blocked_origin = Origin::from_addresses([192, 0, 2, 7].into(), [10, 0, 0, 1].into());
     for _ in 0..ATTEMPTS {
         let mut request = Request::get("/").body(Body::empty()).unwrap();
-        request.extensions_mut().insert(Peer(stranger));
+        request.extensions_mut().insert(Peer(blocked_origin));
         let response = server.call(request).await.unwrap();
         assert_eq!(response.status(), StatusCode::FORBIDDEN);
     }

@@ -37,7 +37,7 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use store_journal::Follower;
-use writing::Writing;
+use writing::DirectoryWriter;
 
 /// How often a standby polls for new edits.
 const POLL_MS: u64 = 20;
@@ -51,9 +51,9 @@ pub(crate) struct SharedDirectory<E: Env> {
     principal: Principal,
     namespace_id: u64,
     /// Set while this NameNode is the writer or is claiming the journal.
-    writing: RefCell<Option<Rc<Writing<E>>>>,
+    writing: RefCell<Option<Rc<DirectoryWriter<E>>>>,
     /// Held during each write, so that writes do not overlap.
-    turn: Mutex<()>,
+    write_lock: Mutex<()>,
     follower: RefCell<Option<Follower<E::Disk>>>,
     /// The error from the last read, if it failed.
     trouble: RefCell<Option<String>>,
@@ -79,7 +79,7 @@ impl<E: Env> SharedDirectory<E> {
             },
             namespace_id,
             writing: RefCell::new(None),
-            turn: Mutex::new(()),
+            write_lock: Mutex::new(()),
             follower: RefCell::new(None),
             trouble: RefCell::new(None),
         }
@@ -107,14 +107,15 @@ impl<E: Env> SharedDirectory<E> {
                 Ok(Response::Edits { edits })
             }
             Call::NewEpoch { .. } => {
-                let _turn = self.turn.lock().await;
+                let _guard = self.write_lock.lock().await;
                 self.close();
-                let writing = Rc::new(Writing::open(&self.env, &self.dir, &self.lock).await?);
+                let writing =
+                    Rc::new(DirectoryWriter::open(&self.env, &self.dir, &self.lock).await?);
                 *self.writing.borrow_mut() = Some(Rc::clone(&writing));
                 writing.call(&self.principal, request.clone()).await
             }
             _ => {
-                let _turn = self.turn.lock().await;
+                let _guard = self.write_lock.lock().await;
                 let writing = self.writer()?;
                 writing.check_epoch().await?;
                 writing.call(&self.principal, request.clone()).await
@@ -129,7 +130,7 @@ impl<E: Env> SharedDirectory<E> {
         head: &BatchHead,
         records: bytes::Bytes,
     ) -> Vec<Ack> {
-        let _turn = self.turn.lock().await;
+        let _guard = self.write_lock.lock().await;
         let outcome = async {
             let writing = self.writer()?;
             writing.check_epoch().await?;
@@ -140,7 +141,7 @@ impl<E: Env> SharedDirectory<E> {
             .unwrap_or_else(|fault| vec![Ack::of_frame(sequence, 0).with_fault(fault)])
     }
 
-    fn writer(&self) -> Result<Rc<Writing<E>>, Fault> {
+    fn writer(&self) -> Result<Rc<DirectoryWriter<E>>, Fault> {
         let writing = self.writing.borrow().clone();
         writing.ok_or_else(|| {
             let message = format!("{} is not open for writing", self.dir.display());
@@ -237,7 +238,7 @@ pub(crate) async fn format<E: Env>(
     name: &str,
     force: bool,
 ) -> Result<(), Fault> {
-    let writing = Writing::open(env, dir, &lock_path(dir, boot_id)).await?;
+    let writing = DirectoryWriter::open(env, dir, &lock_path(dir, boot_id)).await?;
     let principal = Principal {
         role: Role::Namenode,
         name: name.to_owned(),
@@ -252,7 +253,7 @@ pub(crate) async fn format<E: Env>(
         call,
     };
     writing.call(&principal, request).await?;
-    writing.forget_mark().await
+    writing.clear_mark().await
 }
 
 /// Returns the first and last txid of each segment in the directory.

@@ -254,11 +254,14 @@ fn lock_rejects_second_writer_on_the_same_host() {
         first.claim().await.expect("claim the journal");
         first.begin().await;
         let mut second = Namenode::new(&env, "nn2");
-        let refused = second
+        let rejected = second
             .claim()
             .await
             .expect_err("the claim should fail while the directory is locked");
-        assert!(refused.contains("locked by another NameNode"), "{refused}");
+        assert!(
+            rejected.contains("locked by another NameNode"),
+            "{rejected}"
+        );
         assert_eq!(first.write(1).await, Some(TxId(1)), "undisturbed");
         first.writer.resign();
         first.shared.close();
@@ -284,9 +287,9 @@ fn lock_rejects_second_writer_on_the_same_host() {
             namespace_id: 8,
             ..info()
         };
-        let refused = super::format(&env, Path::new(DIR), BOOT, &other, "nn1", false).await;
+        let rejected = super::format(&env, Path::new(DIR), BOOT, &other, "nn1", false).await;
         assert_eq!(
-            refused
+            rejected
                 .expect_err("formatting should not overwrite another journal")
                 .class,
             FaultClass::AlreadyExists
@@ -307,8 +310,8 @@ fn edits_are_durable_without_space_reservation() {
     let fixture = Fixture::new();
     fixture.world.disk_of(fixture.node).refuse_reservations();
     fixture.run(|env| async move {
-        let again = format(&env, Path::new(DIR), BOOT, &info(), "nn1", true).await;
-        again.expect("format the directory");
+        let reformatted = format(&env, Path::new(DIR), BOOT, &info(), "nn1", true).await;
+        reformatted.expect("format the directory");
     });
     check_power_failure(&fixture, 20, 3_000);
 }
@@ -396,9 +399,13 @@ fn claim_fails_on_corrupt_committed_edit_but_not_on_torn_tail() {
     let fixture = written();
     fixture.run(damage(4096 + (24 + 6) + 26));
     fixture.run(|env| async move {
-        let refused = Namenode::new(&env, "nn2").claim().await;
-        let refused = refused.expect_err("the claim should fail because committed edits were lost");
-        assert!(refused.contains("corrupt starting at txid 2,"), "{refused}");
+        let rejected = Namenode::new(&env, "nn2").claim().await;
+        let rejected =
+            rejected.expect_err("the claim should fail because committed edits were lost");
+        assert!(
+            rejected.contains("corrupt starting at txid 2,"),
+            "{rejected}"
+        );
     });
 }
 
@@ -409,7 +416,7 @@ fn after_a_failed_write_all_later_calls_fail() {
     let disk = fixture.world.disk_of(fixture.node);
     fixture.run(move |env| async move {
         let lock = lock_path(Path::new(DIR), BOOT);
-        let writing = Writing::open(&env, Path::new(DIR), &lock).await;
+        let writing = DirectoryWriter::open(&env, Path::new(DIR), &lock).await;
         let writing = writing.expect("open the directory for writing");
         let principal = Principal {
             role: Role::Namenode,
@@ -429,8 +436,8 @@ fn after_a_failed_write_all_later_calls_fail() {
             .expect("claim the journal");
         disk.fail_op(disk.operations(), DiskFault::Eio);
         for epoch in 2..4 {
-            let refused = writing.call(&principal, claim(epoch)).await;
-            let fault = refused.expect_err("the call should fail after the disk error");
+            let rejected = writing.call(&principal, claim(epoch)).await;
+            let fault = rejected.expect_err("the call should fail after the disk error");
             assert_eq!(fault.class, FaultClass::DiskFailed, "{fault}");
         }
         assert_eq!(
@@ -446,8 +453,8 @@ fn after_a_failed_write_all_later_calls_fail() {
             committed: CommitMark::default(),
             digest_end: LogDigest::default(),
         };
-        let refused = writing.append(1, &head, Bytes::new()).await;
-        let fault = refused.expect_err("the append should fail after the disk error");
+        let rejected = writing.append(1, &head, Bytes::new()).await;
+        let fault = rejected.expect_err("the append should fail after the disk error");
         assert_eq!(fault.class, FaultClass::DiskFailed, "{fault}");
     });
 }

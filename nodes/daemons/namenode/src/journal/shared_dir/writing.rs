@@ -29,7 +29,7 @@ const LOCK_WAIT_MS: u64 = 3_000;
 const LOCK_RETRY_MS: u64 = 50;
 
 /// The directory, open for writing.
-pub(super) struct Writing<E: Env> {
+pub(super) struct DirectoryWriter<E: Env> {
     env: E,
     dir: PathBuf,
     acceptor: RefCell<Acceptor>,
@@ -86,7 +86,7 @@ struct Drained {
     acks: Vec<Ack>,
 }
 
-impl<E: Env> Writing<E> {
+impl<E: Env> DirectoryWriter<E> {
     /// Locks and opens the directory, creating it if necessary. The caller must ensure that no
     /// NameNode on another host is writing to it.
     pub(super) async fn open(env: &E, dir: &Path, lock_path: &Path) -> Result<Self, Fault> {
@@ -94,14 +94,14 @@ impl<E: Env> Writing<E> {
         let failed = |error: hadal_env::DiskError| disk_fault(&error);
         disk.create_dir_all(dir).await.map_err(failed)?;
         let lock = lock(env, dir, lock_path).await?;
-        let refused =
+        let corrupt_fault =
             |error: hadal_journalnode::RunError| Fault::new(FaultClass::Corrupt, error.to_string());
         let mut opened = open_directory(disk, dir, SEGMENT_BYTES, env.net().formats())
             .await
-            .map_err(refused)?;
-        let known = mark(disk, dir).await?;
+            .map_err(corrupt_fault)?;
+        let commit_mark = mark(disk, dir).await?;
         if let Some(journal) = opened.directory.journal() {
-            journal.note_committed(known.txid);
+            journal.note_committed(commit_mark.txid);
             resolve_unreadable_tails(&journal, &mut opened.loaded).await?;
         }
         let path = mark_path(dir);
@@ -124,7 +124,7 @@ impl<E: Env> Writing<E> {
             directory: opened.directory,
             committed: RefCell::new(Some(committed)),
             failed: RefCell::new(None),
-            published: Cell::new((known.txid, env.now())),
+            published: Cell::new((commit_mark.txid, env.now())),
             _lock: lock,
         };
         // Persist the incremented startup count.
@@ -135,18 +135,18 @@ impl<E: Env> Writing<E> {
     /// Checks that no other NameNode has claimed the directory. This is called before each write,
     /// so that this writer does not overwrite another writer's edits.
     pub(super) async fn check_epoch(&self) -> Result<(), Fault> {
-        let own = self.acceptor.borrow().state();
+        let local = self.acceptor.borrow().state();
         let on_disk = record(self.env.disk(), &self.dir)
             .await?
             .unwrap_or_default();
-        if (on_disk.uuid, on_disk.promised) == (own.incarnation.uuid, own.promised) {
+        if (on_disk.uuid, on_disk.promised) == (local.incarnation.uuid, local.promised) {
             return Ok(());
         }
         let message = format!(
             "{} is now at epoch {}, but this NameNode is writing in epoch {}",
             self.dir.display(),
             on_disk.promised,
-            own.promised
+            local.promised
         );
         Err(Fault::new(FaultClass::Fenced, message).with_value(on_disk.promised.0))
     }
@@ -158,7 +158,8 @@ impl<E: Env> Writing<E> {
         let drained = self.drain().await?;
         self.publish(true).await?;
         let mut replies = drained.replies.into_iter();
-        let reply = replies.find_map(|(of, reply)| (of == ticket).then_some(reply));
+        let reply =
+            replies.find_map(|(reply_ticket, reply)| (reply_ticket == ticket).then_some(reply));
         reply.unwrap_or_else(|| {
             let message = format!("{} did not respond", self.dir.display());
             Err(Fault::new(FaultClass::Internal, message))
@@ -182,7 +183,7 @@ impl<E: Env> Writing<E> {
     }
 
     /// Clears the commit mark after the journal has been formatted.
-    pub(super) async fn forget_mark(&self) -> Result<(), Fault> {
+    pub(super) async fn clear_mark(&self) -> Result<(), Fault> {
         let path = mark_path(&self.dir);
         let fresh = Record::recreate(self.env.disk(), &path).await;
         *self.committed.borrow_mut() = Some(fresh.map_err(|error| disk_fault(&error))?);
@@ -253,10 +254,10 @@ impl<E: Env> Writing<E> {
     }
 
     /// Publishes the commit mark, which tells the other NameNodes how far they may read.
-    async fn publish(&self, at_once: bool) -> Result<(), Fault> {
+    async fn publish(&self, immediately: bool) -> Result<(), Fault> {
         let mark = self.acceptor.borrow().state().committed;
         let ((txid, at), now) = (self.published.get(), self.env.now());
-        if mark.txid <= txid || (!at_once && now < at.after_ms(PUBLISH_MS)) {
+        if mark.txid <= txid || (!immediately && now < at.after_ms(PUBLISH_MS)) {
             return Ok(());
         }
         let stored = store_record(
