@@ -130,13 +130,16 @@ impl NodeOptions {
     /// Reports an unknown or unsupported option and returns the exit code, or `None` if all options
     /// are valid.
     fn reject_unknown_option(&self, console: &Console, command: &str) -> Option<i32> {
-        let word = self.rest.first()?;
-        let bare = word.trim_start_matches('-');
-        if DAEMON_OPTIONS.contains(&bare) {
-            return Some(unsupported::missing(console, &format!("{command} -{bare}")));
+        let argument = self.rest.first()?;
+        let option = argument.trim_start_matches('-');
+        if DAEMON_OPTIONS.contains(&option) {
+            return Some(unsupported::missing(
+                console,
+                &format!("{command} -{option}"),
+            ));
         }
         console.error(format!(
-            "{command}: Illegal option {word}\nRun `hadal {command} --help' for a list of options"
+            "{command}: Illegal option {argument}\nRun `hadal {command} --help' for a list of options"
         ));
         Some(USAGE)
     }

@@ -8,7 +8,7 @@ use clap::Command;
 /// A usage error detected before clap sees the command line. The message goes to standard error,
 /// and the exit code is 255.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Refusal(pub(crate) String);
+pub(crate) struct UsageError(pub(crate) String);
 
 /// Commands whose first argument is a subcommand, with or without a leading dash.
 const SUBCOMMAND_GROUPS: [&str; 3] = ["dfsadmin", "haadmin", "debug"];
@@ -26,7 +26,7 @@ const SINGLE_DASH_COMMANDS: [&str; 7] = [
 const OPTIONS_WITH_VALUE: [&str; 3] = ["--config", "--fs", "-D"];
 
 /// Converts Hadoop's generic options, `-conf FILE` and `-fs URI`, which precede the subcommand.
-fn generic(arg: String) -> String {
+fn convert_generic_option(arg: String) -> String {
     match arg.as_str() {
         "-conf" => "--config".into(),
         "-fs" => "--fs".into(),
@@ -36,7 +36,7 @@ fn generic(arg: String) -> String {
 
 /// Rewrites a command line, not including the program name. `root` is the top-level clap command,
 /// used to look up subcommands.
-pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>, Refusal> {
+pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>, UsageError> {
     let mut rest = args.into_iter();
     let mut out = Vec::new();
     // Pass through the options that precede the command, for clap to parse.
@@ -47,7 +47,7 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
         if !arg.starts_with('-') {
             break if arg == "fs" { "dfs".into() } else { arg };
         }
-        let arg = generic(arg);
+        let arg = convert_generic_option(arg);
         let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
         out.push(arg);
         if takes_value {
@@ -62,11 +62,15 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
             let group = root
                 .find_subcommand(name)
                 .expect("every group is a subcommand");
-            group_verb(&mut out, rest, group)?;
+            convert_group_command(&mut out, rest, group)?;
         }
-        "balancer" => out.extend(lists(rest).map(generic).map(word)),
+        "balancer" => out.extend(
+            convert_list_files(rest)
+                .map(convert_generic_option)
+                .map(word),
+        ),
         name if SINGLE_DASH_COMMANDS.contains(&name) => {
-            out.extend(rest.into_iter().map(generic).map(word));
+            out.extend(rest.into_iter().map(convert_generic_option).map(word));
         }
         _ => out.extend(rest),
     }
@@ -75,7 +79,7 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
 
 /// Hadoop's balancer accepts either a list (`-exclude a,b`) or a file that contains one
 /// (`-exclude -f FILE`). Rewrites the second form as `@FILE`.
-fn lists(args: Vec<String>) -> impl Iterator<Item = String> {
+fn convert_list_files(args: Vec<String>) -> impl Iterator<Item = String> {
     let mut args = args.into_iter();
     let mut after_list_option = false;
     std::iter::from_fn(move || {
@@ -92,14 +96,22 @@ fn lists(args: Vec<String>) -> impl Iterator<Item = String> {
 /// Converts a long option such as `-files` to `--files`, and leaves other arguments unchanged.
 fn word(arg: String) -> String {
     let mut chars = arg.chars();
-    let is_word = chars.next() == Some('-')
+    let is_long_option = chars.next() == Some('-')
         && chars.next().is_some_and(|c| c.is_ascii_alphabetic())
         && chars.next().is_some()
         && !arg.starts_with("-D");
-    if is_word { format!("-{arg}") } else { arg }
+    if is_long_option {
+        format!("-{arg}")
+    } else {
+        arg
+    }
 }
 
-fn group_verb(out: &mut Vec<String>, rest: Vec<String>, group: &Command) -> Result<(), Refusal> {
+fn convert_group_command(
+    out: &mut Vec<String>,
+    rest: Vec<String>,
+    group: &Command,
+) -> Result<(), UsageError> {
     let mut rest = rest.into_iter().peekable();
     let name = group.get_name();
     // Generic options may precede the subcommand.
@@ -107,12 +119,12 @@ fn group_verb(out: &mut Vec<String>, rest: Vec<String>, group: &Command) -> Resu
         if arg == "-ns" {
             let nameservice = rest.next().ok_or_else(|| {
                 let help = group.clone().render_help();
-                Refusal(format!("Missing nameservice ID\n{help}"))
+                UsageError(format!("Missing nameservice ID\n{help}"))
             })?;
             out.extend(["--fs".into(), format!("hdfs://{nameservice}")]);
             continue;
         }
-        let arg = generic(arg);
+        let arg = convert_generic_option(arg);
         let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
         out.push(arg);
         if takes_value {
@@ -125,13 +137,13 @@ fn group_verb(out: &mut Vec<String>, rest: Vec<String>, group: &Command) -> Resu
             || unsupported::is_missing(name, bare)
             || matches!(bare, "help" | "h");
         if !known {
-            return Err(Refusal(format!(
+            return Err(UsageError(format!(
                 "{bare}: Unknown command\nRun `hadal {name} --help' for a list of commands"
             )));
         }
         // Hadoop's HAAdmin treats `-help` without a command as a usage error.
         if matches!(bare, "help" | "h") && name == "haadmin" && rest.peek().is_none() {
-            return Err(Refusal(group.clone().render_help().to_string()));
+            return Err(UsageError(group.clone().render_help().to_string()));
         }
         out.push(if bare == "h" { "help" } else { bare }.to_owned());
         out.extend(rest.map(word));
@@ -143,7 +155,7 @@ fn is_generic(arg: &str) -> bool {
     arg.starts_with("--") || arg.starts_with("-D") || matches!(arg, "-conf" | "-fs")
 }
 
-fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
+fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), UsageError> {
     let mut rest = rest.into_iter();
     let requested = loop {
         let Some(arg) = rest.next() else {
@@ -152,7 +164,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
         if !is_generic(&arg) {
             break arg;
         }
-        let arg = generic(arg);
+        let arg = convert_generic_option(arg);
         let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
         out.push(arg);
         if takes_value {
@@ -164,7 +176,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             Some(_) => format!("Did you mean -{requested}?  This command begins with a dash.\n"),
             None => String::new(),
         };
-        return Err(Refusal(format!(
+        return Err(UsageError(format!(
             "{requested}: Unknown command\n{hint}Usage: hadal dfs [generic options]\nRun `hadal dfs -help' for a list of commands"
         )));
     };
@@ -191,7 +203,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             && (operands.is_empty()
                 || verb.name == "find"
                 || verb.name == "touch" && word == "t"
-                || verb.name == "cp" && (word == "p" || preserved(verb, word).is_some()));
+                || verb.name == "cp" && (word == "p" || preserve_letters(verb, word).is_some()));
         if arg == "--" {
             operands.extend(&mut rest);
         } else if arg.starts_with("--") || is_option && arg.starts_with("-D") {
@@ -203,9 +215,9 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             }
         } else if !is_option {
             operands.push(arg);
-        } else if let Some(letters) = preserved(verb, word) {
+        } else if let Some(letters) = preserve_letters(verb, word) {
             out.push(format!("--preserve={letters}"));
-        } else if verb.knows(word) {
+        } else if verb.has_option(word) {
             out.push(if word.len() == 1 {
                 arg.clone()
             } else {
@@ -213,7 +225,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             });
             if verb.values.contains(&word) {
                 let missing =
-                    || Refusal(verb.usage_error(&format!("option {arg} requires 1 argument.")));
+                    || UsageError(verb.usage_error(&format!("option {arg} requires 1 argument.")));
                 out.push(rest.next().ok_or_else(missing)?);
             }
         } else if is_option_bundle(verb, word) {
@@ -222,7 +234,9 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             // This is a mode such as `-w`, not an option.
             operands.push(arg);
         } else {
-            return Err(Refusal(verb.usage_error(&format!("Illegal option {arg}"))));
+            return Err(UsageError(
+                verb.usage_error(&format!("Illegal option {arg}")),
+            ));
         }
     }
     if operands
@@ -237,7 +251,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
 
 /// Returns the letters that follow `-p` in a `cp` option such as `-ptop`. These letters select the
 /// attributes to preserve. Returns `None` for a bare `-p`, which is an ordinary flag.
-fn preserved<'a>(verb: &syntax::Verb, word: &'a str) -> Option<&'a str> {
+fn preserve_letters<'a>(verb: &syntax::Verb, word: &'a str) -> Option<&'a str> {
     let letters = word.strip_prefix('p').filter(|_| verb.name == "cp")?;
     (!letters.is_empty() && letters.chars().all(|c| "topax".contains(c))).then_some(letters)
 }
@@ -352,8 +366,8 @@ mod tests {
             ),
             ("dfs -rm -skiptrash /", "-rm: Illegal option -skiptrash\n"),
         ] {
-            let refused = run(line).unwrap_err();
-            assert!(refused.starts_with(text), "{line}: {refused}");
+            let error = run(line).unwrap_err();
+            assert!(error.starts_with(text), "{line}: {error}");
         }
     }
 }

@@ -61,8 +61,8 @@ fn split(page: &str) -> (Vec<(String, String)>, String) {
 
 /// Extracts the arguments of each `hadal` invocation in a shell script. Handles only the syntax
 /// that the handbook uses, where separators are surrounded by spaces.
-fn calls(script: &str) -> Vec<Vec<String>> {
-    let mut calls = Vec::new();
+fn invocations(script: &str) -> Vec<Vec<String>> {
+    let mut invocations = Vec::new();
     for line in script.replace("\\\n", " ").lines() {
         let words = shlex::split(line).unwrap_or_else(|| panic!("unbalanced quotes: {line}"));
         let commands = words.split(|word| matches!(&**word, "&&" | "||" | "|" | ";"));
@@ -81,23 +81,26 @@ fn calls(script: &str) -> Vec<Vec<String>> {
             }
             if first == Some("hadal") {
                 let arguments = words.take_while(|word| !word.starts_with(['>', '<']));
-                calls.push(arguments.map(str::to_owned).collect());
+                invocations.push(arguments.map(str::to_owned).collect());
             }
         }
     }
-    calls
+    invocations
 }
 
 #[test]
 fn every_command_in_the_handbook_exists() {
-    let mut wrong = Vec::new();
+    let mut invalid_commands = Vec::new();
     for (name, page) in pages() {
         let (blocks, prose) = split(&page);
         let scripts = blocks.iter().filter(|(language, _)| language == "sh");
-        let mut found: Vec<_> = scripts.flat_map(|(_, text)| calls(text)).collect();
+        let mut found: Vec<_> = scripts.flat_map(|(_, text)| invocations(text)).collect();
         // After splitting at backticks, every second piece is inline code.
         let code = prose.split('`').skip(1).step_by(2);
-        found.extend(code.filter(|it| it.starts_with("hadal ")).flat_map(calls));
+        found.extend(
+            code.filter(|it| it.starts_with("hadal "))
+                .flat_map(invocations),
+        );
         for arguments in found {
             let is_name = |name: &String| Cli::command().find_subcommand(name).is_some();
             if arguments.len() == 1 && is_name(&arguments[0]) {
@@ -110,11 +113,15 @@ fn every_command_in_the_handbook_exists() {
                 Err(code) => code == 0,
             };
             if !exists {
-                wrong.push(format!("{name}: hadal {}", arguments.join(" ")));
+                invalid_commands.push(format!("{name}: hadal {}", arguments.join(" ")));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(
+        invalid_commands.is_empty(),
+        "{}",
+        invalid_commands.join("\n")
+    );
 }
 
 fn load(text: &str) -> Result<Config, String> {
@@ -255,8 +262,8 @@ fn value(argument: &Arg) -> String {
 
 fn list_arguments(page: &mut String, indent: &str, command: &Command) {
     for argument in command.get_arguments().filter(|it| !it.is_hide_set()) {
-        let takes = argument.get_action().takes_values();
-        let value = if takes {
+        let takes_value = argument.get_action().takes_values();
+        let value = if takes_value {
             value(argument)
         } else {
             String::new()

@@ -46,7 +46,7 @@ fn every_packaged_file_exists() {
 /// If a node refuses to start because its data belongs to another cluster, restarting it cannot
 /// help. The systemd unit must therefore not restart it.
 #[test]
-fn units_start_nodes_and_do_not_restart_after_refusal() {
+fn systemd_units_are_valid_and_do_not_restart_rejected_nodes() {
     let template = read("../packaging/hadal-ROLE@.service");
     for role in ["namenode", "journalnode", "datanode"] {
         let unit = template.replace("ROLE", role).replace("%i", "node1");

@@ -584,9 +584,13 @@ fn only_the_configured_file_system_is_accepted() {
 fn certificates_are_created_but_never_overwritten() {
     use std::os::unix::fs::PermissionsExt;
     let shell = Shell::new();
-    let early = shell.run(&["tls", "issue", "--role", "client", "--name", "me", "keys"]);
-    assert_eq!(early.code, 1);
-    assert!(early.err.contains("hadal tls init-ca"), "{}", early.err);
+    let without_ca = shell.run(&["tls", "issue", "--role", "client", "--name", "me", "keys"]);
+    assert_eq!(without_ca.code, 1);
+    assert!(
+        without_ca.err.contains("hadal tls init-ca"),
+        "{}",
+        without_ca.err
+    );
     assert_eq!(shell.run(&["tls", "init-ca", "keys"]).code, 0);
     let issue = [
         "tls", "issue", "--role", "datanode", "--name", "dn1", "keys", "--days", "30",
@@ -608,14 +612,14 @@ fn certificates_are_created_but_never_overwritten() {
         assert!(result.err.contains("exists"), "{}", result.err);
     }
     assert_eq!(std::fs::read(shell.path("keys/dn1.pem")).unwrap(), before);
-    let elsewhere = shell.run(&[
+    let custom_output = shell.run(&[
         "tls", "issue", "--role", "admin", "--name", "me", "keys", "--out", "mine",
     ]);
-    assert_eq!(elsewhere.out, "mine/me.pem\nmine/me-key.pem\n");
+    assert_eq!(custom_output.out, "mine/me.pem\nmine/me-key.pem\n");
 }
 
 #[test]
-fn certificates_are_renewed_in_place_unless_they_were_revoked() {
+fn revoked_certificates_are_renewed_only_when_named() {
     let shell = Shell::new();
     let run = |args: &[&str]| {
         let result = shell.run(args);
@@ -632,8 +636,8 @@ fn certificates_are_renewed_in_place_unless_they_were_revoked() {
     assert!(revoked.starts_with("ca/crl.pem"), "{revoked}");
     let renew = ["tls", "renew", "ca", "--out", "host"];
     assert_eq!(run(&renew), "host/dn1.pem: datanode/dn1\n");
-    let named = run(&[&renew[..], &["--name", "dn2"]].concat());
-    assert_eq!(named, "host/dn2.pem: datanode/dn2\n");
+    let renewed_by_name = run(&[&renew[..], &["--name", "dn2"]].concat());
+    assert_eq!(renewed_by_name, "host/dn2.pem: datanode/dn2\n");
     assert_eq!(run(&renew).lines().count(), 2);
 }
 

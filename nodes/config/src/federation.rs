@@ -116,8 +116,8 @@ impl Cluster {
         // QUIC uses UDP and HTTP uses TCP, so the two can share a port number.
         let mut addresses: BTreeSet<(bool, SocketAddr)> = BTreeSet::new();
         for member in self.all_journalnodes() {
-            let page = member.http.map(|http| (true, http));
-            for (is_http, address) in std::iter::once((false, member.address)).chain(page) {
+            let http_address = member.http.map(|http| (true, http));
+            for (is_http, address) in std::iter::once((false, member.address)).chain(http_address) {
                 if !addresses.insert((is_http, address)) {
                     return Err(format!(
                         "address {address} of JournalNode {} appears twice in cluster.journalnodes and cluster.nameservices; a JournalNode needs a separate port for each journal",
@@ -148,8 +148,8 @@ impl Config {
     #[must_use]
     pub fn seen_by_namenode(self, id: &str) -> Self {
         let mut all = self.cluster.of_each_nameservice().into_iter();
-        let own = all.find(|cluster| cluster.namenodes.iter().any(|member| member.id == id));
-        match own {
+        let matching = all.find(|cluster| cluster.namenodes.iter().any(|member| member.id == id));
+        match matching {
             Some(cluster) => Self { cluster, ..self },
             None => self,
         }
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn each_nameservice_sees_itself_and_the_others() {
+    fn each_view_describes_one_nameservice_and_lists_the_others() {
         assert_eq!(cluster().check(), Ok(()));
         assert_eq!(cluster().nameservice_names(), ["lake", "pond"]);
         let all = cluster().of_each_nameservice();
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_nameservice_keeps_its_directories() {
+    fn primary_nameservice_uses_the_node_directory() {
         let dir = |name: &str| cluster().dir_of(name, Path::new("/data"));
         assert_eq!(dir("lake"), Path::new("/data"));
         assert_eq!(dir("pond"), Path::new("/data/nameservices/pond"));

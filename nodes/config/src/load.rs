@@ -171,9 +171,9 @@ fn describe(
         .find(|(name, value)| {
             let mut single = Table::new();
             single.insert((*name).clone(), (*value).clone());
-            let mut whole = Table::new();
-            whole.insert(section.to_owned(), Value::Table(single));
-            whole.try_into::<Config>().is_err()
+            let mut document = Table::new();
+            document.insert(section.to_owned(), Value::Table(single));
+            document.try_into::<Config>().is_err()
         });
     let message = error.message();
     ConfigError::Value(match culprit {
@@ -194,7 +194,11 @@ fn check_keys(table: &Table, origin: &Origin) -> Result<(), ConfigError> {
     let known = known_keys();
     for (section, values) in table {
         let Some(names) = known.get(section).and_then(Value::as_table) else {
-            return Err(unknown(section, known.keys().map(String::as_str), origin));
+            return Err(unknown_key_error(
+                section,
+                known.keys().map(String::as_str),
+                origin,
+            ));
         };
         for name in values.as_table().into_iter().flat_map(Table::keys) {
             if !names.contains_key(name) {
@@ -202,7 +206,7 @@ fn check_keys(table: &Table, origin: &Origin) -> Result<(), ConfigError> {
                     .keys()
                     .map(|name| format!("{section}.{name}"))
                     .collect();
-                return Err(unknown(
+                return Err(unknown_key_error(
                     &format!("{section}.{name}"),
                     all.iter().map(String::as_str),
                     origin,
@@ -221,15 +225,19 @@ pub fn nearest<'a>(
     candidates: impl Iterator<Item = &'a str>,
     min_similarity: f64,
 ) -> Option<&'a str> {
-    let compared = candidates.map(|candidate| {
+    let scored = candidates.map(|candidate| {
         let similarity = strsim::normalized_damerau_levenshtein(key, candidate);
         (similarity, candidate)
     });
-    let (similarity, found) = compared.max_by(|a, b| a.0.total_cmp(&b.0))?;
+    let (similarity, found) = scored.max_by(|a, b| a.0.total_cmp(&b.0))?;
     (similarity >= min_similarity).then_some(found)
 }
 
-fn unknown<'a>(key: &str, known: impl Iterator<Item = &'a str>, origin: &Origin) -> ConfigError {
+fn unknown_key_error<'a>(
+    key: &str,
+    known: impl Iterator<Item = &'a str>,
+    origin: &Origin,
+) -> ConfigError {
     ConfigError::UnknownKey {
         key: key.to_owned(),
         nearest: nearest(key, known, 0.4).map(str::to_owned),
@@ -259,21 +267,25 @@ fn set(
                     .map(move |name| format!("{section}.{name}"))
             })
             .collect();
-        return Err(unknown(key, all.iter().map(String::as_str), &origin));
+        return Err(unknown_key_error(
+            key,
+            all.iter().map(String::as_str),
+            &origin,
+        ));
     };
-    let bad = |what: &str| {
+    let type_error = |expected: &str| {
         ConfigError::Value(format!(
-            "bad value for `{key}' in {origin}: `{text}' is not {what}"
+            "bad value for `{key}' in {origin}: `{text}' is not {expected}"
         ))
     };
     let value = match default.expect("the key was validated above") {
-        Value::Integer(_) => Value::Integer(text.parse().map_err(|_| bad("a number"))?),
-        Value::Float(_) => Value::Float(text.parse().map_err(|_| bad("a number"))?),
-        Value::Boolean(_) => Value::Boolean(text.parse().map_err(|_| bad("true or false"))?),
+        Value::Integer(_) => Value::Integer(text.parse().map_err(|_| type_error("a number"))?),
+        Value::Float(_) => Value::Float(text.parse().map_err(|_| type_error("a number"))?),
+        Value::Boolean(_) => Value::Boolean(text.parse().map_err(|_| type_error("true or false"))?),
         Value::Array(_) => {
             let parsed: Table = format!("value = {text}")
                 .parse()
-                .map_err(|_| bad("a TOML list"))?;
+                .map_err(|_| type_error("a TOML list"))?;
             parsed["value"].clone()
         }
         _ => Value::String(text.to_owned()),
@@ -307,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn file_environment_and_flags_override_in_that_order() {
+    fn environment_and_flags_override_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hadal.toml");
         std::fs::write(

@@ -167,7 +167,7 @@ impl FromStr for Network {
     }
 }
 
-fn show(f: &mut fmt::Formatter<'_>, value: u64, units: &[(&str, u64)]) -> fmt::Result {
+fn format_with_unit(f: &mut fmt::Formatter<'_>, value: u64, units: &[(&str, u64)]) -> fmt::Result {
     for (name, factor) in units {
         if value > 0 && value.is_multiple_of(*factor) {
             return write!(f, "{}{name}", value / factor);
@@ -178,13 +178,13 @@ fn show(f: &mut fmt::Formatter<'_>, value: u64, units: &[(&str, u64)]) -> fmt::R
 
 impl fmt::Display for Duration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        show(f, self.0, &DURATION_UNITS)
+        format_with_unit(f, self.0, &DURATION_UNITS)
     }
 }
 
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        show(f, self.0, &SIZE_UNITS)
+        format_with_unit(f, self.0, &SIZE_UNITS)
     }
 }
 

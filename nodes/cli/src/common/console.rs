@@ -41,15 +41,15 @@ impl Console {
 
     /// Prints one or more lines of results. On a terminal, unprintable characters become `?`.
     pub(crate) fn line(&self, text: impl AsRef<str>) {
-        let text = self.shown(text.as_ref());
+        let text = self.sanitize(text.as_ref());
         let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
         let written = out.write_all(text.as_bytes());
         exit_on_write_error(written.and_then(|()| out.write_all(b"\n")));
     }
 
-    fn shown<'a>(&self, text: &'a str) -> Cow<'a, str> {
+    fn sanitize<'a>(&self, text: &'a str) -> Cow<'a, str> {
         if self.terminal {
-            masked(text, &['\n', '\t'])
+            mask_unprintable(text, &['\n', '\t'])
         } else {
             Cow::Borrowed(text)
         }
@@ -57,14 +57,14 @@ impl Console {
 
     /// Like [`Console::line`], but without the trailing newline.
     pub(crate) fn text(&self, text: &str) {
-        self.bytes(self.shown(text).as_bytes());
+        self.bytes(self.sanitize(text).as_bytes());
     }
 
     /// Prints one entry of a listing. On a terminal, unprintable characters are masked, so the
     /// entry always takes a single line. When output is redirected, names are printed unchanged.
     pub(crate) fn entry(&self, text: &str) {
         if self.terminal {
-            self.line(masked(text, &['\t']));
+            self.line(mask_unprintable(text, &['\t']));
         } else {
             self.line(text);
         }
@@ -111,7 +111,7 @@ impl Console {
 
     /// Prints a line with its first word in color, if color is allowed. `sgr` is the color code,
     /// such as 31 for red.
-    pub(crate) fn painted(&self, sgr: u8, word: &str, rest: &str) {
+    pub(crate) fn colored_line(&self, sgr: u8, word: &str, rest: &str) {
         if self.color {
             self.bytes(format!("\x1b[{sgr}m{word}\x1b[0m").as_bytes());
         } else {
@@ -124,7 +124,7 @@ impl Console {
 /// Prints a message to standard error, masking characters that could disrupt a terminal.
 pub(crate) fn print_error(text: &str) {
     let text = if stderr().is_terminal() {
-        masked(text, &['\n', '\t'])
+        mask_unprintable(text, &['\n', '\t'])
     } else {
         Cow::Borrowed(text)
     };
@@ -134,12 +134,12 @@ pub(crate) fn print_error(text: &str) {
 
 /// Replaces each unprintable character in `text` with `?`, as `ls` does.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
-    masked(text, &[])
+    mask_unprintable(text, &[])
 }
 
-/// Like [`printable`], but preserves the characters in `kept`.
-fn masked<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
-    let is_masked = |c: char| is_unprintable(c) && !kept.contains(&c);
+/// Like [`printable`], but preserves the characters in `allowed`.
+fn mask_unprintable<'a>(text: &'a str, allowed: &[char]) -> Cow<'a, str> {
+    let is_masked = |c: char| is_unprintable(c) && !allowed.contains(&c);
     if text.contains(is_masked) {
         Cow::Owned(text.replace(is_masked, "?"))
     } else {
@@ -177,6 +177,6 @@ mod tests {
         assert_eq!(printable("/a\u{1b}]0;x\u{7}\n\tb"), "/a?]0;x???b");
         assert_eq!(printable("\u{9b}31m \u{202e}txt"), "?31m ?txt");
         assert_eq!(printable("/dé/日本 🦀"), "/dé/日本 🦀");
-        assert_eq!(masked("a\tb\n\r", &['\t']), "a\tb??");
+        assert_eq!(mask_unprintable("a\tb\n\r", &['\t']), "a\tb??");
     }
 }

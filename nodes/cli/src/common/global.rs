@@ -58,7 +58,7 @@ impl Global {
     }
 
     fn load_with(&self, settings: &Settings, console: &Console) -> Result<Loaded> {
-        let mut loaded = session::load_config_with(self.config.as_deref(), &settings.own)?;
+        let mut loaded = session::load_config_with(self.config.as_deref(), &settings.overrides)?;
         if let Some(chosen) = settings.chosen(&loaded.config.cluster) {
             loaded.config.cluster = chosen;
         }
@@ -78,7 +78,7 @@ impl Global {
         Ok(NodeArgs {
             config,
             id,
-            set: settings.own,
+            set: settings.overrides,
         })
     }
 }

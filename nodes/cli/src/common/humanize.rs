@@ -14,26 +14,26 @@ const UNITS: [(char, u32); 6] = [
 /// Formats a number with a binary prefix, like Hadoop's `TraditionalBinaryPrefix.long2String`:
 /// `512`, `1 K`, `1.5 K`.
 pub(crate) fn binary(number: u64, unit: &str, decimals: usize) -> String {
-    let Some(mut at) = UNITS.iter().rposition(|(_, shift)| number >= 1u64 << shift) else {
+    let Some(mut index) = UNITS.iter().rposition(|(_, shift)| number >= 1u64 << shift) else {
         return match unit {
             "" => number.to_string(),
             _ => format!("{number} {unit}"),
         };
     };
-    let shift = UNITS[at].1;
+    let shift = UNITS[index].1;
     let text = if number & ((1u64 << shift) - 1) == 0 {
         (number >> shift).to_string()
     } else {
         let scaled = |shift: u32| format!("{:.decimals$}", number as f64 / (1u64 << shift) as f64);
         let rounded = scaled(shift);
-        if rounded.starts_with("1024") && at + 1 < UNITS.len() {
-            at += 1;
-            scaled(UNITS[at].1)
+        if rounded.starts_with("1024") && index + 1 < UNITS.len() {
+            index += 1;
+            scaled(UNITS[index].1)
         } else {
             rounded
         }
     };
-    format!("{text} {}{unit}", UNITS[at].0)
+    format!("{text} {}{unit}", UNITS[index].0)
 }
 
 /// Formats a size for a listing, either in bytes or, with `-h`, as `1.5 K`.
@@ -46,16 +46,16 @@ pub(crate) fn size(bytes: u64, human: bool) -> String {
 }
 
 /// Formats a size for a report: `1536 (1.50 KB)`.
-pub(crate) fn described(bytes: u64) -> String {
+pub(crate) fn report_size(bytes: u64) -> String {
     format!("{bytes} ({})", binary(bytes, "B", 2))
 }
 
-/// Formats `part` as a percentage of `whole` with two decimal places. The result is 0 if `whole` is
+/// Formats `part` as a percentage of `total` with two decimal places. The result is 0 if `total` is
 /// 0.
-pub(crate) fn percent(part: u64, whole: u64) -> String {
-    match whole {
+pub(crate) fn percent(part: u64, total: u64) -> String {
+    match total {
         0 => "0.00%".into(),
-        _ => format!("{:.2}%", part as f64 * 100.0 / whole as f64),
+        _ => format!("{:.2}%", part as f64 * 100.0 / total as f64),
     }
 }
 
@@ -100,9 +100,9 @@ pub(crate) fn now_ms() -> u64 {
 /// Formats permission bits, such as `rwxr-xr-t`.
 pub(crate) fn permission(bits: u16) -> String {
     let mut text: String = (0..9)
-        .map(|at| match bits & (0o400 >> at) {
+        .map(|index| match bits & (0o400 >> index) {
             0 => '-',
-            _ => ['r', 'w', 'x'][at % 3],
+            _ => ['r', 'w', 'x'][index % 3],
         })
         .collect();
     if bits & 0o1000 != 0 {
@@ -115,16 +115,16 @@ pub(crate) fn permission(bits: u16) -> String {
 /// A text table with two spaces between columns, like Hadoop's `TableBuilder`.
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
-    right: Vec<bool>,
+    right_aligned: Vec<bool>,
 }
 
 impl Table {
-    /// Creates a table with one column per entry in `right`. A column is right-aligned if its entry
+    /// Creates a table with one column per entry in `right_aligned`. A column is right-aligned if its entry
     /// is `true`, and left-aligned otherwise.
-    pub(crate) fn new(right: &[bool]) -> Self {
+    pub(crate) fn new(right_aligned: &[bool]) -> Self {
         Self {
             rows: Vec::new(),
-            right: right.to_vec(),
+            right_aligned: right_aligned.to_vec(),
         }
     }
 
@@ -139,12 +139,12 @@ impl Table {
             let cells = self.rows.iter().map(|row| row[column].chars().count());
             cells.max().unwrap_or(0)
         };
-        let widths: Vec<usize> = (0..self.right.len()).map(width).collect();
-        let last = self.right.len() - 1;
+        let widths: Vec<usize> = (0..self.right_aligned.len()).map(width).collect();
+        let last = self.right_aligned.len() - 1;
         let line = |row: &Vec<String>| {
-            let cells = row.iter().enumerate().map(|(at, cell)| {
-                let width = widths[at];
-                match (self.right[at], at == last) {
+            let cells = row.iter().enumerate().map(|(index, cell)| {
+                let width = widths[index];
+                match (self.right_aligned[index], index == last) {
                     (true, _) => format!("{cell:>width$}"),
                     (false, true) => cell.clone(),
                     (false, false) => format!("{cell:<width$}"),
@@ -176,7 +176,7 @@ mod tests {
         }
         assert_eq!(binary(24_576, "B", 2), "24 KB");
         assert_eq!(binary(100, "B", 2), "100 B");
-        assert_eq!(described(1536), "1536 (1.50 KB)");
+        assert_eq!(report_size(1536), "1536 (1.50 KB)");
         assert_eq!(size(1536, false), "1536");
     }
 

@@ -50,8 +50,8 @@ where
     W: FnOnce(Arc<Operator>) -> F,
 {
     let mut config = global.load(&console)?.config;
-    if let Some(named) = uri::other_nameservice(path, &config.cluster) {
-        config.cluster = named;
+    if let Some(selected_cluster) = uri::other_nameservice(path, &config.cluster) {
+        config.cluster = selected_cluster;
     }
     let runtime = session::runtime()?;
     let code = runtime.block_on(async {
@@ -84,9 +84,9 @@ pub(crate) fn name_unsupported(error: anyhow::Error) -> anyhow::Error {
 impl Operator {
     /// Resolves a path given by the user to an absolute path. The input may be relative to the
     /// user's home directory, or it may be a URI for this cluster.
-    pub(crate) fn path(&self, written: &str) -> Result<String> {
-        anyhow::ensure!(!written.is_empty(), EMPTY_PATH);
-        let path = uri::path_of(written, &self.config.cluster).map_err(anyhow::Error::msg)?;
+    pub(crate) fn path(&self, input: &str) -> Result<String> {
+        anyhow::ensure!(!input.is_empty(), EMPTY_PATH);
+        let path = uri::path_of(input, &self.config.cluster).map_err(anyhow::Error::msg)?;
         Ok(normalize(&home_of(&self.user), path))
     }
 
@@ -180,35 +180,35 @@ impl Operator {
     /// Looks up a DataNode by ID or address, and returns its name and address.
     pub(crate) async fn datanode(&self, id: &str) -> Result<(String, SocketAddr)> {
         let (_, nodes) = self.datanodes().await?;
-        let at: Option<SocketAddr> = id.parse().ok();
+        let parsed_address: Option<SocketAddr> = id.parse().ok();
         let found = nodes
             .iter()
-            .find(|node| node.name == id || Some(node.address) == at);
+            .find(|node| node.name == id || Some(node.address) == parsed_address);
         let Some(node) = found else {
             let known: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
             bail!(
                 "unknown DataNode `{id}'; known DataNodes: {}",
-                listed(&known)
+                join_names(&known)
             );
         };
         Ok((node.name.clone(), node.address))
     }
 }
 
-fn member<'a>(what: &str, members: &'a [Member], id: &str) -> Result<&'a Member> {
+fn member<'a>(role_name: &str, members: &'a [Member], id: &str) -> Result<&'a Member> {
     members
         .iter()
         .find(|member| member.id == id)
         .with_context(|| {
             let known: Vec<&str> = members.iter().map(|member| member.id.as_str()).collect();
             format!(
-                "no {what} `{id}' in the configuration; configured IDs: {}",
-                listed(&known)
+                "no {role_name} `{id}' in the configuration; configured IDs: {}",
+                join_names(&known)
             )
         })
 }
 
-fn listed(names: &[&str]) -> String {
+fn join_names(names: &[&str]) -> String {
     match names {
         [] => "none".into(),
         _ => names.join(", "),
@@ -228,8 +228,8 @@ pub(crate) const WAIT: Duration = Duration::from_millis(250);
 
 /// Sends a request to the active NameNode, retrying if the NameNode is not ready yet (for example,
 /// just after startup).
-pub(crate) async fn when_ready(operator: &Operator, request: &Request) -> Result<Response> {
-    let began = Instant::now();
+pub(crate) async fn call_when_ready(operator: &Operator, request: &Request) -> Result<Response> {
+    let started = Instant::now();
     let window = operator.config.client.retry_window.0;
     loop {
         let active = operator.active().await?;
@@ -237,7 +237,7 @@ pub(crate) async fn when_ready(operator: &Operator, request: &Request) -> Result
             Ok(response) => return Ok(response),
             Err(error)
                 if error.class() == Some(FaultClass::Retry)
-                    && began.elapsed() < Duration::from_millis(window) =>
+                    && started.elapsed() < Duration::from_millis(window) =>
             {
                 tokio::time::sleep(WAIT).await;
             }

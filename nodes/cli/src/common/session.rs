@@ -30,10 +30,10 @@ fn search_paths() -> Vec<PathBuf> {
 /// host's file if it exists.
 pub(crate) fn daemon_config_path(explicit: Option<&Path>) -> Option<PathBuf> {
     let host = || Some(PathBuf::from(HOST_CONFIG)).filter(|path| path.is_file());
-    named(explicit).or_else(host)
+    explicit_or_env_path(explicit).or_else(host)
 }
 
-fn named(explicit: Option<&Path>) -> Option<PathBuf> {
+fn explicit_or_env_path(explicit: Option<&Path>) -> Option<PathBuf> {
     explicit
         .map(Path::to_owned)
         .or_else(|| std::env::var_os("HADAL_CONFIG").map(PathBuf::from))
@@ -42,7 +42,7 @@ fn named(explicit: Option<&Path>) -> Option<PathBuf> {
 /// Returns a client's configuration file. Tries `explicit`, then `HADAL_CONFIG`, and then the
 /// default search paths.
 pub(crate) fn config_path(explicit: Option<&Path>) -> Option<PathBuf> {
-    named(explicit).or_else(|| {
+    explicit_or_env_path(explicit).or_else(|| {
         search_paths()
             .into_iter()
             .find(|candidate| candidate.is_file())

@@ -54,9 +54,9 @@ const HADOOP_PREFIXES: [&str; 24] = [
 const MISSPELLING_THRESHOLD: f64 = 0.9;
 
 /// Translates a Hadoop key to its Hadal name. Other keys are returned unchanged.
-pub(crate) fn own_key(key: &str) -> &str {
+pub(crate) fn hadal_key(key: &str) -> &str {
     let found = HADOOP_KEYS.iter().find(|(hadoop, _)| *hadoop == key);
-    found.map_or(key, |(_, own)| own)
+    found.map_or(key, |(_, overrides)| overrides)
 }
 
 /// Returns whether the key sets the default file system.
@@ -68,7 +68,7 @@ pub(crate) fn is_default_fs(key: &str) -> bool {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Settings {
     /// Hadal keys (`section.key`) and their values.
-    pub(crate) own: Vec<(String, String)>,
+    pub(crate) overrides: Vec<(String, String)>,
     /// The file system URIs given on the command line. They must refer to the configured cluster.
     file_systems: Vec<String>,
     /// Hadoop keys that have no effect in Hadal.
@@ -87,13 +87,14 @@ impl Settings {
             };
             if is_default_fs(key) {
                 read.file_systems.push(value.to_owned());
-            } else if own_key(key) != key {
+            } else if hadal_key(key) != key {
                 check(key, value)?;
-                read.own.push((own_key(key).to_owned(), value.to_owned()));
+                read.overrides
+                    .push((hadal_key(key).to_owned(), value.to_owned()));
             } else if HADOOP_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
                 read.ignored.push(key.to_owned());
             } else {
-                read.own.push((key.to_owned(), value.to_owned()));
+                read.overrides.push((key.to_owned(), value.to_owned()));
             }
         }
         read.file_systems.extend(file_system.map(str::to_owned));
@@ -108,14 +109,14 @@ impl Settings {
     }
 
     fn remark(&self) -> Option<String> {
-        let named = |key: &String| {
+        let with_suggestion = |key: &String| {
             let known = HADOOP_KEYS.iter().map(|(hadoop, _)| *hadoop);
             match hadal_config::nearest(key, known, MISSPELLING_THRESHOLD) {
                 Some(nearest) => format!("{key} (did you mean {nearest}?)"),
                 None => key.clone(),
             }
         };
-        let keys: Vec<String> = self.ignored.iter().map(named).collect();
+        let keys: Vec<String> = self.ignored.iter().map(with_suggestion).collect();
         (!keys.is_empty()).then(|| {
             format!(
                 "ignoring settings that have no effect in Hadal: {}",
@@ -157,7 +158,7 @@ impl Settings {
 /// Rejects 0 for Hadoop's replication and block size keys, because Hadoop treats 0 as invalid. The
 /// equivalent Hadal keys accept 0, which selects the cluster default.
 fn check(key: &str, value: &str) -> Result<()> {
-    let must_be_positive = matches!(own_key(key), "client.replication" | "client.block_size");
+    let must_be_positive = matches!(hadal_key(key), "client.replication" | "client.block_size");
     if must_be_positive && value.trim().parse::<u64>() == Ok(0) {
         bail!("{key}={value}: it must be at least 1")
     } else {
@@ -185,9 +186,9 @@ mod tests {
             "dfs.replicaton=1",
         ])
         .unwrap();
-        let own = [("client.replication", "2"), ("tls.name", "a=b")];
-        let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        assert_eq!(settings.own, own);
+        let overrides = [("client.replication", "2"), ("tls.name", "a=b")];
+        let overrides = overrides.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        assert_eq!(settings.overrides, overrides);
         assert_eq!(
             settings.remark().unwrap(),
             "ignoring settings that have no effect in Hadal: mapreduce.job.queuename, dfs.client.use.datanode.hostname, \
@@ -200,8 +201,8 @@ mod tests {
     fn misspelled_hadal_keys_are_rejected_by_config_loader() {
         for key in ["client.replicaton", "clinet.replication", "ha.automatc"] {
             let settings = read(&[&format!("{key}=1")]).unwrap();
-            assert_eq!(settings.own, [(key.to_owned(), "1".to_owned())]);
-            assert!(hadal_config::load(None, [], &settings.own).is_err());
+            assert_eq!(settings.overrides, [(key.to_owned(), "1".to_owned())]);
+            assert!(hadal_config::load(None, [], &settings.overrides).is_err());
         }
         assert!(read(&["nonsense"]).is_err());
     }

@@ -3,7 +3,7 @@
 use super::console::Console;
 
 /// Hadoop `dfsadmin` commands that Hadal does not support.
-const DFSADMIN_MISSING: &[&str] = &[
+const DFSADMIN_UNSUPPORTED: &[&str] = &[
     "allowSnapshot",
     "clrQuota",
     "clrSpaceQuota",
@@ -23,22 +23,22 @@ const DFSADMIN_MISSING: &[&str] = &[
 ];
 
 /// Hadoop `debug` commands that Hadal does not support.
-const DEBUG_MISSING: &[&str] = &["verifyEC"];
+const DEBUG_UNSUPPORTED: &[&str] = &["verifyEC"];
 
-/// Returns whether `verb` is a Hadoop command that Hadal does not support.
-pub(crate) fn is_missing(group: &str, verb: &str) -> bool {
-    let verbs = match group {
-        "dfsadmin" => DFSADMIN_MISSING,
-        "debug" => DEBUG_MISSING,
+/// Returns whether `command` is a Hadoop command that Hadal does not support.
+pub(crate) fn is_missing(group: &str, command: &str) -> bool {
+    let commands = match group {
+        "dfsadmin" => DFSADMIN_UNSUPPORTED,
+        "debug" => DEBUG_UNSUPPORTED,
         _ => &[],
     };
-    verbs.contains(&verb)
+    commands.contains(&command)
 }
 
 /// Reports that a Hadoop feature is not supported, and returns the exit code.
-pub(crate) fn missing(console: &Console, what: &str) -> i32 {
+pub(crate) fn missing(console: &Console, feature: &str) -> i32 {
     console.error(format!(
-        "{what}: UnsupportedOperationException: {what} is not supported in this version"
+        "{feature}: UnsupportedOperationException: {feature} is not supported in this version"
     ));
     1
 }
@@ -49,8 +49,8 @@ mod tests {
 
     #[test]
     fn unsupported_command_lists_are_sorted() {
-        for verbs in [DFSADMIN_MISSING, DEBUG_MISSING] {
-            assert!(verbs.is_sorted());
+        for commands in [DFSADMIN_UNSUPPORTED, DEBUG_UNSUPPORTED] {
+            assert!(commands.is_sorted());
         }
         assert!(is_missing("dfsadmin", "upgrade") && !is_missing("dfsadmin", "report"));
     }

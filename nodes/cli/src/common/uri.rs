@@ -15,21 +15,21 @@ const SCHEMES: [&str; 2] = ["hdfs", "hadal"];
 
 /// The components of a path, as the user wrote it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Parts<'a> {
+struct UriParts<'a> {
     scheme: Option<&'a str>,
     /// The text between `//` and the next `/`, or empty if there is none.
     authority: &'a str,
     /// Byte offset at which the path starts.
-    path_at: usize,
+    path_offset: usize,
 }
 
-fn parts(written: &str) -> Parts<'_> {
-    let plain = Parts {
+fn parse_uri(input: &str) -> UriParts<'_> {
+    let plain = UriParts {
         scheme: None,
         authority: "",
-        path_at: 0,
+        path_offset: 0,
     };
-    let Some((scheme, rest)) = written.split_once(':') else {
+    let Some((scheme, rest)) = input.split_once(':') else {
         return plain;
     };
     let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -45,26 +45,26 @@ fn parts(written: &str) -> Parts<'_> {
         &after[..end]
     });
     let slashes = if rest.starts_with("//") { 2 } else { 0 };
-    Parts {
+    UriParts {
         scheme: Some(scheme),
         authority,
-        path_at: scheme.len() + 1 + slashes + authority.len(),
+        path_offset: scheme.len() + 1 + slashes + authority.len(),
     }
 }
 
 /// Returns whether a path has an authority that identifies its cluster.
-pub(crate) fn has_authority(written: &str) -> bool {
-    !parts(written).authority.is_empty()
+pub(crate) fn has_authority(input: &str) -> bool {
+    !parse_uri(input).authority.is_empty()
 }
 
-/// Returns whether `written` is a `file:` URI.
-pub(crate) fn is_local(written: &str) -> bool {
-    parts(written).scheme == Some("file")
+/// Returns whether `input` is a `file:` URI.
+pub(crate) fn is_local(input: &str) -> bool {
+    parse_uri(input).scheme == Some("file")
 }
 
-/// Returns whether `written` is an `hdfs:` or `hadal:` URI.
-pub(crate) fn is_cluster(written: &str) -> bool {
-    parts(written)
+/// Returns whether `input` is an `hdfs:` or `hadal:` URI.
+pub(crate) fn is_cluster(input: &str) -> bool {
+    parse_uri(input)
         .scheme
         .is_some_and(|it| SCHEMES.contains(&it))
 }
@@ -73,20 +73,22 @@ pub(crate) fn is_cluster(written: &str) -> bool {
 ///
 /// # Errors
 /// Returns Hadoop's error message if the URI refers to another host.
-pub(crate) fn local_path_of(written: &str) -> Result<&str, String> {
-    let Parts {
-        authority, path_at, ..
-    } = parts(written);
-    match (authority, &written[path_at..]) {
+pub(crate) fn local_path_of(input: &str) -> Result<&str, String> {
+    let UriParts {
+        authority,
+        path_offset,
+        ..
+    } = parse_uri(input);
+    match (authority, &input[path_offset..]) {
         ("" | "localhost", "") => Ok("/"),
         ("" | "localhost", path) => Ok(path),
-        _ => Err(format!("Wrong FS: {written}, expected: file:///")),
+        _ => Err(format!("Wrong FS: {input}, expected: file:///")),
     }
 }
 
 /// Returns the NameNode whose address matches the URI's authority.
-pub(crate) fn namenode_of<'a>(written: &str, cluster: &'a Cluster) -> Option<&'a Member> {
-    let authority = parts(written).authority;
+pub(crate) fn namenode_of<'a>(input: &str, cluster: &'a Cluster) -> Option<&'a Member> {
+    let authority = parse_uri(input).authority;
     if authority.is_empty() || authority.eq_ignore_ascii_case(&cluster.nameservice) {
         return None;
     }
@@ -95,9 +97,9 @@ pub(crate) fn namenode_of<'a>(written: &str, cluster: &'a Cluster) -> Option<&'a
     namenodes.find(|member| addresses.contains(&member.address))
 }
 
-/// Returns the byte offset at which the path starts in `written`, after any scheme and authority.
-pub(crate) fn path_start(written: &str) -> usize {
-    parts(written).path_at
+/// Returns the byte offset at which the path starts in `input`, after any scheme and authority.
+pub(crate) fn path_start(input: &str) -> usize {
+    parse_uri(input).path_offset
 }
 
 /// Strips the scheme and authority, so that `hdfs://nameservice/a` and `hadal:///a` both become
@@ -105,22 +107,22 @@ pub(crate) fn path_start(written: &str) -> usize {
 ///
 /// # Errors
 /// Returns a message if the URI refers to a different file system or cluster.
-pub(crate) fn path_of<'a>(written: &'a str, cluster: &Cluster) -> Result<&'a str, String> {
-    let Parts {
+pub(crate) fn path_of<'a>(input: &'a str, cluster: &Cluster) -> Result<&'a str, String> {
+    let UriParts {
         scheme,
         authority,
-        path_at,
-    } = parts(written);
+        path_offset,
+    } = parse_uri(input);
     let Some(scheme) = scheme else {
-        return Ok(written);
+        return Ok(input);
     };
-    if is_local(written) {
+    if is_local(input) {
         return Err("FileSystem file:/// is not an HDFS file system".into());
     }
     if !SCHEMES.contains(&scheme) {
         return Err(format!("No FileSystem for scheme \"{scheme}\""));
     }
-    if !authority.is_empty() && !is_authority(authority, cluster) {
+    if !authority.is_empty() && !authority_matches(authority, cluster) {
         let mut others = cluster.nameservices.iter();
         if others.any(|other| authority.eq_ignore_ascii_case(&other.name)) {
             return Err(format!(
@@ -133,23 +135,23 @@ pub(crate) fn path_of<'a>(written: &'a str, cluster: &Cluster) -> Result<&'a str
             known_uris(cluster)
         ));
     }
-    Ok(match &written[path_at..] {
+    Ok(match &input[path_offset..] {
         "" => "/",
         path => path,
     })
 }
 
 /// Returns the cluster configuration for the nameservice that a URI refers to. Returns `None` if
-/// that nameservice is not configured, or if `written` is not a URI with an authority.
-pub(crate) fn nameservice_of(written: &str, cluster: &Cluster) -> Option<Cluster> {
-    let Parts {
+/// that nameservice is not configured, or if `input` is not a URI with an authority.
+pub(crate) fn nameservice_of(input: &str, cluster: &Cluster) -> Option<Cluster> {
+    let UriParts {
         scheme, authority, ..
-    } = parts(written);
+    } = parse_uri(input);
     if authority.is_empty() || !SCHEMES.contains(&scheme?) {
         return None;
     }
     let mut all = cluster.of_each_nameservice().into_iter();
-    all.find(|candidate| is_authority(authority, candidate))
+    all.find(|candidate| authority_matches(authority, candidate))
 }
 
 /// Finds the first URI in `arguments` that refers to a configured nameservice. If that nameservice
@@ -162,8 +164,8 @@ pub(crate) fn other_nameservice<'a>(
         return None;
     }
     let mut arguments = arguments.into_iter();
-    let named = arguments.find_map(|written| nameservice_of(written, cluster))?;
-    (named.nameservice != cluster.nameservice).then_some(named)
+    let selected = arguments.find_map(|input| nameservice_of(input, cluster))?;
+    (selected.nameservice != cluster.nameservice).then_some(selected)
 }
 
 /// Returns the cluster's URI, equivalent to Hadoop's `fs.defaultFS`, or `None` if no NameNode is
@@ -191,7 +193,7 @@ fn known_uris(cluster: &Cluster) -> String {
     }
 }
 
-fn is_authority(authority: &str, cluster: &Cluster) -> bool {
+fn authority_matches(authority: &str, cluster: &Cluster) -> bool {
     if authority.eq_ignore_ascii_case(&cluster.nameservice) {
         return true;
     }
@@ -238,7 +240,7 @@ mod tests {
 
     #[test]
     fn uris_of_the_configured_cluster_resolve_to_paths() {
-        for (written, path) in [
+        for (input, path) in [
             ("/a", "/a"),
             ("a:b", "a:b"),
             ("a:b/c", "a:b/c"),
@@ -253,11 +255,7 @@ mod tests {
             ("hdfs://localhost:8020/a", "/a"),
             ("hdfs://[::1]:18004/a", "/a"),
         ] {
-            assert_eq!(
-                path_of(written, &cluster()).as_deref(),
-                Ok(path),
-                "{written}"
-            );
+            assert_eq!(path_of(input, &cluster()).as_deref(), Ok(path), "{input}");
         }
     }
 
@@ -280,21 +278,21 @@ mod tests {
             );
         }
         // If no nameservice is configured, a URI that names a nameservice is rejected.
-        let nameless = Cluster {
+        let no_nameservice = Cluster {
             nameservice: String::new(),
             ..cluster()
         };
-        assert!(path_of("hdfs://lake/a", &nameless).is_err());
-        for written in ["s3a://bucket/x", "view-fs:/x"] {
-            let error = path_of(written, &cluster()).unwrap_err();
+        assert!(path_of("hdfs://lake/a", &no_nameservice).is_err());
+        for input in ["s3a://bucket/x", "view-fs:/x"] {
+            let error = path_of(input, &cluster()).unwrap_err();
             assert!(error.starts_with("No FileSystem for scheme"), "{error}");
         }
     }
 
     #[test]
     fn local_uris_allow_only_localhost() {
-        for written in ["/a/b", "file:///a/b", "file:/a/b", "file://localhost/a/b"] {
-            assert_eq!(local_path_of(written), Ok("/a/b"), "{written}");
+        for input in ["/a/b", "file:///a/b", "file:/a/b", "file://localhost/a/b"] {
+            assert_eq!(local_path_of(input), Ok("/a/b"), "{input}");
         }
         assert!(local_path_of("file://other/a").is_err());
         assert!(path_of("file:///a", &cluster()).is_err());
@@ -330,11 +328,14 @@ mod tests {
     #[test]
     fn default_fs_is_nameservice_or_first_namenode() {
         assert_eq!(default_fs(&cluster()).unwrap(), "hdfs://lake");
-        let nameless = Cluster {
+        let no_nameservice = Cluster {
             nameservice: String::new(),
             ..cluster()
         };
-        assert_eq!(default_fs(&nameless).unwrap(), "hdfs://127.0.0.1:8020");
+        assert_eq!(
+            default_fs(&no_nameservice).unwrap(),
+            "hdfs://127.0.0.1:8020"
+        );
         assert_eq!(default_fs(&Cluster::default()), None);
     }
 }

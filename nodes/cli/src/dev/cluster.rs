@@ -13,8 +13,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// How long to wait for the cluster to become ready.
-const READY_WAIT: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running cluster, which is stopped on drop.
 pub(crate) struct Cluster {
@@ -59,8 +59,8 @@ pub(crate) fn kill_process(layout: &Layout, id: &str) -> Result<bool> {
 
 /// `hadal dev`.
 pub(crate) fn up(args: &UpArgs) -> Result<i32> {
-    let known = Layout::read(&args.dir)?;
-    let mut running = known.filter(|known| !running_nodes(known).is_empty());
+    let existing = Layout::read(&args.dir)?;
+    let mut running = existing.filter(|existing| !running_nodes(existing).is_empty());
     if args.fresh
         && let Some(running) = running.take()
     {
@@ -131,17 +131,17 @@ fn launch(layout: &Layout) -> Result<()> {
     }
     for namenodes in layout.nameservices() {
         let namenodes = namenodes.iter();
-        let (old, new): (Vec<_>, Vec<_>) =
+        let (formatted, new): (Vec<_>, Vec<_>) =
             namenodes.partition(|node| is_formatted(layout, &node.id));
-        for node in &old {
+        for node in &formatted {
             spawn(layout, node)?;
         }
-        for (at, node) in new.iter().enumerate() {
-            let verb = match at {
-                0 if old.is_empty() => "-format",
+        for (index, node) in new.iter().enumerate() {
+            let flag = match index {
+                0 if formatted.is_empty() => "-format",
                 _ => "-bootstrapStandby",
             };
-            prepare_namenode(layout, &node.id, verb)?;
+            prepare_namenode(layout, &node.id, flag)?;
             spawn(layout, node)?;
         }
     }
@@ -158,14 +158,14 @@ fn is_formatted(layout: &Layout, id: &str) -> bool {
 
 /// Runs `namenode -format` or `-bootstrapStandby` in a separate process, because a shard needs a
 /// thread with no other runtime on it.
-fn prepare_namenode(layout: &Layout, id: &str, verb: &str) -> Result<()> {
+fn prepare_namenode(layout: &Layout, id: &str, flag: &str) -> Result<()> {
     let output = Command::new(std::env::current_exe()?)
-        .args(["namenode", verb, "-nonInteractive", "--id", id, "--config"])
+        .args(["namenode", flag, "-nonInteractive", "--id", id, "--config"])
         .arg(layout.config(id))
         .output()?;
     if !output.status.success() {
         bail!(
-            "namenode {verb} failed for {id}: {}",
+            "namenode {flag} failed for {id}: {}",
             String::from_utf8_lossy(&output.stderr).trim()
         );
     }
@@ -179,7 +179,7 @@ fn wait_ready(layout: &Layout) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let deadline = Instant::now() + READY_WAIT;
+    let deadline = Instant::now() + READY_TIMEOUT;
     runtime.block_on(async {
         let dfs = session::connect(&config)?;
         loop {
@@ -202,10 +202,10 @@ fn wait_ready(layout: &Layout) -> Result<()> {
             if Instant::now() > deadline {
                 bail!(
                     "the cluster is still not ready after {} s: {reason}",
-                    READY_WAIT.as_secs()
+                    READY_TIMEOUT.as_secs()
                 );
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     })
 }

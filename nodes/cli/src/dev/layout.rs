@@ -59,17 +59,17 @@ impl Layout {
         if args.fresh {
             remove(&args.dir)?;
         }
-        let known = Self::read(&args.dir)?;
-        if known.is_none() && holds_data(&args.dir) {
+        let existing = Self::read(&args.dir)?;
+        if existing.is_none() && has_node_data(&args.dir) {
             bail!(
                 "{0} contains data from a development cluster, but {0}/cluster.json, which describes that cluster, is missing: restore the file, or delete everything with --fresh",
                 args.dir.display()
             );
         }
         let dir = std::path::absolute(&args.dir)?;
-        let layout = match known {
-            Some(known) => Self {
-                shape: known.shape.adjusted(args)?,
+        let layout = match existing {
+            Some(existing) => Self {
+                shape: existing.shape.adjusted(args)?,
                 dir,
             },
             None => Self {
@@ -83,7 +83,7 @@ impl Layout {
         if layout.shape.nameservices == 0 {
             bail!("--nameservices 0: a cluster needs at least one nameservice");
         }
-        if layout.before_datanodes() > HTTP_OFFSET - SHARDS_MAX {
+        if layout.ports_before_datanodes() > HTTP_OFFSET - SHARDS_MAX {
             bail!("there are not enough ports for this many NameNodes and journals");
         }
         let max_datanodes = layout.columns() * SHARDS_MAX;
@@ -98,10 +98,10 @@ impl Layout {
                 "--shards {shards}: a DataNode in a development cluster must have 1 to {SHARDS_MAX} shards"
             );
         }
-        let spaced = layout.columns();
-        if shards > 1 && layout.shape.datanodes > spaced {
+        let max_sharded_datanodes = layout.columns();
+        if shards > 1 && layout.shape.datanodes > max_sharded_datanodes {
             bail!(
-                "--shards {shards}: there are only enough ports for {spaced} DataNodes with multiple shards"
+                "--shards {shards}: there are only enough ports for {max_sharded_datanodes} DataNodes with multiple shards"
             );
         }
         let port_base = layout.shape.port_base;
@@ -113,12 +113,12 @@ impl Layout {
             std::fs::create_dir_all(&path)
                 .with_context(|| format!("cannot create {}", path.display()))?;
         }
-        layout.follow_move()
+        layout.write_files()
     }
 
     /// Writes any missing files. If the cluster's directory has been moved, also updates the paths
     /// in the configuration, so that the nodes do not use or create data at the old location.
-    fn follow_move(mut self) -> Result<Self> {
+    fn write_files(mut self) -> Result<Self> {
         let old_dir = std::mem::replace(&mut self.shape.dir, self.dir.clone());
         if old_dir != self.dir {
             let quoted = |dir: &Path| format!("\"{}/", dir.display());
@@ -163,21 +163,21 @@ impl Layout {
     pub(crate) fn nameservices(&self) -> Vec<Vec<NodeId>> {
         let mut namenodes = self.nodes();
         namenodes.retain(|node| node.role == Role::Namenode);
-        let each = namenodes.chunks(self.shape.namenodes.max(1).into());
-        each.map(<[NodeId]>::to_vec).collect()
+        let groups = namenodes.chunks(self.shape.namenodes.max(1).into());
+        groups.map(<[NodeId]>::to_vec).collect()
     }
 
     /// Returns the node with the given ID.
     pub(crate) fn node(&self, id: &str) -> Result<NodeId> {
         let nodes = self.nodes();
-        let known: Vec<String> = nodes.iter().map(|node| node.id.clone()).collect();
+        let existing: Vec<String> = nodes.iter().map(|node| node.id.clone()).collect();
         nodes
             .into_iter()
             .find(|node| node.id == id)
             .with_context(|| {
                 format!(
                     "no node `{id}' in this cluster; valid IDs: {}",
-                    known.join(", ")
+                    existing.join(", ")
                 )
             })
     }
@@ -193,7 +193,7 @@ impl Layout {
 
     /// Number of QUIC ports that precede the DataNodes' ports. Each NameNode uses one port, and
     /// each JournalNode uses one per nameservice.
-    fn before_datanodes(&self) -> u16 {
+    fn ports_before_datanodes(&self) -> u16 {
         let journals = self.shape.journalnodes;
         let journals = journals.saturating_mul(self.shape.nameservices);
         journals.saturating_add(self.namenodes())
@@ -201,16 +201,16 @@ impl Layout {
 
     /// Maximum number of DataNodes for which there is room to give every shard its own port.
     fn columns(&self) -> u16 {
-        (HTTP_OFFSET.saturating_sub(self.before_datanodes()) / SHARDS_MAX).max(1)
+        (HTTP_OFFSET.saturating_sub(self.ports_before_datanodes()) / SHARDS_MAX).max(1)
     }
 
     /// Returns a JournalNode's QUIC address for the given nameservice. Nameservices are numbered
     /// from 0.
     fn journal_address(&self, id: &str, nameservice: u16) -> SocketAddr {
-        let others = self.shape.journalnodes + self.namenodes();
+        let non_datanodes = self.shape.journalnodes + self.namenodes();
         let offset = match nameservice.checked_sub(1) {
             None => self.position(id),
-            Some(index) => others + index * self.shape.journalnodes + self.position(id),
+            Some(index) => non_datanodes + index * self.shape.journalnodes + self.position(id),
         };
         (Ipv4Addr::LOCALHOST, self.shape.port_base + offset).into()
     }
@@ -220,11 +220,11 @@ impl Layout {
     /// the gaps.
     pub(crate) fn address(&self, id: &str) -> SocketAddr {
         let at = self.position(id);
-        let others = self.shape.journalnodes + self.namenodes();
-        let offset = match at.checked_sub(others) {
+        let non_datanodes = self.shape.journalnodes + self.namenodes();
+        let offset = match at.checked_sub(non_datanodes) {
             Some(datanode) => {
                 let columns = self.columns();
-                self.before_datanodes() + datanode % columns * SHARDS_MAX + datanode / columns
+                self.ports_before_datanodes() + datanode % columns * SHARDS_MAX + datanode / columns
             }
             None => at,
         };
@@ -279,13 +279,13 @@ impl Layout {
             ClusterCa::init(&dir, "hadal-dev")?
         };
         let user = user_name();
-        let mut wanted: Vec<(Role, String)> = self
+        let mut principals: Vec<(Role, String)> = self
             .nodes()
             .into_iter()
             .map(|node| (node.role, node.id))
             .collect();
-        wanted.push((Role::Admin, user));
-        for (role, name) in wanted {
+        principals.push((Role::Admin, user));
+        for (role, name) in principals {
             if !dir.join(format!("{name}.pem")).exists() {
                 let sans = ["127.0.0.1".to_owned(), "localhost".to_owned()];
                 ca.issue_to(&dir, role, &name, &sans, Validity::days(VALIDITY_DAYS))?;
@@ -312,8 +312,8 @@ impl Layout {
             };
             nodes.into_iter().map(member).collect()
         };
-        let each = self.nameservices().into_iter().zip(0..);
-        let mut nameservices = each.map(|(namenodes, number)| Nameservice {
+        let groups = self.nameservices().into_iter().zip(0..);
+        let mut nameservices = groups.map(|(namenodes, number)| Nameservice {
             name: match number {
                 0 => "hadal-dev".into(),
                 index => format!("hadal-dev-{}", index + 1),
@@ -386,7 +386,7 @@ impl Layout {
 }
 
 /// Returns whether this directory contains node data from a development cluster.
-fn holds_data(dir: &Path) -> bool {
+fn has_node_data(dir: &Path) -> bool {
     let entries = std::fs::read_dir(dir.join("data"));
     dir.join("conf").exists() && entries.is_ok_and(|mut entries| entries.next().is_some())
 }
@@ -397,7 +397,7 @@ fn remove(dir: &Path) -> Result<()> {
         return Ok(());
     }
     let is_empty = || std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none());
-    if Shape::read(dir).is_ok_and(|shape| shape.is_none()) && !holds_data(dir) && !is_empty() {
+    if Shape::read(dir).is_ok_and(|shape| shape.is_none()) && !has_node_data(dir) && !is_empty() {
         bail!(
             "--fresh: {} is not a development cluster, so nothing was removed; specify another directory with --dir",
             dir.display()

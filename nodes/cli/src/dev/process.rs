@@ -10,10 +10,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long to wait for a process to exit after SIGTERM.
-const STOP_WAIT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait after SIGKILL. A slow disk can keep a process stuck in the kernel.
-const KILL_WAIT: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The flag in `/proc/PID/stat` that marks a process as exiting.
 const PF_EXITING: u64 = 4;
@@ -27,7 +27,7 @@ enum ProcessState {
     /// and locks.
     Exiting,
     /// The process has exited, although it may not have been reaped yet.
-    Gone,
+    Exited,
 }
 
 impl ProcessState {
@@ -42,7 +42,7 @@ impl ProcessState {
         // Even if the main thread is dead, other threads may be stuck in the kernel, which keeps
         // the process's files and sockets open.
         if matches!(state, None | Some("Z" | "X")) && threads.is_none_or(|threads| threads <= 1) {
-            return Self::Gone;
+            return Self::Exited;
         }
         let pending = status.lines().find_map(|line| line.strip_prefix("ShdPnd:"));
         let pending = pending.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
@@ -56,7 +56,7 @@ impl ProcessState {
 }
 
 /// Returns a node's PID and state, if its PID file refers to a process that belongs to this node.
-fn process_of(layout: &Layout, id: &str) -> Option<(Pid, ProcessState)> {
+fn find_process(layout: &Layout, id: &str) -> Option<(Pid, ProcessState)> {
     let text = std::fs::read_to_string(layout.pid_file(id)).ok()?;
     let pid: i32 = text.trim().parse().ok()?;
     let read = |file: &str| std::fs::read(format!("/proc/{pid}/{file}")).ok();
@@ -67,14 +67,14 @@ fn process_of(layout: &Layout, id: &str) -> Option<(Pid, ProcessState)> {
         &String::from_utf8_lossy(&status),
     );
     // The PID may have been reused by another process.
-    let names_node = || {
+    let cmdline_has_id = || {
         let mut words = arguments.split(|byte| *byte == 0);
         words.any(|word| word == id.as_bytes())
     };
     let belongs_to_node = match state {
-        ProcessState::Running => names_node(),
-        ProcessState::Exiting => arguments.is_empty() || names_node(),
-        ProcessState::Gone => false,
+        ProcessState::Running => cmdline_has_id(),
+        ProcessState::Exiting => arguments.is_empty() || cmdline_has_id(),
+        ProcessState::Exited => false,
     };
     belongs_to_node.then(|| (Pid::from_raw(pid), state))
 }
@@ -82,12 +82,12 @@ fn process_of(layout: &Layout, id: &str) -> Option<(Pid, ProcessState)> {
 /// Returns a node's PID. An exiting process still counts as present, because it may hold ports and
 /// locks that its replacement needs.
 pub(super) fn pid_of(layout: &Layout, id: &str) -> Option<Pid> {
-    process_of(layout, id).map(|(pid, _)| pid)
+    find_process(layout, id).map(|(pid, _)| pid)
 }
 
 /// Starts a node's daemon in its own process group, with output going to its log file.
 pub(super) fn spawn(layout: &Layout, node: &NodeId) -> Result<Pid> {
-    match process_of(layout, &node.id) {
+    match find_process(layout, &node.id) {
         Some((pid, ProcessState::Running)) => return Ok(pid),
         // The previous process was just killed and has not released its port yet.
         Some(_) => wait_for_exit(layout, &node.id)?,
@@ -136,7 +136,7 @@ pub(super) fn signal_and_wait(layout: &Layout, id: &str, signal: Signal) -> Resu
             return Err(error).with_context(|| format!("cannot signal {id} (process {pid})"));
         }
     }
-    if signal != Signal::SIGKILL && !exits_within(layout, id, STOP_WAIT) {
+    if signal != Signal::SIGKILL && !exits_within(layout, id, STOP_TIMEOUT) {
         kill(pid, Signal::SIGKILL).ok();
     }
     wait_for_exit(layout, id)?;
@@ -151,14 +151,14 @@ fn exits_within(layout: &Layout, id: &str, limit: Duration) -> bool {
         if Instant::now() > deadline {
             return false;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     true
 }
 
 /// Waits for a killed process to exit.
 fn wait_for_exit(layout: &Layout, id: &str) -> Result<()> {
-    if exits_within(layout, id, KILL_WAIT) {
+    if exits_within(layout, id, KILL_TIMEOUT) {
         Ok(())
     } else {
         anyhow::bail!("{id} did not exit after SIGKILL")
@@ -179,14 +179,15 @@ mod tests {
     /// Parses a fake process named `a) Z b` with the given state, flags, thread count and
     /// process-wide pending signals.
     fn process_state(state: &str, flags: u64, threads: u64, pending: &str) -> ProcessState {
-        let between = "0 ".repeat(10);
-        let stat = format!("17 (a) Z b) {state} 1 17 17 0 -1 {flags} {between}{threads} 0 99 1\n");
+        let filler_fields = "0 ".repeat(10);
+        let stat =
+            format!("17 (a) Z b) {state} 1 17 17 0 -1 {flags} {filler_fields}{threads} 0 99 1\n");
         let status = format!("Name:\ta) Z b\nSigPnd:\t0000000000000100\nShdPnd:\t{pending}\n");
         ProcessState::read(&stat, &status)
     }
 
     #[test]
-    fn process_is_gone_only_after_all_threads_exit() {
+    fn process_counts_as_exited_only_after_all_threads_exit() {
         let (none, sigkill) = ("0000000000000000", "0000000000000100");
         for state in ["R", "S", "D", "T"] {
             assert_eq!(
@@ -212,9 +213,9 @@ mod tests {
         );
         assert_eq!(
             process_state("Z", 0x40_0104, 1, sigkill),
-            ProcessState::Gone
+            ProcessState::Exited
         );
-        assert_eq!(process_state("X", 0x40_0104, 1, none), ProcessState::Gone);
+        assert_eq!(process_state("X", 0x40_0104, 1, none), ProcessState::Exited);
     }
 
     #[test]

@@ -88,7 +88,7 @@ impl Shape {
     /// another cluster's nodes.
     pub(crate) fn adjusted(&self, args: &UpArgs) -> Result<Self> {
         let dir = args.dir.display();
-        for (name, given, known, what) in [
+        for (name, requested, current, unit) in [
             (
                 "nameservices",
                 args.nameservices,
@@ -104,15 +104,18 @@ impl Shape {
             ),
             ("shards", args.shards, self.shards, "per DataNode"),
         ] {
-            if let Some(given) = given.filter(|given| *given != known) {
+            if let Some(requested) = requested.filter(|requested| *requested != current) {
                 bail!(
-                    "--{name} {given}: the cluster in {dir} has {known} {what}; omit the option to start it unchanged, or start over with --fresh"
+                    "--{name} {requested}: the cluster in {dir} has {current} {unit}; omit the option to start it unchanged, or start over with --fresh"
                 );
             }
         }
-        if let Some(given) = args.port_base.filter(|given| *given != self.port_base) {
+        if let Some(requested) = args
+            .port_base
+            .filter(|requested| *requested != self.port_base)
+        {
             bail!(
-                "--port-base {given}: the cluster in {dir} uses ports starting at {}; omit the option to start it unchanged, or start over with --fresh",
+                "--port-base {requested}: the cluster in {dir} uses ports starting at {}; omit the option to start it unchanged, or start over with --fresh",
                 self.port_base
             );
         }
@@ -156,13 +159,13 @@ mod tests {
         let five = Shape::new(&args(Some(5)), Path::new("/c"));
         assert_eq!(five.adjusted(&args(None)).unwrap(), five);
         assert_eq!(five.adjusted(&args(Some(7))).unwrap().datanodes, 7);
-        let refused = |args: UpArgs| five.adjusted(&args).unwrap_err().to_string();
-        let fewer = refused(args(Some(3)));
+        let rejection = |args: UpArgs| five.adjusted(&args).unwrap_err().to_string();
+        let shrink_error = rejection(args(Some(3)));
         assert!(
-            fewer.starts_with("--datanodes 3: the cluster in /c has 5 DataNodes"),
-            "{fewer}"
+            shrink_error.starts_with("--datanodes 3: the cluster in /c has 5 DataNodes"),
+            "{shrink_error}"
         );
-        for (contradicting, start) in [
+        for (conflicting_args, start) in [
             (
                 UpArgs {
                     port_base: Some(19_000),
@@ -185,8 +188,8 @@ mod tests {
                 "--journalnodes 5: the cluster in /c has 3 JournalNodes",
             ),
         ] {
-            let refused = refused(contradicting);
-            assert!(refused.starts_with(start), "{refused}");
+            let rejection = rejection(conflicting_args);
+            assert!(rejection.starts_with(start), "{rejection}");
         }
     }
 }

@@ -65,10 +65,10 @@ pub(crate) fn status(dir: &Path, json: bool) -> Result<i32> {
     })?;
     // Every NameNode serves the web UI. Link to the active one, which has the most information.
     let mut active = processes.iter().filter(|node| node.state == "active");
-    let page = active.next().map_or("nn1", |node| &node.id);
+    let ui_node = active.next().map_or("nn1", |node| &node.id);
     let status = Status {
         dir: layout.dir.display().to_string(),
-        ui: format!("http://{}/", layout.http(page)),
+        ui: format!("http://{}/", layout.http(ui_node)),
         client_config: layout.client_config().display().to_string(),
         processes,
     };
@@ -144,11 +144,11 @@ async fn is_ready(dfs: &Dfs, layout: &Layout, namenodes: &[NodeId]) -> Result<()
     let Some((active, stats)) = active else {
         return Err(states.join(", "));
     };
-    let wanted = u64::from(layout.shape.datanodes);
-    if stats.live_datanodes < wanted {
+    let expected = u64::from(layout.shape.datanodes);
+    if stats.live_datanodes < expected {
         let missing = missing_datanodes(dfs, layout, &active).await;
         return Err(format!(
-            "{} of {wanted} DataNodes are registered with {}, and {} missing; run `hadal dev status` to find the logs",
+            "{} of {expected} DataNodes are registered with {}, and {} missing; run `hadal dev status` to find the logs",
             stats.live_datanodes,
             active.id,
             match &missing[..] {
@@ -168,12 +168,12 @@ async fn is_ready(dfs: &Dfs, layout: &Layout, namenodes: &[NodeId]) -> Result<()
 
 /// Returns the DataNodes that the active NameNode does not list as live.
 async fn missing_datanodes(dfs: &Dfs, layout: &Layout, active: &NodeId) -> Vec<String> {
-    let known = match query(dfs, layout, active, &Request::DatanodeReport).await {
+    let registered = match query(dfs, layout, active, &Request::DatanodeReport).await {
         Some(Response::Datanodes { nodes, .. }) => nodes,
         _ => Vec::new(),
     };
     let is_live = |id: &str| {
-        let mut live = known.iter().filter(|node| node.state.is_alive());
+        let mut live = registered.iter().filter(|node| node.state.is_alive());
         live.any(|node| node.name == id)
     };
     let datanodes = layout.nodes().into_iter();

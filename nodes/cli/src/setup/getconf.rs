@@ -44,7 +44,7 @@ pub(crate) fn run(global: &Global, console: &Console, args: &GetconfArgs) -> Res
         None if args.namenodes => members(console, cluster.all_namenodes().collect()),
         None if args.journalnodes => members(console, cluster.all_journalnodes().collect()),
         None if args.defaults => defaults(console),
-        None => all(console, &loaded)?,
+        None => print_all(console, &loaded)?,
     }
     console.flush();
     Ok(0)
@@ -60,7 +60,7 @@ fn print_setting(console: &Console, loaded: &Loaded, requested_key: &str) -> Res
     let hadoop = NAMENODE_DEFAULT_KEYS
         .iter()
         .find(|(name, _)| *name == requested_key);
-    let key = hadoop.map_or_else(|| settings::own_key(requested_key), |(_, own)| own);
+    let key = hadoop.map_or_else(|| settings::hadal_key(requested_key), |(_, mapped)| mapped);
     let Some((value, origin)) = loaded.value(key) else {
         // Try to set the unknown key, only to get the resulting error. It suggests the closest
         // valid key.
@@ -149,7 +149,7 @@ fn defaults(console: &Console) {
     console.json(&json!(rows));
 }
 
-fn all(console: &Console, loaded: &Loaded) -> Result<()> {
+fn print_all(console: &Console, loaded: &Loaded) -> Result<()> {
     let table = toml::Table::try_from(&loaded.config)?;
     let keys = table.iter().flat_map(|(section, values)| {
         let names = values.as_table().into_iter().flat_map(toml::Table::keys);

@@ -73,8 +73,8 @@ pub(crate) enum Tls {
 pub(crate) struct Serial(Vec<u8>);
 
 /// Parses hexadecimal digits as openssl prints them, with or without colons.
-fn parse_serial(word: &str) -> Result<Serial, String> {
-    let digits: Option<Vec<u8>> = word
+fn parse_serial(text: &str) -> Result<Serial, String> {
+    let digits: Option<Vec<u8>> = text
         .chars()
         .filter(|digit| *digit != ':')
         .map(|digit| digit.to_digit(16).map(|digit| digit as u8))
@@ -89,10 +89,10 @@ fn parse_serial(word: &str) -> Result<Serial, String> {
     }
 }
 
-fn parse_role(word: &str) -> Result<Role, String> {
-    Role::parse(word).ok_or_else(|| {
-        let all: Vec<&str> = Role::ALL.into_iter().map(Role::as_str).collect();
-        format!("valid roles are {}", all.join(", "))
+fn parse_role(text: &str) -> Result<Role, String> {
+    Role::parse(text).ok_or_else(|| {
+        let roles: Vec<&str> = Role::ALL.into_iter().map(Role::as_str).collect();
+        format!("valid roles are {}", roles.join(", "))
     })
 }
 
@@ -150,8 +150,8 @@ fn renew(
 }
 
 /// Runs a `tls` subcommand.
-pub(crate) fn run(console: &Console, verb: &Tls) -> Result<i32> {
-    match verb {
+pub(crate) fn run(console: &Console, subcommand: &Tls) -> Result<i32> {
+    match subcommand {
         Tls::InitCa { dir, cluster } => {
             ClusterCa::init(dir, cluster)?;
             let (ca, key) = (dir.join(pki::CA_FILE), dir.join(pki::CA_KEY_FILE));
@@ -232,14 +232,14 @@ mod tests {
 
     #[test]
     fn serial_numbers_are_read_as_openssl_prints_them() {
-        for (word, bytes) in [
+        for (text, bytes) in [
             ("0a:1B:2c", Some(&[0x0a, 0x1b, 0x2c][..])),
             ("A1B", Some(&[0x0a, 0x1b][..])),
             ("", None),
             ("xyz", None),
         ] {
-            let serial = parse_serial(word).ok();
-            assert_eq!(serial, bytes.map(|bytes| Serial(bytes.to_vec())), "{word}");
+            let serial = parse_serial(text).ok();
+            assert_eq!(serial, bytes.map(|bytes| Serial(bytes.to_vec())), "{text}");
         }
     }
 }

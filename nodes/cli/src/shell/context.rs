@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Default number of files to process concurrently when `-t` is not given.
-const THREADS: usize = 16;
+const DEFAULT_THREADS: usize = 16;
 /// Maximum number of files to process concurrently.
 const THREADS_MAX: usize = 1024;
 
@@ -152,7 +152,7 @@ impl Shell {
     /// Returns the number of files to process concurrently, from `-t` or the default.
     pub(crate) fn threads(&self) -> Result<usize, Failure> {
         let Some(text) = self.args.value("t") else {
-            return Ok(THREADS);
+            return Ok(DEFAULT_THREADS);
         };
         let count: isize = self.number(text, "Illegal thread count, expected an integer")?;
         Ok(count.max(1).unsigned_abs().min(THREADS_MAX))
@@ -162,27 +162,27 @@ impl Shell {
     pub(crate) fn paths_or(&self, default: &str) -> Vec<String> {
         match &self.args.args[..] {
             [] => vec![default.into()],
-            some => some.to_vec(),
+            arguments => arguments.to_vec(),
         }
     }
 
     /// Looks up a path exactly as written, treating pattern characters and backslashes literally.
-    pub(crate) async fn lookup_literal(&self, written: &str) -> Result<PathData, Failure> {
-        self.file_systems.resolve(written)?.refresh().await
+    pub(crate) async fn lookup_literal(&self, argument: &str) -> Result<PathData, Failure> {
+        self.file_systems.resolve(argument)?.refresh().await
     }
 
     /// Expands an argument. A pattern yields its matches in sorted order. Any other path yields
     /// itself, whether or not it exists.
-    pub(crate) async fn expand(&self, written: &str) -> Result<Vec<PathData>, Failure> {
+    pub(crate) async fn expand(&self, argument: &str) -> Result<Vec<PathData>, Failure> {
         // The brackets around an IPv6 address are not a pattern.
-        let (uri, path) = written.split_at(uri::path_start(written));
+        let (uri, path) = argument.split_at(uri::path_start(argument));
         if !glob::is_pattern(path) {
-            let named = self
+            let literal = self
                 .lookup_literal(&format!("{uri}{}", glob::unescape(path)))
                 .await?;
-            return Ok(vec![match named.status {
-                Some(_) => named.matched_by(written)?,
-                None => named,
+            return Ok(vec![match literal.status {
+                Some(_) => literal.matched_by(argument)?,
+                None => literal,
             }]);
         }
         let mut found = Vec::new();
@@ -190,22 +190,22 @@ impl Shell {
             found.extend(self.expand_pattern(uri, &pattern).await?);
         }
         if found.is_empty() {
-            return Err(Failure::not_found(written));
+            return Err(Failure::not_found(argument));
         }
         found.sort_by(|a, b| a.path.cmp(&b.path));
         found.dedup_by(|a, b| a.path == b.path);
         found
             .into_iter()
-            .map(|path| path.matched_by(written))
+            .map(|path| path.matched_by(argument))
             .collect()
     }
 
     /// Like [`Shell::expand`], but fails unless the argument expands to exactly one path.
-    pub(crate) async fn expand_one(&self, written: &str) -> Result<PathData, Failure> {
-        let mut found = self.expand(written).await?;
+    pub(crate) async fn expand_one(&self, argument: &str) -> Result<PathData, Failure> {
+        let mut found = self.expand(argument).await?;
         match found.len() {
             1 => Ok(found.remove(0)),
-            _ => Err(Failure::path(written, "Too many matches")),
+            _ => Err(Failure::path(argument, "Too many matches")),
         }
     }
 
@@ -217,11 +217,11 @@ impl Shell {
             .take_while(|component| !glob::is_pattern(component))
             .map(str::len)
             .sum();
-        let (fixed, rest) = pattern.split_at(first);
-        let start = match fixed {
+        let (literal_prefix, rest) = pattern.split_at(first);
+        let start = match literal_prefix {
             "" => self.lookup_literal(".").await?,
             _ => {
-                self.lookup_literal(&format!("{uri}{}", glob::unescape(fixed)))
+                self.lookup_literal(&format!("{uri}{}", glob::unescape(literal_prefix)))
                     .await?
             }
         };
@@ -243,7 +243,7 @@ impl Shell {
                         listing => listing?,
                     };
                     for name in listing.invalid.iter().filter(|name| compiled.matches(name)) {
-                        self.print_error(&Failure::not_utf8(&directory.child(name).shown));
+                        self.print_error(&Failure::not_utf8(&directory.child(name).display_path));
                     }
                     next.extend(listing.entries.into_iter().filter(|entry| {
                         compiled.matches(entry.name()) && (is_last || entry.is_dir())
@@ -268,7 +268,7 @@ impl Shell {
     pub(crate) async fn children(&self, directory: &PathData) -> Result<Vec<PathData>, Failure> {
         let listing = directory.list().await?;
         for name in &listing.invalid {
-            self.print_error(&Failure::not_utf8(&directory.child(name).shown));
+            self.print_error(&Failure::not_utf8(&directory.child(name).display_path));
         }
         Ok(listing.entries)
     }
@@ -327,13 +327,13 @@ impl Walk {
     }
 }
 
-/// Yields the paths in `tops`, and if `recursive` is set, everything under them.
+/// Yields the paths in `roots`, and if `recursive` is set, everything under them.
 pub(crate) fn paths(
     shell: &Shell,
-    tops: Vec<PathData>,
+    roots: Vec<PathData>,
     recursive: bool,
 ) -> impl Stream<Item = PathData> {
-    let pending = tops.into_iter().rev().collect();
+    let pending = roots.into_iter().rev().collect();
     stream::unfold(Walk { pending }, move |mut walk| async move {
         let path = match recursive {
             true => walk.next(shell).await?,

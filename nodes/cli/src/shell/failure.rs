@@ -77,9 +77,9 @@ impl Failure {
     }
 
     /// Builds the error for a Hadoop feature that Hadal does not support.
-    pub(crate) fn unsupported(what: &str) -> Self {
+    pub(crate) fn unsupported(feature: &str) -> Self {
         Self::Message(format!(
-            "UnsupportedOperationException: {what} is not supported in this version"
+            "UnsupportedOperationException: {feature} is not supported in this version"
         ))
     }
 

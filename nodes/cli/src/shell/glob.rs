@@ -34,14 +34,14 @@ pub(crate) fn unescape(path: &str) -> String {
 /// by [`Pattern`] instead, so that their matches are returned in directory order.
 pub(crate) fn expand_braces(path: &str) -> Result<Vec<String>, String> {
     let mut from = 0;
-    while let Some((open, close)) = braces(path, from)? {
+    while let Some((open, close)) = find_braces(path, from)? {
         let inside = &path[open + 1..close];
         if !inside.contains('/') {
             from = close;
             continue;
         }
         let mut all = Vec::new();
-        for choice in choices(inside) {
+        for choice in split_alternatives(inside) {
             all.extend(expand_braces(&format!(
                 "{}{choice}{}",
                 &path[..open],
@@ -54,7 +54,7 @@ pub(crate) fn expand_braces(path: &str) -> Result<Vec<String>, String> {
 }
 
 /// Finds the next outermost pair of braces, starting at `from`.
-fn braces(path: &str, from: usize) -> Result<Option<(usize, usize)>, String> {
+fn find_braces(path: &str, from: usize) -> Result<Option<(usize, usize)>, String> {
     let (mut depth, mut open, mut escaped) = (0, 0, false);
     for (at, c) in path.char_indices() {
         if is_escaped(&mut escaped, c) || at < from {
@@ -86,7 +86,7 @@ fn braces(path: &str, from: usize) -> Result<Option<(usize, usize)>, String> {
 }
 
 /// Splits the text inside a pair of braces at its top-level commas.
-fn choices(inside: &str) -> Vec<&str> {
+fn split_alternatives(inside: &str) -> Vec<&str> {
     let (mut depth, mut start, mut escaped) = (0, 0, false);
     let mut all = Vec::new();
     for (at, c) in inside.char_indices() {
@@ -127,13 +127,13 @@ pub(crate) struct Pattern {
 impl Pattern {
     /// Compiles the pattern for one component.
     pub(crate) fn new(component: &str) -> Result<Self, String> {
-        let mut plain = vec![component.to_owned()];
+        let mut pending = vec![component.to_owned()];
         let mut alternatives = Vec::new();
-        while let Some(pattern) = plain.pop() {
-            match braces(&pattern, 0)? {
+        while let Some(pattern) = pending.pop() {
+            match find_braces(&pattern, 0)? {
                 Some((open, close)) => {
-                    for choice in choices(&pattern[open + 1..close]) {
-                        plain.push(format!(
+                    for choice in split_alternatives(&pattern[open + 1..close]) {
+                        pending.push(format!(
                             "{}{choice}{}",
                             &pattern[..open],
                             &pattern[close + 1..]
@@ -173,10 +173,10 @@ fn tokens(pattern: &str) -> Result<Vec<Token>, String> {
                         '\\' => chars.next().ok_or_else(unclosed)?,
                         c => c,
                     };
-                    let mut ahead = chars.clone();
-                    let high = match (ahead.next(), ahead.next()) {
+                    let mut lookahead = chars.clone();
+                    let high = match (lookahead.next(), lookahead.next()) {
                         (Some('-'), Some(high)) if high != ']' => {
-                            chars = ahead;
+                            chars = lookahead;
                             high
                         }
                         _ => low,
@@ -197,7 +197,7 @@ fn match_tokens(tokens: &[Token], name: &[char]) -> bool {
     let (mut t, mut n) = (0, 0);
     let mut backtrack: Option<(usize, usize)> = None;
     while n < name.len() {
-        let hit = match tokens.get(t) {
+        let is_match = match tokens.get(t) {
             Some(Token::Star) => {
                 backtrack = Some((t + 1, n));
                 t += 1;
@@ -213,7 +213,7 @@ fn match_tokens(tokens: &[Token], name: &[char]) -> bool {
             }
             None => false,
         };
-        if hit {
+        if is_match {
             t += 1;
             n += 1;
         } else if let Some((token, at)) = &mut backtrack {
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn patterns_match_like_hadoop() {
-        for (pattern, yes, no) in [
+        for (pattern, matching, non_matching) in [
             ("*", vec!["", "a", ".x"], vec![]),
             ("a*b*c", vec!["abc", "aXbYc", "abbcc"], vec!["ab", "abcd"]),
             ("?x", vec!["ax", "üx"], vec!["x", "aax"]),
@@ -246,10 +246,10 @@ mod tests {
             ("part-0000[0-3]", vec!["part-00002"], vec!["part-00004"]),
         ] {
             let compiled = Pattern::new(pattern).unwrap();
-            for name in yes {
+            for name in matching {
                 assert!(compiled.matches(name), "{pattern} should match {name}");
             }
-            for name in no {
+            for name in non_matching {
                 assert!(!compiled.matches(name), "{pattern} should not match {name}");
             }
         }

@@ -36,11 +36,11 @@ impl Interrupt {
     /// Registers a piece of unfinished work, which is tracked until the returned guard is dropped.
     /// Fails if the command has been interrupted, so that no new work starts.
     pub(crate) fn begin(&self) -> Result<Unfinished, Failure> {
-        let begun = self.0.send_if_modified(|state| {
+        let registered = self.0.send_if_modified(|state| {
             state.unfinished += usize::from(!state.stopped);
             !state.stopped
         });
-        if begun {
+        if registered {
             Ok(Unfinished(self.0.clone()))
         } else {
             Err(Failure::Stopped)

@@ -42,7 +42,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: DfsArgs) -> Resu
         console.error(format!("{}: {}", verb.name, failure.message()));
         return Ok(1);
     }
-    if let Some(problem) = check_count(&args) {
+    if let Some(problem) = check_argument_count(&args) {
         console.error(verb.usage_error(&problem));
         return Ok(USAGE);
     }
@@ -88,16 +88,16 @@ async fn run_until_signal(shell: &Arc<Shell>, mut signals: Signals) -> i32 {
 }
 
 /// Returns an error message if the number of arguments is wrong.
-fn check_count(args: &VerbArgs) -> Option<String> {
-    let (verb, got) = (args.verb, args.args.len());
-    if got < verb.min {
+fn check_argument_count(args: &VerbArgs) -> Option<String> {
+    let (verb, count) = (args.verb, args.args.len());
+    if count < verb.min {
         Some(format!(
-            "Not enough arguments: expected {} but got {got}",
+            "Not enough arguments: expected {} but got {count}",
             verb.min
         ))
-    } else if got > verb.max {
+    } else if count > verb.max {
         Some(format!(
-            "Too many arguments: expected {} but got {got}",
+            "Too many arguments: expected {} but got {count}",
             verb.max
         ))
     } else {
@@ -145,7 +145,7 @@ async fn run_verb(shell: &Arc<Shell>) -> i32 {
         name => Err(Failure::unsupported(&format!("dfs -{name}"))),
     };
     shell.report_error(outcome);
-    if shell.console.json && has_json(shell.verb().name) {
+    if shell.console.json && supports_json(shell.verb().name) {
         shell.console.json(&shell.take_rows());
     }
     shell.console.flush();
@@ -153,7 +153,7 @@ async fn run_verb(shell: &Arc<Shell>) -> i32 {
 }
 
 /// Returns whether a command supports JSON output.
-fn has_json(verb: &str) -> bool {
+fn supports_json(verb: &str) -> bool {
     matches!(
         verb,
         "ls" | "lsr" | "du" | "dus" | "df" | "count" | "stat" | "checksum" | "find"

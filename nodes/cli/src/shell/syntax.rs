@@ -27,7 +27,7 @@ pub(crate) struct Verb {
     pub(crate) supported: bool,
 }
 
-const MANY: usize = usize::MAX;
+const UNLIMITED: usize = usize::MAX;
 
 macro_rules! verb {
     ($name:literal, $flags:expr, $values:expr, $min:expr, $max:expr, $usage:expr, $about:literal) => {
@@ -45,7 +45,7 @@ macro_rules! verb {
     };
 }
 
-macro_rules! missing {
+macro_rules! unsupported {
     ($name:literal, $usage:literal, $about:literal) => {
         Verb {
             name: $name,
@@ -53,7 +53,7 @@ macro_rules! missing {
             flags: &[],
             values: &[],
             min: 0,
-            max: MANY,
+            max: UNLIMITED,
             usage: $usage,
             about: $about,
             supported: false,
@@ -87,52 +87,52 @@ const PUT_USAGE: &str = "[-f] [-p] [-l] [-d] [-t <thread count>] <localsrc> ... 
 /// All commands, in alphabetical order.
 #[rustfmt::skip]
 pub(crate) static VERBS: &[Verb] = &[
-    verb!("appendToFile", ["n"], [], 0, MANY, "[-n] <localsrc> ... <dst>", "Append local files to a file, creating it if needed; `-' reads standard input, -n: start a new block"),
-    verb!("cat", ["ignoreCrc"], [], 1, MANY, "[-ignoreCrc] <src> ...", "Write files to standard output"),
-    verb!("checksum", ["v"], [], 1, MANY, "[-v] <src> ...", "Print checksums of files"),
-    verb!("chgrp", ["R"], [], 2, MANY, "[-R] GROUP PATH...", "Change the group of paths; -R: apply recursively"),
-    verb!("chmod", ["R"], [], 2, MANY, "[-R] <MODE[,MODE]... | OCTALMODE> PATH...", "Change permissions, for example u+x,g-w or 755; -R: apply recursively"),
-    verb!("chown", ["R"], [], 2, MANY, "[-R] [OWNER][:[GROUP]] PATH...", "Change the owner and group of paths; -R: apply recursively"),
-    verb!("concat", [], [], 0, MANY, "<target path> <src path> <src path> ...", "Move the blocks of the source files to the end of the target and remove the sources, which must be in the same directory as the target"),
-    verb!("copyFromLocal", PUT_FLAGS, ["t", "q"], 1, MANY, PUT_USAGE, "Same as -put"),
-    verb!("copyToLocal", GET_FLAGS, ["t", "q"], 1, MANY, GET_USAGE, "Same as -get"),
-    verb!("count", ["q", "h", "v", "u", "x", "e", "s", "t"], [], 1, MANY, "[-q] [-h] [-v] [-u] [-x] <path> ...", "Count directories, files and bytes; -q: include quotas, -u: show only quotas, -h: human-readable sizes, -v: print a header"),
-    verb!("cp", ["f", "p", "d"], ["t", "q", "preserve"], 2, MANY, "[-f] [-p | -p[topax]] [-d] [-t <thread count>] <src> ... <dst>", "Copy files and directories within or between file systems; -f: overwrite, -p: preserve times, owner and mode, -pt, -po, -pp: preserve only times, owner or mode, -d: skip the temporary file, -t: number of files to copy in parallel"),
-    missing!("createSnapshot", "<snapshotDir> [<snapshotName>]", "Create a snapshot (not supported in this version)"),
-    missing!("deleteSnapshot", "<snapshotDir> <snapshotName>", "Delete a snapshot (not supported in this version)"),
-    verb!("df", ["h"], [], 0, MANY, "[-h] [<path> ...]", "Show capacity, used space and free space"),
-    verb!("du", DU_FLAGS, [], 0, MANY, "[-s] [-h] [-v] [-x] <path> ...", "Show file sizes and the space used by all replicas; -s: show only totals, -h: human-readable sizes, -v: print a header"),
-    verb!("dus", DU_FLAGS, [], 0, MANY, "<path> ...", "Deprecated: use -du -s"),
-    missing!("expunge", "[-immediate]", "Empty the trash (not supported in this version)"),
-    verb!("find", ["print", "print0", "a", "and", "H", "L"], ["name", "iname"], 0, MANY, "<path> ... <expression> ...", "Find paths; expressions: -name PATTERN, -iname PATTERN, -print, -print0"),
-    verb!("get", GET_FLAGS, ["t", "q"], 1, MANY, GET_USAGE, "Copy files and directories to the local disk; `-' writes to standard output"),
-    missing!("getfacl", "[-R] <path>", "Show an access control list (not supported in this version)"),
-    missing!("getfattr", "[-R] {-n name | -d} [-e en] <path>", "Show extended attributes (not supported in this version)"),
-    verb!("getmerge", ["nl", "skip-empty-file"], [], 2, MANY, "[-nl] [-skip-empty-file] <src> ... <localdst>", "Concatenate files into one local file; -nl: add a newline after each file"),
+    verb!("appendToFile", ["n"], [], 0, UNLIMITED, "[-n] <localsrc> ... <dst>", "Append local files to a file, creating it if needed; `-' reads standard input, -n: start a new block"),
+    verb!("cat", ["ignoreCrc"], [], 1, UNLIMITED, "[-ignoreCrc] <src> ...", "Write files to standard output"),
+    verb!("checksum", ["v"], [], 1, UNLIMITED, "[-v] <src> ...", "Print checksums of files"),
+    verb!("chgrp", ["R"], [], 2, UNLIMITED, "[-R] GROUP PATH...", "Change the group of paths; -R: apply recursively"),
+    verb!("chmod", ["R"], [], 2, UNLIMITED, "[-R] <MODE[,MODE]... | OCTALMODE> PATH...", "Change permissions, for example u+x,g-w or 755; -R: apply recursively"),
+    verb!("chown", ["R"], [], 2, UNLIMITED, "[-R] [OWNER][:[GROUP]] PATH...", "Change the owner and group of paths; -R: apply recursively"),
+    verb!("concat", [], [], 0, UNLIMITED, "<target path> <src path> <src path> ...", "Move the blocks of the source files to the end of the target and remove the sources, which must be in the same directory as the target"),
+    verb!("copyFromLocal", PUT_FLAGS, ["t", "q"], 1, UNLIMITED, PUT_USAGE, "Same as -put"),
+    verb!("copyToLocal", GET_FLAGS, ["t", "q"], 1, UNLIMITED, GET_USAGE, "Same as -get"),
+    verb!("count", ["q", "h", "v", "u", "x", "e", "s", "t"], [], 1, UNLIMITED, "[-q] [-h] [-v] [-u] [-x] <path> ...", "Count directories, files and bytes; -q: include quotas, -u: show only quotas, -h: human-readable sizes, -v: print a header"),
+    verb!("cp", ["f", "p", "d"], ["t", "q", "preserve"], 2, UNLIMITED, "[-f] [-p | -p[topax]] [-d] [-t <thread count>] <src> ... <dst>", "Copy files and directories within or between file systems; -f: overwrite, -p: preserve times, owner and mode, -pt, -po, -pp: preserve only times, owner or mode, -d: skip the temporary file, -t: number of files to copy in parallel"),
+    unsupported!("createSnapshot", "<snapshotDir> [<snapshotName>]", "Create a snapshot (not supported in this version)"),
+    unsupported!("deleteSnapshot", "<snapshotDir> <snapshotName>", "Delete a snapshot (not supported in this version)"),
+    verb!("df", ["h"], [], 0, UNLIMITED, "[-h] [<path> ...]", "Show capacity, used space and free space"),
+    verb!("du", DU_FLAGS, [], 0, UNLIMITED, "[-s] [-h] [-v] [-x] <path> ...", "Show file sizes and the space used by all replicas; -s: show only totals, -h: human-readable sizes, -v: print a header"),
+    verb!("dus", DU_FLAGS, [], 0, UNLIMITED, "<path> ...", "Deprecated: use -du -s"),
+    unsupported!("expunge", "[-immediate]", "Empty the trash (not supported in this version)"),
+    verb!("find", ["print", "print0", "a", "and", "H", "L"], ["name", "iname"], 0, UNLIMITED, "<path> ... <expression> ...", "Find paths; expressions: -name PATTERN, -iname PATTERN, -print, -print0"),
+    verb!("get", GET_FLAGS, ["t", "q"], 1, UNLIMITED, GET_USAGE, "Copy files and directories to the local disk; `-' writes to standard output"),
+    unsupported!("getfacl", "[-R] <path>", "Show an access control list (not supported in this version)"),
+    unsupported!("getfattr", "[-R] {-n name | -d} [-e en] <path>", "Show extended attributes (not supported in this version)"),
+    verb!("getmerge", ["nl", "skip-empty-file"], [], 2, UNLIMITED, "[-nl] [-skip-empty-file] <src> ... <localdst>", "Concatenate files into one local file; -nl: add a newline after each file"),
     verb!("head", [], [], 1, 1, "<file>", "Show the first KiB of a file"),
-    verb!("help", [], [], 0, MANY, "[cmd ...]", "Show help for commands"),
-    verb!("ls", LS_FLAGS, [], 0, MANY, "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", "List directories; -C: print only paths, -d: list directories themselves instead of their contents, -h: human-readable sizes, -q: print ? for unprintable characters, -R: list recursively, -t: sort by time, -S: sort by size, -r: reverse the order, -u: use access times"),
-    verb!("lsr", LS_FLAGS, [], 0, MANY, "[<path> ...]", "Deprecated: use -ls -R"),
-    verb!("mkdir", ["p"], [], 1, MANY, "[-p] <path> ...", "Create directories; -p: create parents as needed and ignore existing directories"),
-    verb!("moveFromLocal", PUT_FLAGS, ["t", "q"], 1, MANY, PUT_USAGE, "Like -put, but remove each local file once it has been copied"),
-    verb!("moveToLocal", GET_FLAGS, ["t", "q"], 2, MANY, GET_USAGE, "Like -get, but remove each source file once it has been copied"),
-    verb!("mv", [], [], 2, MANY, "<src> ... <dst>", "Rename files and directories"),
-    verb!("put", PUT_FLAGS, ["t", "q"], 1, MANY, PUT_USAGE, "Copy local files and directories to the cluster; `-' reads standard input, -f: overwrite, -p: preserve times, owner and mode, -l: store a single replica, -d: skip the temporary file, -t: number of files to copy in parallel"),
-    missing!("renameSnapshot", "<snapshotDir> <oldName> <newName>", "Rename a snapshot (not supported in this version)"),
-    verb!("rm", RM_FLAGS, [], 1, MANY, "[-f] [-r|-R] [-skipTrash] [-safely] <src> ...", "Remove files; -r: remove directories recursively, -f: ignore missing paths. There is no trash, so removal is permanent"),
-    verb!("rmdir", ["ignore-fail-on-non-empty"], [], 1, MANY, "[--ignore-fail-on-non-empty] <dir> ...", "Remove empty directories"),
-    verb!("rmr", RM_FLAGS, [], 1, MANY, "<src> ...", "Deprecated: use -rm -r"),
-    missing!("setfacl", "[-R] [{-b|-k} {-m|-x <acl_spec>} <path>]|[--set <acl_spec> <path>]", "Change an access control list (not supported in this version)"),
-    missing!("setfattr", "{-n name [-v value] | -x name} <path>", "Change extended attributes (not supported in this version)"),
-    verb!("setrep", ["R", "w"], [], 2, MANY, "[-R] [-w] <rep> <path> ...", "Set the replication factor of a file, or of all files under a directory; -w: wait for replication to finish"),
-    verb!("stat", ["R"], [], 1, MANY, "[format] <path> ...", "Show the status of paths; format: %a %A mode, %b bytes, %F type, %g group, %n name, %o block size, %r replication, %u owner, %x %X access time, %y %Y modification time"),
+    verb!("help", [], [], 0, UNLIMITED, "[cmd ...]", "Show help for commands"),
+    verb!("ls", LS_FLAGS, [], 0, UNLIMITED, "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", "List directories; -C: print only paths, -d: list directories themselves instead of their contents, -h: human-readable sizes, -q: print ? for unprintable characters, -R: list recursively, -t: sort by time, -S: sort by size, -r: reverse the order, -u: use access times"),
+    verb!("lsr", LS_FLAGS, [], 0, UNLIMITED, "[<path> ...]", "Deprecated: use -ls -R"),
+    verb!("mkdir", ["p"], [], 1, UNLIMITED, "[-p] <path> ...", "Create directories; -p: create parents as needed and ignore existing directories"),
+    verb!("moveFromLocal", PUT_FLAGS, ["t", "q"], 1, UNLIMITED, PUT_USAGE, "Like -put, but remove each local file once it has been copied"),
+    verb!("moveToLocal", GET_FLAGS, ["t", "q"], 2, UNLIMITED, GET_USAGE, "Like -get, but remove each source file once it has been copied"),
+    verb!("mv", [], [], 2, UNLIMITED, "<src> ... <dst>", "Rename files and directories"),
+    verb!("put", PUT_FLAGS, ["t", "q"], 1, UNLIMITED, PUT_USAGE, "Copy local files and directories to the cluster; `-' reads standard input, -f: overwrite, -p: preserve times, owner and mode, -l: store a single replica, -d: skip the temporary file, -t: number of files to copy in parallel"),
+    unsupported!("renameSnapshot", "<snapshotDir> <oldName> <newName>", "Rename a snapshot (not supported in this version)"),
+    verb!("rm", RM_FLAGS, [], 1, UNLIMITED, "[-f] [-r|-R] [-skipTrash] [-safely] <src> ...", "Remove files; -r: remove directories recursively, -f: ignore missing paths. There is no trash, so removal is permanent"),
+    verb!("rmdir", ["ignore-fail-on-non-empty"], [], 1, UNLIMITED, "[--ignore-fail-on-non-empty] <dir> ...", "Remove empty directories"),
+    verb!("rmr", RM_FLAGS, [], 1, UNLIMITED, "<src> ...", "Deprecated: use -rm -r"),
+    unsupported!("setfacl", "[-R] [{-b|-k} {-m|-x <acl_spec>} <path>]|[--set <acl_spec> <path>]", "Change an access control list (not supported in this version)"),
+    unsupported!("setfattr", "{-n name [-v value] | -x name} <path>", "Change extended attributes (not supported in this version)"),
+    verb!("setrep", ["R", "w"], [], 2, UNLIMITED, "[-R] [-w] <rep> <path> ...", "Set the replication factor of a file, or of all files under a directory; -w: wait for replication to finish"),
+    verb!("stat", ["R"], [], 1, UNLIMITED, "[format] <path> ...", "Show the status of paths; format: %a %A mode, %b bytes, %F type, %g group, %n name, %o block size, %r replication, %u owner, %x %X access time, %y %Y modification time"),
     verb!("tail", ["f"], ["s"], 1, 1, "[-f] [-s <sleep interval>] <file>", "Show the last KiB of a file; -f: keep printing as it grows"),
     verb!("test", ["d", "e", "f", "s", "w", "r", "z"], [], 1, 1, "-[defswrz] <path>", "Test a path and report the result in the exit code; -d: is a directory, -e: exists, -f: is a file, -s: is not empty, -w: is writable, -r: is readable, -z: is empty"),
-    verb!("text", ["ignoreCrc"], [], 1, MANY, "[-ignoreCrc] <src> ...", "Write plain files to standard output; compressed and sequence files are not supported in this version"),
-    verb!("touch", ["a", "m", "c"], ["t"], 1, MANY, "[-a] [-m] [-t TIMESTAMP (yyyyMMdd:HHmmss)] [-c] <path> ...", "Update timestamps, creating missing files; -a: only the access time, -m: only the modification time, -c: do not create files"),
-    verb!("touchz", [], [], 1, MANY, "<path> ...", "Create empty files"),
-    verb!("truncate", ["w"], [], 2, MANY, "[-w] <length> <path> ...", "Truncate files to the given length; -w: wait for block recovery to finish"),
-    verb!("usage", [], [], 0, MANY, "[cmd ...]", "Show usage lines"),
+    verb!("text", ["ignoreCrc"], [], 1, UNLIMITED, "[-ignoreCrc] <src> ...", "Write plain files to standard output; compressed and sequence files are not supported in this version"),
+    verb!("touch", ["a", "m", "c"], ["t"], 1, UNLIMITED, "[-a] [-m] [-t TIMESTAMP (yyyyMMdd:HHmmss)] [-c] <path> ...", "Update timestamps, creating missing files; -a: only the access time, -m: only the modification time, -c: do not create files"),
+    verb!("touchz", [], [], 1, UNLIMITED, "<path> ...", "Create empty files"),
+    verb!("truncate", ["w"], [], 2, UNLIMITED, "[-w] <length> <path> ...", "Truncate files to the given length; -w: wait for block recovery to finish"),
+    verb!("usage", [], [], 0, UNLIMITED, "[cmd ...]", "Show usage lines"),
 ];
 
 /// Looks up a command by its name, without the leading dash.
@@ -157,11 +157,13 @@ impl Verb {
     }
 
     pub(crate) fn deprecated(&self) -> Option<&'static Deprecated> {
-        DEPRECATED.iter().find(|old| old.name == self.name)
+        DEPRECATED
+            .iter()
+            .find(|deprecation| deprecation.name == self.name)
     }
 
     /// Returns whether `word` is one of this command's options, with or without a value.
-    pub(crate) fn knows(&self, word: &str) -> bool {
+    pub(crate) fn has_option(&self, word: &str) -> bool {
         self.flags.contains(&word) || self.values.contains(&word)
     }
 
@@ -177,7 +179,7 @@ impl Verb {
                 .action(ArgAction::Help)
                 .help("Print help"),
         );
-        let named = |name: &'static str| {
+        let build_arg = |name: &'static str| {
             let arg = Arg::new(name);
             let mut letters = name.chars();
             match (letters.next(), letters.next()) {
@@ -186,11 +188,11 @@ impl Verb {
             }
         };
         for flag in self.flags {
-            command = command.arg(named(flag).action(ArgAction::Count));
+            command = command.arg(build_arg(flag).action(ArgAction::Count));
         }
         for value in self.values {
             command = command.arg(
-                named(value)
+                build_arg(value)
                     .action(ArgAction::Append)
                     .allow_hyphen_values(true)
                     .value_name("VALUE"),
@@ -238,8 +240,10 @@ impl VerbArgs {
     fn from_matches(verb: &'static Verb, matches: &ArgMatches) -> Self {
         let flags = verb.flags.iter().copied();
         let given = flags.filter(|flag| matches.get_count(flag) > 0);
-        let implied = verb.deprecated().map(|old| old.implied_flag);
-        let all = |name: &str| {
+        let implied = verb
+            .deprecated()
+            .map(|deprecation| deprecation.implied_flag);
+        let values_of = |name: &str| {
             matches
                 .get_many::<String>(name)
                 .into_iter()
@@ -250,8 +254,12 @@ impl VerbArgs {
         Self {
             verb,
             flags: given.chain(implied).collect(),
-            values: verb.values.iter().map(|name| (*name, all(name))).collect(),
-            args: all("args"),
+            values: verb
+                .values
+                .iter()
+                .map(|name| (*name, values_of(name)))
+                .collect(),
+            args: values_of("args"),
         }
     }
 }

@@ -79,12 +79,12 @@ impl<F: FnMut(&str)> Utf8Writer<F> {
 impl<F: FnMut(&str)> Write for Utf8Writer<F> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.pending.extend_from_slice(bytes);
-        let whole = match std::str::from_utf8(&self.pending) {
+        let complete_len = match std::str::from_utf8(&self.pending) {
             Err(error) if error.error_len().is_none() => error.valid_up_to(),
             _ => self.pending.len(),
         };
-        (self.print)(&String::from_utf8_lossy(&self.pending[..whole]));
-        self.pending.drain(..whole);
+        (self.print)(&String::from_utf8_lossy(&self.pending[..complete_len]));
+        self.pending.drain(..complete_len);
         Ok(bytes.len())
     }
 
@@ -107,9 +107,9 @@ pub(crate) fn xml_value(
             .try_for_each(|value| xml_value(out, indent, name, value)),
         Value::Object(values) => {
             writeln!(out, "{indent}<{name}>")?;
-            let deeper = format!("{indent}  ");
+            let child_indent = format!("{indent}  ");
             for (name, value) in values {
-                xml_value(out, &deeper, name, value)?;
+                xml_value(out, &child_indent, name, value)?;
             }
             writeln!(out, "{indent}</{name}>")
         }
@@ -149,22 +149,22 @@ pub(crate) mod tests {
     /// according to HDFS's rules.
     pub(crate) fn texts(xml: &str, name: &str) -> Vec<String> {
         let mut reader = Reader::from_str(xml);
-        let (mut texts, mut within) = (Vec::new(), false);
+        let (mut texts, mut in_element) = (Vec::new(), false);
         loop {
             match reader.read_event().expect("the XML is well formed") {
                 Event::Start(start) if start.name().as_ref() == name => {
-                    within = true;
+                    in_element = true;
                     texts.push(String::new());
                 }
-                Event::End(_) => within = false,
-                Event::Text(text) if within => {
+                Event::End(_) => in_element = false,
+                Event::Text(text) if in_element => {
                     let text = text.xml10_content();
                     texts
                         .last_mut()
                         .expect("an element is open")
                         .push_str(&text);
                 }
-                Event::GeneralRef(reference) if within => {
+                Event::GeneralRef(reference) if in_element => {
                     let c = match reference
                         .resolve_char_ref()
                         .expect("the character reference is valid")
@@ -185,10 +185,10 @@ pub(crate) mod tests {
         }
         let is_char = |c: char| matches!(c, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
         assert!(texts.iter().all(|text| text.chars().all(is_char)));
-        texts.iter().map(|text| unmangled(text)).collect()
+        texts.iter().map(|text| unescape(text)).collect()
     }
 
-    fn unmangled(text: &str) -> String {
+    fn unescape(text: &str) -> String {
         let mut parts = text.split('\\');
         let mut out = parts.next().unwrap_or_default().to_owned();
         for part in parts {
@@ -207,12 +207,12 @@ pub(crate) mod tests {
     fn escape_codes_are_masked_across_write_boundaries() {
         let name = "日本\u{1b}[2J🦀\u{9b}é";
         for piece in 1..=name.len() {
-            let mut shown = String::new();
-            let mut out = Utf8Writer::new(|text| shown.push_str(&printable(text)));
+            let mut printed = String::new();
+            let mut out = Utf8Writer::new(|text| printed.push_str(&printable(text)));
             for bytes in name.as_bytes().chunks(piece) {
                 out.write_all(bytes).expect("the write should succeed");
             }
-            assert_eq!(shown, "日本?[2J🦀?é", "in pieces of {piece}");
+            assert_eq!(printed, "日本?[2J🦀?é", "in pieces of {piece}");
         }
     }
 

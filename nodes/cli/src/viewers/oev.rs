@@ -47,9 +47,9 @@ type Fields = Vec<(&'static str, Value)>;
 /// returns an error.
 pub(crate) fn run(console: &Console, args: &OevArgs) -> Result<i32> {
     let input = &args.files.input;
-    let shown = || input.display().to_string();
-    let bytes = std::fs::read(input).with_context(|| format!("cannot read {}", shown()))?;
-    let view = SegmentView::new(Bytes::from(bytes)).with_context(shown)?;
+    let render = || input.display().to_string();
+    let bytes = std::fs::read(input).with_context(|| format!("cannot read {}", render()))?;
+    let view = SegmentView::new(Bytes::from(bytes)).with_context(render)?;
     args.files
         .show(console, |out| write(out, view, args.processor))
 }
@@ -66,17 +66,18 @@ fn write(out: &mut dyn Write, view: SegmentView, processor: Processor) -> Result
     let mut counts: BTreeMap<&'static str, u64> = BTreeMap::new();
     let mut corruption = None;
     for record in view {
-        let (record, edit) = match record.map(|record| (edit_of(record.payload.clone()), record)) {
-            Ok((Ok(edit), record)) => (record, edit),
-            Ok((Err(error), record)) => {
-                corruption = Some(format!("cannot decode edit {}: {error}", record.txid));
-                break;
-            }
-            Err(error) => {
-                corruption = Some(error.to_string());
-                break;
-            }
-        };
+        let (record, edit) =
+            match record.map(|record| (decode_edit(record.payload.clone()), record)) {
+                Ok((Ok(edit), record)) => (record, edit),
+                Ok((Err(error), record)) => {
+                    corruption = Some(format!("cannot decode edit {}: {error}", record.txid));
+                    break;
+                }
+                Err(error) => {
+                    corruption = Some(error.to_string());
+                    break;
+                }
+            };
         let (opcode, fields) = fields(&record, &edit);
         match processor {
             Processor::Xml => xml(out, opcode, &fields)?,
@@ -105,7 +106,7 @@ fn write(out: &mut dyn Write, view: SegmentView, processor: Processor) -> Result
     }
 }
 
-fn edit_of(payload: Bytes) -> Result<Edit, DecodeError> {
+fn decode_edit(payload: Bytes) -> Result<Edit, DecodeError> {
     decode_versioned(payload, FormatRange::KNOWN)
 }
 
@@ -118,14 +119,14 @@ fn xml(out: &mut dyn Write, opcode: &str, fields: &Fields) -> std::io::Result<()
 }
 
 /// Converts a field for output.
-trait Shown {
-    fn shown(&self) -> Value;
+trait Render {
+    fn render(&self) -> Value;
 }
 
-macro_rules! shown_as_numbers {
+macro_rules! render_as_numbers {
     ($($ty:ty: $number:expr),* $(,)?) => {
-        $(impl Shown for $ty {
-            fn shown(&self) -> Value {
+        $(impl Render for $ty {
+            fn render(&self) -> Value {
                 let number: fn(&$ty) -> u64 = $number;
                 json!(number(self))
             }
@@ -133,7 +134,7 @@ macro_rules! shown_as_numbers {
     };
 }
 
-shown_as_numbers! {
+render_as_numbers! {
     u16: |number| u64::from(*number),
     u64: |number| *number,
     InodeId: |inode| inode.0,
@@ -144,20 +145,20 @@ shown_as_numbers! {
     FormatVersion: |version| u64::from(version.0),
 }
 
-impl Shown for String {
-    fn shown(&self) -> Value {
+impl Render for String {
+    fn render(&self) -> Value {
         json!(self)
     }
 }
 
-impl Shown for ClientId {
-    fn shown(&self) -> Value {
+impl Render for ClientId {
+    fn render(&self) -> Value {
         json!(format!("{:032x}", self.0))
     }
 }
 
-impl Shown for Block {
-    fn shown(&self) -> Value {
+impl Render for Block {
+    fn render(&self) -> Value {
         json!({
             "BLOCK_ID": self.id.0,
             "NUM_BYTES": self.length,
@@ -166,21 +167,21 @@ impl Shown for Block {
     }
 }
 
-impl Shown for PipelineMember {
-    fn shown(&self) -> Value {
+impl Render for PipelineMember {
+    fn render(&self) -> Value {
         json!(self.name)
     }
 }
 
-impl<T: Shown> Shown for Option<T> {
-    fn shown(&self) -> Value {
-        self.as_ref().map_or(Value::Null, Shown::shown)
+impl<T: Render> Render for Option<T> {
+    fn render(&self) -> Value {
+        self.as_ref().map_or(Value::Null, Render::render)
     }
 }
 
-impl<T: Shown> Shown for Vec<T> {
-    fn shown(&self) -> Value {
-        self.iter().map(Shown::shown).collect()
+impl<T: Render> Render for Vec<T> {
+    fn render(&self) -> Value {
+        self.iter().map(Render::render).collect()
     }
 }
 
@@ -189,7 +190,7 @@ impl<T: Shown> Shown for Vec<T> {
 macro_rules! opcode_and_fields {
     ($op:expr; $($(#[$attribute:meta])* $variant:ident $opcode:literal { $($field:ident $name:literal),* })*) => {
         match $op {
-            $($(#[$attribute])* EditOp::$variant { $($field),* } => ($opcode, vec![$(($name, $field.shown())),*]),)*
+            $($(#[$attribute])* EditOp::$variant { $($field),* } => ($opcode, vec![$(($name, $field.render())),*]),)*
         }
     };
 }
@@ -202,7 +203,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         ("TIMESTAMP", json!(edit.time_ms)),
     ];
     if edit.client.0 != 0 {
-        fields.push(("RPC_CLIENTID", edit.client.shown()));
+        fields.push(("RPC_CLIENTID", edit.client.render()));
         fields.push(("RPC_CALLID", json!(edit.call.0)));
     }
     let (opcode, op_fields): (&'static str, Fields) = opcode_and_fields! { &edit.op;
@@ -255,7 +256,7 @@ mod tests {
     use super::*;
     use hadal_types::CallId;
 
-    fn shown(op: EditOp) -> String {
+    fn render(op: EditOp) -> String {
         let record = Record {
             epoch: Epoch(3),
             txid: TxId(9),
@@ -275,7 +276,7 @@ mod tests {
 
     #[test]
     fn edit_is_written_as_record_with_data() {
-        let text = shown(EditOp::Close {
+        let text = render(EditOp::Close {
             inode: InodeId(7),
             last: Some(Block {
                 id: BlockId(1),
@@ -292,7 +293,7 @@ mod tests {
 
     #[test]
     fn names_are_escaped_and_absent_fields_are_omitted() {
-        let text = shown(EditOp::Rename {
+        let text = render(EditOp::Rename {
             inode: InodeId(7),
             to_parent: InodeId(1),
             to_name: "a<b>&\u{1}".into(),
@@ -303,7 +304,7 @@ mod tests {
             "{text}"
         );
         assert!(!text.contains("REPLACED"), "{text}");
-        let text = shown(EditOp::Concat {
+        let text = render(EditOp::Concat {
             target: InodeId(7),
             sources: vec![InodeId(8), InodeId(9)],
         });

@@ -87,8 +87,8 @@ pub(crate) fn run(console: &Console, args: OivArgs) -> Result<i32> {
     let read = run_on_this_thread(ShardOptions::new("oiv"), |shard| async move {
         read_image(shard.disk(), &Cores, &path).await
     })?;
-    let shown = || args.files.input.display().to_string();
-    let image = read.with_context(shown)?;
+    let display_path = || args.files.input.display().to_string();
+    let image = read.with_context(display_path)?;
     args.files.show(console, |out| {
         match args.processor {
             Processor::Delimited => table(out, &image.view, args.delimiter)?,
@@ -236,7 +236,7 @@ fn table(out: &mut dyn Write, view: &View, delimiter: u8) -> Result<()> {
 fn distribution(out: &mut dyn Write, view: &View, args: &OivArgs) -> IoResult<()> {
     // File counts, keyed by the upper bound of each size range. The last range is open-ended.
     let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
-    let (mut files, mut directories, mut blocks, mut space, mut longest) =
+    let (mut files, mut directories, mut blocks, mut space, mut max_file_size) =
         (0u64, 0u64, 0u64, 0u64, 0);
     for inode in view.inodes() {
         let Some(file) = &inode.file else {
@@ -249,19 +249,19 @@ fn distribution(out: &mut dyn Write, view: &View, args: &OivArgs) -> IoResult<()
         files += 1;
         blocks += file.blocks.len() as u64;
         space = space.saturating_add(length.saturating_mul(u64::from(file.replication)));
-        longest = length.max(longest);
+        max_file_size = length.max(max_file_size);
     }
     writeln!(out, "Size\tNumFiles")?;
-    for (upto, count) in counts {
-        let from = upto.saturating_sub(args.step);
+    for (upper_bound, count) in counts {
+        let from = upper_bound.saturating_sub(args.step);
         let size = if args.format {
             format!(
                 "({}, {}]",
                 humanize::binary(from, "B", 2),
-                humanize::binary(upto, "B", 2)
+                humanize::binary(upper_bound, "B", 2)
             )
         } else {
-            upto.to_string()
+            upper_bound.to_string()
         };
         writeln!(out, "{size}\t{count}")?;
     }
@@ -269,7 +269,7 @@ fn distribution(out: &mut dyn Write, view: &View, args: &OivArgs) -> IoResult<()
     writeln!(out, "totalDirectories = {directories}")?;
     writeln!(out, "totalBlocks = {blocks}")?;
     writeln!(out, "totalSpace = {space}")?;
-    writeln!(out, "maxFileSize = {longest}")
+    writeln!(out, "maxFileSize = {max_file_size}")
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Number of blocks to request at a time.
-const PAGE: u32 = 1_000;
+const PAGE_SIZE: u32 = 1_000;
 /// Retry limit and delay for a move that a busy DataNode rejected.
 const BUSY_TRIES: u32 = 20;
 const BUSY_WAIT: Duration = Duration::from_millis(500);
@@ -34,7 +34,7 @@ pub(super) struct Outcome {
     /// source and the target.
     pub(super) too_large: u64,
     /// Whether every block on every source was considered.
-    pub(super) saw_all: bool,
+    pub(super) scanned_all_blocks: bool,
 }
 
 /// A snapshot of the DataNodes for one iteration.
@@ -46,9 +46,9 @@ struct Nodes {
 impl Nodes {
     /// Returns the blocks in a page, each paired with the DataNodes that hold a replica of it.
     fn candidates<'a>(&'a self, page: &'a BlocksPage) -> impl Iterator<Item = Candidate> + 'a {
-        page.blocks.iter().map(|held| Candidate {
-            block: held.block,
-            holders: held
+        page.blocks.iter().map(|entry| Candidate {
+            block: entry.block,
+            holders: entry
                 .holders
                 .iter()
                 .filter_map(|at| page.holders.get(*at as usize))
@@ -69,11 +69,13 @@ pub(super) struct Mover<'a> {
 }
 
 /// Describes a DataNode as the target of a move. The DataNode chooses the storage itself.
-fn target_of(node: &DatanodeStatus) -> ReplicaTarget {
-    let good = node.storages.iter().find(|storage| !storage.failed);
+fn move_target(node: &DatanodeStatus) -> ReplicaTarget {
+    let healthy_storage = node.storages.iter().find(|storage| !storage.failed);
     ReplicaTarget {
         datanode: node.uuid,
-        storage: good.map(|storage| storage.storage).unwrap_or_default(),
+        storage: healthy_storage
+            .map(|storage| storage.storage)
+            .unwrap_or_default(),
         name: node.name.clone(),
         address: node.address,
         shards: node.shards,
@@ -107,7 +109,7 @@ impl<'a> Mover<'a> {
             racks: racks.collect(),
             holders: all
                 .iter()
-                .map(|node| (node.uuid, target_of(node)))
+                .map(|node| (node.uuid, move_target(node)))
                 .collect(),
         })
     }
@@ -127,7 +129,7 @@ impl<'a> Mover<'a> {
         let (mut pages, mut copies) = (FuturesUnordered::new(), FuturesUnordered::new());
         let deadline = tokio::time::sleep(Duration::from_millis(settings.max_iteration_time.0));
         let mut deadline = std::pin::pin!(deadline);
-        let mut in_time = true;
+        let mut before_deadline = true;
         loop {
             while let Some(source) = dispatch.poll_source() {
                 let after = self.cursors.get(&source).copied().flatten();
@@ -162,8 +164,8 @@ impl<'a> Mover<'a> {
                     }
                     dispatch.handle_done(next.block.id, outcome.is_ok());
                 }
-                () = &mut deadline, if in_time => {
-                    in_time = false;
+                () = &mut deadline, if before_deadline => {
+                    before_deadline = false;
                     dispatch.stop();
                 }
             }
@@ -174,7 +176,7 @@ impl<'a> Mover<'a> {
             bytes_moved: dispatch.bytes_moved,
             smallest,
             too_large: dispatch.too_large,
-            saw_all: from_start && in_time,
+            scanned_all_blocks: from_start && before_deadline,
         };
         self.moved = dispatch.into_moved();
         self.moved.retain(|block| !moved_before.contains(block));
@@ -188,13 +190,13 @@ impl<'a> Mover<'a> {
         plan: &Plan,
         outcome: &Outcome,
     ) -> Result<Option<String>> {
-        if outcome.moves > 0 || outcome.failed > 0 || !outcome.saw_all {
+        if outcome.moves > 0 || outcome.failed > 0 || !outcome.scanned_all_blocks {
             return Ok(None);
         }
         if self.smaller_blocks_could_move(plan).await? {
-            let least = self.operator.config.balancer.min_block_size;
+            let min_size = self.operator.config.balancer.min_block_size;
             return Ok(Some(format!(
-                "No block can be moved: all blocks that would improve the balance are smaller than balancer.min_block_size ({least}). Exiting..."
+                "No block can be moved: all blocks that would improve the balance are smaller than balancer.min_block_size ({min_size}). Exiting..."
             )));
         }
         let too_large =
@@ -211,16 +213,16 @@ impl<'a> Mover<'a> {
         let nodes = self.nodes().await?;
         let racks = nodes.racks.clone();
         let mut dispatch = Dispatch::new(plan, racks, BTreeSet::new(), self.limits());
-        let mut seen: BTreeMap<DatanodeUuid, (usize, Option<u64>)> = BTreeMap::new();
+        let mut progress: BTreeMap<DatanodeUuid, (usize, Option<u64>)> = BTreeMap::new();
         while let Some(source) = dispatch.poll_source() {
-            let (pages, after) = seen.get(&source).copied().unwrap_or_default();
+            let (pages, after) = progress.get(&source).copied().unwrap_or_default();
             let (_, page) = self.page(source, after, 1).await?;
-            let more = page.next.is_some() && pages + 1 < SMALL_PAGES_MAX;
-            dispatch.handle_blocks(source, nodes.candidates(&page), more);
+            let has_more = page.next.is_some() && pages + 1 < SMALL_PAGES_MAX;
+            dispatch.handle_blocks(source, nodes.candidates(&page), has_more);
             if dispatch.poll_move().is_some() {
                 return Ok(true);
             }
-            seen.insert(source, (pages + 1, page.next));
+            progress.insert(source, (pages + 1, page.next));
         }
         Ok(false)
     }
@@ -237,7 +239,7 @@ impl<'a> Mover<'a> {
             datanode: source,
             after,
             min_bytes: min_bytes.max(1),
-            limit: PAGE,
+            limit: PAGE_SIZE,
         };
         async move {
             match operator.ask_active(&request).await? {

@@ -22,8 +22,8 @@ impl Lock {
     pub(super) async fn take(dfs: &Dfs) -> Result<Option<Self>> {
         if dfs.try_file_status(PATH).await?.is_some() {
             match dfs.append(PATH, &AppendOptions::default()).await {
-                Ok(mut left) => {
-                    left.close().await?;
+                Ok(mut abandoned_file) => {
+                    abandoned_file.close().await?;
                     dfs.delete(PATH, false).await?;
                 }
                 Err(error) if error.class() == Some(FaultClass::AlreadyBeingCreated) => {

@@ -84,9 +84,9 @@ pub(crate) struct BalancerArgs {
 }
 
 /// A list of DataNodes given by the operator.
-struct Names(BTreeSet<String>);
+struct NodeList(BTreeSet<String>);
 
-impl Names {
+impl NodeList {
     /// Parses an inline list, or reads `@FILE` with one name per line.
     fn read(list: Option<&str>) -> Result<Self> {
         let text = match list.and_then(|list| list.strip_prefix('@')) {
@@ -113,17 +113,17 @@ impl Names {
 
 /// The DataNodes that the operator selected for balancing.
 struct Selection {
-    include: Names,
-    exclude: Names,
-    source: Names,
+    include: NodeList,
+    exclude: NodeList,
+    source: NodeList,
 }
 
 impl Selection {
     fn read(args: &BalancerArgs) -> Result<Self> {
         Ok(Self {
-            include: Names::read(args.include.as_deref())?,
-            exclude: Names::read(args.exclude.as_deref())?,
-            source: Names::read(args.source.as_deref())?,
+            include: NodeList::read(args.include.as_deref())?,
+            exclude: NodeList::read(args.exclude.as_deref())?,
+            source: NodeList::read(args.source.as_deref())?,
         })
     }
 
@@ -143,28 +143,28 @@ struct Totals {
     bytes_left: u64,
     average_percent: f64,
     /// Time spent in iterations, excluding the pauses between them.
-    moving: Duration,
+    move_time: Duration,
 }
 
 impl Totals {
     /// Adds an iteration's results and duration to the totals.
-    fn add(&mut self, outcome: &Outcome, took: Duration) {
+    fn add(&mut self, outcome: &Outcome, elapsed: Duration) {
         self.iterations += 1;
         self.moves += outcome.moves;
         self.failed += outcome.failed;
         self.bytes_moved += outcome.bytes_moved;
-        self.moving += took;
+        self.move_time += elapsed;
     }
 }
 
 /// Runs the command.
 pub(crate) fn run(global: &Global, console: Arc<Console>, args: BalancerArgs) -> Result<i32> {
-    for (given, what) in [
+    for (is_set, flag) in [
         (args.blockpools.is_some(), "-blockpools"),
         (args.as_service, "-asService"),
     ] {
-        if given {
-            return Ok(unsupported::missing(&console, &format!("balancer {what}")));
+        if is_set {
+            return Ok(unsupported::missing(&console, &format!("balancer {flag}")));
         }
     }
     if !(1.0..=100.0).contains(&args.threshold) {
@@ -213,15 +213,15 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: BalancerArgs) ->
     })
 }
 
-fn usage_of(node: &DatanodeStatus) -> NodeUsage {
-    let good = || node.storages.iter().filter(|storage| !storage.failed);
+fn node_usage(node: &DatanodeStatus) -> NodeUsage {
+    let healthy_storages = || node.storages.iter().filter(|storage| !storage.failed);
     NodeUsage {
         datanode: node.uuid,
         rack: node.rack.clone(),
-        capacity: good().map(|storage| storage.capacity).sum(),
-        used: good().map(|storage| storage.used).sum(),
-        pool_used: good().map(|storage| storage.pool_used).sum(),
-        remaining: good().map(|storage| storage.remaining).sum(),
+        capacity: healthy_storages().map(|storage| storage.capacity).sum(),
+        used: healthy_storages().map(|storage| storage.used).sum(),
+        pool_used: healthy_storages().map(|storage| storage.pool_used).sum(),
+        remaining: healthy_storages().map(|storage| storage.remaining).sum(),
     }
 }
 
@@ -245,7 +245,7 @@ async fn wait_for_usage(
         let current = nodes
             .iter()
             .filter(|node| datanode_ids.contains(&node.uuid));
-        let used: u64 = current.map(|node| usage_of(node).used).sum();
+        let used: u64 = current.map(|node| node_usage(node).used).sum();
         if used < used_before.saturating_add(outcome.smallest / 2) {
             break;
         }
@@ -307,7 +307,7 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
             max_bytes_per_node: config.balancer.max_size_to_move.0,
             sources,
         };
-        let usages: Vec<NodeUsage> = nodes.iter().map(usage_of).collect();
+        let usages: Vec<NodeUsage> = nodes.iter().map(node_usage).collect();
         let plan = plan(&usages, &options);
         totals.bytes_left = plan.bytes_left;
         totals.average_percent = plan.average_percent;
@@ -328,9 +328,9 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
                 &size(plan.bytes_planned()),
             ],
         );
-        let began = Instant::now();
+        let started = Instant::now();
         let outcome = mover.iterate(&plan).await?;
-        totals.add(&outcome, began.elapsed());
+        totals.add(&outcome, started.elapsed());
         if let Some(reason) = mover.stuck_reason(&plan, &outcome).await? {
             break (NO_MOVE_BLOCK, reason);
         }
@@ -363,7 +363,7 @@ fn report(console: &Console, code: i32, message: &str, totals: &Totals) {
             "failed_moves": totals.failed,
             "bytes_moved": totals.bytes_moved,
             "bytes_left": totals.bytes_left,
-            "moving_ms": totals.moving.as_millis() as u64,
+            "moving_ms": totals.move_time.as_millis() as u64,
             "average_percent": totals.average_percent,
         }));
         return;
@@ -401,7 +401,7 @@ mod tests {
             slow: Vec::new(),
             replicas: 0,
         };
-        let names = Names::read(Some("dn1, 10.0.0.2,10.0.0.3:9866")).unwrap();
+        let names = NodeList::read(Some("dn1, 10.0.0.2,10.0.0.3:9866")).unwrap();
         assert!(names.name(&node("dn1", "10.0.0.1:9866")));
         assert!(names.name(&node("dn2", "10.0.0.2:9866")));
         assert!(names.name(&node("dn3", "10.0.0.3:9866")));
@@ -409,10 +409,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("list");
         std::fs::write(&file, "# two\ndn5\ndn6 # the other\n").unwrap();
-        let names = Names::read(Some(&format!("@{}", file.display()))).unwrap();
+        let names = NodeList::read(Some(&format!("@{}", file.display()))).unwrap();
         assert_eq!(names.0.len(), 2);
         assert!(names.name(&node("dn6", "10.0.0.6:1")));
-        assert!(Names::read(Some("@/not/there")).is_err());
-        assert!(!Names::read(None).unwrap().name(&node("dn1", "10.0.0.1:1")));
+        assert!(NodeList::read(Some("@/not/there")).is_err());
+        assert!(
+            !NodeList::read(None)
+                .unwrap()
+                .name(&node("dn1", "10.0.0.1:1"))
+        );
     }
 }

@@ -113,17 +113,17 @@ pub(crate) enum Debug {
 }
 
 /// Runs a `debug` subcommand.
-pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Debug) -> Result<i32> {
-    let verb = match verb {
+pub(crate) fn run(global: &Global, console: Arc<Console>, subcommand: Debug) -> Result<i32> {
+    let subcommand = match subcommand {
         Debug::Other(words) => return Ok(missing(&console, &format!("debug {}", words[0]))),
         Debug::VerifyMeta { block, meta } => {
             return replica_files::verify(&console, block.or(meta));
         }
         Debug::ComputeMeta { block, out } => return replica_files::compute(&console, block, out),
-        verb => verb,
+        subcommand => subcommand,
     };
     operator::run(global, console, async |operator| {
-        let answer = match verb {
+        let output = match subcommand {
             Debug::NnStats { id } => {
                 let request = Request::NamenodeStats;
                 match ask_namenode(&operator, id.as_deref(), &request).await? {
@@ -175,7 +175,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Debug) -> Result
                 unreachable!("handled above")
             }
         };
-        operator.console.json(&answer);
+        operator.console.json(&output);
         Ok(0)
     })
 }
@@ -208,7 +208,7 @@ async fn note(operator: &Operator, id: Option<&str>, text: Option<String>) -> Re
 async fn replicas(operator: &Operator, id: &str) -> Result<Value> {
     let (name, address) = operator.datanode(id).await?;
     let pool = operator.dfs.server_defaults().await?.pool;
-    let mut all: Vec<Value> = Vec::new();
+    let mut rows: Vec<Value> = Vec::new();
     let mut after = 0;
     loop {
         let request = Request::Replicas {
@@ -225,10 +225,10 @@ async fn replicas(operator: &Operator, id: &str) -> Result<Value> {
         };
         // Replicas are sorted by `mix(id)`, so the last key is the cursor for the next page.
         let last = page.last().map(|replica| mix(replica.block.id));
-        all.extend(page.iter().map(replica_json));
+        rows.extend(page.iter().map(replica_json));
         match last {
             Some(last) if more && last > after => after = last,
-            _ => return Ok(json!({ "datanode": name, "replicas": all })),
+            _ => return Ok(json!({ "datanode": name, "replicas": rows })),
         }
     }
 }

@@ -20,9 +20,9 @@ pub(crate) fn verify(console: &Console, file: Option<PathBuf>) -> Result<i32> {
     let read = run_on_this_thread(options, |shard| async move {
         verify_file(shard.disk(), &path).await
     })?;
-    let shown = file.display();
-    let replicas = read.with_context(|| format!("cannot verify {shown}"))?;
-    let damaged = replicas.iter().filter(|it| !is_good(it)).count();
+    let display_path = file.display();
+    let replicas = read.with_context(|| format!("cannot verify {display_path}"))?;
+    let corrupt_count = replicas.iter().filter(|it| !is_intact(it)).count();
     if console.json {
         console.json(&json!(replicas.iter().map(row).collect::<Vec<_>>()));
     } else {
@@ -32,21 +32,21 @@ pub(crate) fn verify(console: &Console, file: Option<PathBuf>) -> Result<i32> {
                 first.bytes_per_checksum
             ));
         }
-        for replica in replicas.iter().filter(|it| !is_good(it)) {
+        for replica in replicas.iter().filter(|it| !is_intact(it)) {
             console.line(describe_corruption(replica));
         }
         let count = replicas.len();
-        match damaged {
+        match corrupt_count {
             0 => console.line(format!(
-                "Checksum verification succeeded on block file {shown}: {count} replica(s)"
+                "Checksum verification succeeded on block file {display_path}: {count} replica(s)"
             )),
             _ => console.line(format!(
-                "Checksum verification failed on block file {shown}: {damaged} of {count} replica(s)"
+                "Checksum verification failed on block file {display_path}: {corrupt_count} of {count} replica(s)"
             )),
         }
     }
     console.flush();
-    Ok(i32::from(damaged > 0))
+    Ok(i32::from(corrupt_count > 0))
 }
 
 /// Writes a new meta file for a replica. Invalid arguments produce the same exit codes as in HDFS.
@@ -60,9 +60,9 @@ pub(crate) fn compute(
         return Ok(2);
     };
     if !block.is_file() {
-        let shown = block.display();
+        let display_path = block.display();
         console.error(format!(
-            "Block file <{shown}> does not exist or is not a file"
+            "Block file <{display_path}> does not exist or is not a file"
         ));
         return Ok(3);
     }
@@ -97,7 +97,7 @@ fn absolute(path: &Path) -> Result<PathBuf> {
     std::path::absolute(path).with_context(|| format!("cannot resolve path {}", path.display()))
 }
 
-fn is_good(replica: &StoredReplica) -> bool {
+fn is_intact(replica: &StoredReplica) -> bool {
     matches!(replica.outcome, VerifyOutcome::Ok { .. })
 }
 
@@ -126,6 +126,6 @@ fn row(replica: &StoredReplica) -> serde_json::Value {
         "length": replica.block.map(|block| block.length),
         "offset": replica.offset,
         "bytes_per_checksum": replica.bytes_per_checksum,
-        "good": is_good(replica),
+        "good": is_intact(replica),
     })
 }

@@ -1,6 +1,6 @@
 //! `dfsadmin` commands that target a single DataNode.
 
-use crate::common::humanize::described;
+use crate::common::humanize::report_size;
 use crate::common::operator::{Operator, unexpected};
 use anyhow::{Context, Result};
 use hadal_client::ClientError;
@@ -149,8 +149,8 @@ pub(crate) async fn volumes(operator: &Operator, id: &str) -> Result<i32> {
         let report = &volume.report;
         console.line(format!("\nDirectory: {}", volume.dir));
         console.line("StorageType: DISK");
-        console.line(format!("Capacity Used: {}", described(report.used)));
-        console.line(format!("Capacity Left: {}", described(report.remaining)));
+        console.line(format!("Capacity Used: {}", report_size(report.used)));
+        console.line(format!("Capacity Left: {}", report_size(report.remaining)));
         console.line(format!("Blocks: {}", report.blocks));
     }
     for failed in &info.failed {

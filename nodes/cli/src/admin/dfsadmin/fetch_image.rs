@@ -30,22 +30,26 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
         .with_context(|| format!("cannot write to {}", dir.display()))?;
     let into = staging.path().to_owned();
     // The download runs on a shard, which needs its own thread.
-    let fetching = std::thread::spawn(move || {
+    let download_thread = std::thread::spawn(move || {
         run_on_this_thread(ShardOptions::new("fetch-image"), |shard| async move {
-            let any: IpAddr = if from.address.is_ipv6() {
+            let bind_ip: IpAddr = if from.address.is_ipv6() {
                 Ipv6Addr::UNSPECIFIED.into()
             } else {
                 Ipv4Addr::UNSPECIFIED.into()
             };
-            let net =
-                hadal_launcher::endpoint(SocketAddr::new(any, 0), &identity, &transport, false)?;
+            let net = hadal_launcher::endpoint(
+                SocketAddr::new(bind_ip, 0),
+                &identity,
+                &transport,
+                false,
+            )?;
             let env = shard.env(net);
             anyhow::Ok(fetch_image(&env, &into, &from, 0).await?)
         })
     });
     let mut signals = Signals::listen()?;
     let fetched = tokio::select! {
-        fetched = tokio::task::spawn_blocking(move || fetching.join()) => fetched?,
+        fetched = tokio::task::spawn_blocking(move || download_thread.join()) => fetched?,
         code = signals.next() => return Ok(code),
     };
     let fetched =

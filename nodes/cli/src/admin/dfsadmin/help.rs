@@ -71,11 +71,11 @@ pub(crate) fn run(console: &Console, mut root: clap::Command, command: Option<&s
         _ if is_missing("dfsadmin", name) => return missing(console, &format!("dfsadmin -{name}")),
         _ => {
             root.build();
-            let all = root
+            let dfsadmin = root
                 .find_subcommand("dfsadmin")
                 .expect("dfsadmin is a subcommand");
-            let mut chosen = all.find_subcommand(name).unwrap_or(all).clone();
-            console.text(&chosen.render_help().to_string());
+            let mut subcommand = dfsadmin.find_subcommand(name).unwrap_or(dfsadmin).clone();
+            console.text(&subcommand.render_help().to_string());
         }
     }
     console.flush();

@@ -9,7 +9,9 @@ pub(crate) mod rolling_upgrade;
 use crate::common::console::Console;
 use crate::common::exit::USAGE;
 use crate::common::global::Global;
-use crate::common::operator::{self, Operator, WAIT, name_unsupported, unexpected, when_ready};
+use crate::common::operator::{
+    self, Operator, WAIT, call_when_ready, name_unsupported, unexpected,
+};
 use crate::common::unsupported::missing;
 use crate::common::uri;
 use anyhow::Result;
@@ -225,8 +227,8 @@ pub(crate) enum SafemodeAction {
 }
 
 /// Runs a `dfsadmin` subcommand.
-pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Result<i32> {
-    let unsupported = match &verb {
+pub(crate) fn run(global: &Global, console: Arc<Console>, subcommand: Dfsadmin) -> Result<i32> {
+    let unsupported = match &subcommand {
         Dfsadmin::Other(words) => Some(words[0].clone()),
         Dfsadmin::TriggerBlockReport {
             incremental: true, ..
@@ -245,8 +247,8 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
     let settings = global.settings()?;
     operator::run(global, console, async |operator| {
         let operator = limit_to_namenode(&operator, settings.default_fs());
-        let name = verb.name().to_owned();
-        execute(&operator, verb).await.or_else(|error| {
+        let name = subcommand.name().to_owned();
+        execute(&operator, subcommand).await.or_else(|error| {
             let message = crate::common::exit::error_report(&name_unsupported(error));
             operator.console.error(format!("{name}: {message}"));
             // DFSAdmin exits with -1 after any failure.
@@ -259,8 +261,10 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
 /// NameNode, as in HDFS. Otherwise, the returned `Operator` targets all NameNodes.
 fn limit_to_namenode(operator: &Operator, default_fs: Option<&str>) -> Operator {
     let mut config = operator.config.clone();
-    if let Some(only) = default_fs.and_then(|it| uri::namenode_of(it, &operator.config.cluster)) {
-        config.cluster.namenodes = vec![only.clone()];
+    if let Some(namenode_member) =
+        default_fs.and_then(|it| uri::namenode_of(it, &operator.config.cluster))
+    {
+        config.cluster.namenodes = vec![namenode_member.clone()];
     }
     Operator {
         dfs: operator.dfs.clone(),
@@ -270,8 +274,8 @@ fn limit_to_namenode(operator: &Operator, default_fs: Option<&str>) -> Operator 
     }
 }
 
-async fn execute(operator: &Operator, verb: Dfsadmin) -> Result<i32> {
-    match verb {
+async fn execute(operator: &Operator, subcommand: Dfsadmin) -> Result<i32> {
+    match subcommand {
         Dfsadmin::Report {
             live,
             dead,
@@ -280,7 +284,7 @@ async fn execute(operator: &Operator, verb: Dfsadmin) -> Result<i32> {
             in_maintenance,
             slow,
         } => {
-            let wanted = report::NodeFilter {
+            let filter = report::NodeFilter {
                 live,
                 dead,
                 decommissioning,
@@ -288,16 +292,16 @@ async fn execute(operator: &Operator, verb: Dfsadmin) -> Result<i32> {
                 in_maintenance,
                 slow,
             };
-            report::run(operator, wanted).await
+            report::run(operator, filter).await
         }
         Dfsadmin::Safemode { action } => safemode(operator, action).await,
         Dfsadmin::SaveNamespace { .. } => {
-            let txid = at_txid(operator, &Request::SaveNamespace).await?;
+            let txid = request_txid(operator, &Request::SaveNamespace).await?;
             print_txid(operator, "image_txid", txid, "Save namespace successful");
             Ok(0)
         }
         Dfsadmin::RollEdits => {
-            let txid = at_txid(operator, &Request::RollEdits).await?;
+            let txid = request_txid(operator, &Request::RollEdits).await?;
             let words =
                 format!("Successfully rolled edit logs.\nNew segment starts at txid {txid}");
             print_txid(operator, "segment_txid", txid, &words);
@@ -378,16 +382,18 @@ async fn metasave(operator: &Operator, file: &str) -> Result<i32> {
 
 /// Sends a refresh request to every NameNode, including the standbys, so that a standby is up to
 /// date when it takes over.
-async fn refresh(operator: &Operator, request: &Request, what: &str) -> Result<i32> {
+async fn refresh(operator: &Operator, request: &Request, action_name: &str) -> Result<i32> {
     let mut failed = Vec::new();
     let members = &operator.config.cluster.namenodes;
     for member in members {
         match operator.ask_namenode(member, request).await {
-            Ok(_) if members.len() == 1 => operator.console.line(format!("{what} successful")),
+            Ok(_) if members.len() == 1 => {
+                operator.console.line(format!("{action_name} successful"))
+            }
             Ok(_) => operator
                 .console
-                .line(format!("{what} successful for {}", member.address)),
-            Err(error) => failed.push(format!("{what} failed for {}: {error}", member.id)),
+                .line(format!("{action_name} successful for {}", member.address)),
+            Err(error) => failed.push(format!("{action_name} failed for {}: {error}", member.id)),
         }
     }
     if failed.is_empty() {
@@ -396,8 +402,8 @@ async fn refresh(operator: &Operator, request: &Request, what: &str) -> Result<i
     anyhow::bail!("{}", failed.join("\n"))
 }
 
-async fn at_txid(operator: &Operator, request: &Request) -> Result<u64> {
-    match when_ready(operator, request).await? {
+async fn request_txid(operator: &Operator, request: &Request) -> Result<u64> {
+    match call_when_ready(operator, request).await? {
         Response::AtTxid { txid } => Ok(txid.0),
         other => Err(unexpected(&other)),
     }
@@ -417,13 +423,13 @@ const FORCE_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
     let members = &operator.config.cluster.namenodes;
-    let forced = Instant::now();
+    let started = Instant::now();
     if action == SafemodeAction::ForceExit {
         let action = SafeModeAction::ForceExit;
         let request = Request::SafeMode { action };
         operator.ask_active(&request).await?;
     }
-    let several = members.len() > 1;
+    let has_multiple_namenodes = members.len() > 1;
     let request = Request::SafeMode {
         action: match action {
             SafemodeAction::Enter => SafeModeAction::Enter,
@@ -441,14 +447,14 @@ async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
                 }
                 Ok(Response::SafeMode { on: true, .. })
                     if action == SafemodeAction::ForceExit
-                        && forced.elapsed() < FORCE_EXIT_TIMEOUT =>
+                        && started.elapsed() < FORCE_EXIT_TIMEOUT =>
                 {
                     tokio::time::sleep(WAIT).await;
                 }
                 Ok(Response::SafeMode { on, message }) => break Some((on, message)),
                 Ok(other) => return Err(unexpected(&other)),
                 // Continue with the other NameNodes.
-                Err(error) if several => {
+                Err(error) if has_multiple_namenodes => {
                     operator
                         .console
                         .error(format!("safemode: {}: {error}", member.id));
@@ -461,20 +467,21 @@ async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
         let Some((on, message)) = status else {
             continue;
         };
-        let word = if on { "ON" } else { "OFF" };
+        let label = if on { "ON" } else { "OFF" };
         if operator.console.json {
             rows.push(json!({ "namenode": member.id, "safe_mode": on, "message": message }));
-        } else if several {
+        } else if has_multiple_namenodes {
             operator.console.line(format!(
-                "Safe mode is {word} in {}/{}",
+                "Safe mode is {label} in {}/{}",
                 member.id, member.address
             ));
         } else {
-            operator.console.line(format!("Safe mode is {word}"));
+            operator.console.line(format!("Safe mode is {label}"));
         }
-        let is_refused = on && matches!(action, SafemodeAction::Leave | SafemodeAction::ForceExit);
-        code = code.max(i32::from(is_refused));
-        let show_message = is_refused || action == SafemodeAction::Get;
+        let leave_failed =
+            on && matches!(action, SafemodeAction::Leave | SafemodeAction::ForceExit);
+        code = code.max(i32::from(leave_failed));
+        let show_message = leave_failed || action == SafemodeAction::Get;
         if on && show_message && !operator.console.json {
             for line in message.lines() {
                 operator.console.remark(line);

@@ -1,6 +1,6 @@
 //! `dfsadmin -report`, in the same format as HDFS.
 
-use crate::common::humanize::{described, now_ms, percent, report_time};
+use crate::common::humanize::{now_ms, percent, report_size, report_time};
 use crate::common::operator::{Operator, unexpected};
 use anyhow::Result;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, Request, Response, SafeModeAction};
@@ -60,7 +60,7 @@ fn is_slow(node: &DatanodeStatus) -> bool {
 }
 
 /// Runs `dfsadmin -report`.
-pub(crate) async fn run(operator: &Operator, wanted: NodeFilter) -> Result<i32> {
+pub(crate) async fn run(operator: &Operator, selection: NodeFilter) -> Result<i32> {
     let (stats, nodes) = operator.datanodes().await?;
     let action = SafeModeAction::Get;
     let safe_mode = match operator.ask_active(&Request::SafeMode { action }).await? {
@@ -71,13 +71,13 @@ pub(crate) async fn run(operator: &Operator, wanted: NodeFilter) -> Result<i32> 
         let nodes: Vec<Value> = nodes
             .iter()
             .filter(|node| {
-                wanted.all()
-                    || wanted.dead && is_dead(node)
-                    || wanted.live && is_live(node)
-                    || wanted.decommissioning && is_decommissioning(node)
-                    || wanted.entering_maintenance && is_entering_maintenance(node)
-                    || wanted.in_maintenance && is_in_maintenance(node)
-                    || wanted.slow && is_slow(node)
+                selection.all()
+                    || selection.dead && is_dead(node)
+                    || selection.live && is_live(node)
+                    || selection.decommissioning && is_decommissioning(node)
+                    || selection.entering_maintenance && is_entering_maintenance(node)
+                    || selection.in_maintenance && is_in_maintenance(node)
+                    || selection.slow && is_slow(node)
             })
             .map(node_json)
             .collect();
@@ -100,7 +100,7 @@ pub(crate) async fn run(operator: &Operator, wanted: NodeFilter) -> Result<i32> 
     if safe_mode {
         operator.console.line("Safe mode is ON");
     }
-    for line in lines(&stats, &nodes, wanted, now_ms()) {
+    for line in lines(&stats, &nodes, selection, now_ms()) {
         operator.console.line(line);
     }
     Ok(0)
@@ -115,15 +115,15 @@ fn bytes_per_unit(bytes: u64, units: u64) -> Option<f64> {
 fn lines(
     stats: &FsStats,
     nodes: &[DatanodeStatus],
-    wanted: NodeFilter,
+    selection: NodeFilter,
     now_ms: u64,
 ) -> Vec<String> {
     let present = stats.used + stats.remaining;
     let mut lines = vec![
-        format!("Configured Capacity: {}", described(stats.capacity)),
-        format!("Present Capacity: {}", described(present)),
-        format!("DFS Remaining: {}", described(stats.remaining)),
-        format!("DFS Used: {}", described(stats.used)),
+        format!("Configured Capacity: {}", report_size(stats.capacity)),
+        format!("Present Capacity: {}", report_size(present)),
+        format!("DFS Remaining: {}", report_size(stats.remaining)),
+        format!("DFS Used: {}", report_size(stats.used)),
         format!("DFS Used%: {}", percent(stats.used, present)),
         "Replicated Blocks:".into(),
         format!("\tUnder replicated blocks: {}", stats.under_replicated),
@@ -132,10 +132,10 @@ fn lines(
         String::new(),
         "-".repeat(49),
     ];
-    let mut group = |title: &str, shown: bool, member: &dyn Fn(&DatanodeStatus) -> bool| {
-        let members: Vec<&DatanodeStatus> = nodes.iter().filter(|node| member(node)).collect();
-        let always = shown && !wanted.all();
-        if !(shown || wanted.all()) || members.is_empty() && !always {
+    let mut group = |title: &str, is_selected: bool, belongs: &dyn Fn(&DatanodeStatus) -> bool| {
+        let members: Vec<&DatanodeStatus> = nodes.iter().filter(|node| belongs(node)).collect();
+        let show_if_empty = is_selected && !selection.all();
+        if !(is_selected || selection.all()) || members.is_empty() && !show_if_empty {
             return;
         }
         lines.push(format!("{title} datanodes ({}):", members.len()));
@@ -146,27 +146,31 @@ fn lines(
         }
         lines.push(String::new());
     };
-    group("Live", wanted.live, &is_live);
-    group("Dead", wanted.dead, &is_dead);
+    group("Live", selection.live, &is_live);
+    group("Dead", selection.dead, &is_dead);
     group(
         "Decommissioning",
-        wanted.decommissioning,
+        selection.decommissioning,
         &is_decommissioning,
     );
     group(
         "Entering maintenance",
-        wanted.entering_maintenance,
+        selection.entering_maintenance,
         &is_entering_maintenance,
     );
-    group("In maintenance", wanted.in_maintenance, &is_in_maintenance);
-    group("Slow", wanted.slow, &is_slow);
+    group(
+        "In maintenance",
+        selection.in_maintenance,
+        &is_in_maintenance,
+    );
+    group("Slow", selection.slow, &is_slow);
     group("Refused", false, &is_refused);
     lines
 }
 
 fn node_lines(node: &DatanodeStatus, now_ms: u64) -> Vec<String> {
     let space = node.space();
-    let others = space
+    let non_dfs_used = space
         .capacity
         .saturating_sub(space.used)
         .saturating_sub(space.remaining);
@@ -183,10 +187,10 @@ fn node_lines(node: &DatanodeStatus, now_ms: u64) -> Vec<String> {
         format!("Rack: {}", node.rack),
         format!("Decommission Status : {status}"),
         format!("State: {}", node.state),
-        format!("Configured Capacity: {}", described(space.capacity)),
-        format!("DFS Used: {}", described(space.used)),
-        format!("Non DFS Used: {}", described(others)),
-        format!("DFS Remaining: {}", described(space.remaining)),
+        format!("Configured Capacity: {}", report_size(space.capacity)),
+        format!("DFS Used: {}", report_size(space.used)),
+        format!("Non DFS Used: {}", report_size(non_dfs_used)),
+        format!("DFS Remaining: {}", report_size(space.remaining)),
         format!("DFS Used%: {}", percent(space.used, space.capacity)),
         format!(
             "DFS Remaining%: {}",
@@ -206,7 +210,11 @@ fn node_lines(node: &DatanodeStatus, now_ms: u64) -> Vec<String> {
     } else {
         "Held up by"
     };
-    lines.extend(node.held_up.iter().map(|held| format!("{label}: {held}")));
+    lines.extend(
+        node.held_up
+            .iter()
+            .map(|reason| format!("{label}: {reason}")),
+    );
     lines.extend(node.slow.iter().map(|slow| format!("Slow {slow}")));
     lines
 }

@@ -1,7 +1,7 @@
 //! `dfsadmin -rollingUpgrade`, with the same output as HDFS.
 
 use crate::common::humanize::report_time;
-use crate::common::operator::{Operator, unexpected, when_ready};
+use crate::common::operator::{Operator, call_when_ready, unexpected};
 use anyhow::Result;
 use clap::ValueEnum;
 use hadal_proto::admin::{Request, Response};
@@ -22,16 +22,16 @@ pub(crate) enum Action {
 
 /// Runs `dfsadmin -rollingUpgrade`.
 pub(crate) async fn run(operator: &Operator, action: Action) -> Result<i32> {
-    let (word, action) = match action {
+    let (label, action) = match action {
         Action::Query => ("QUERY", UpgradeAction::Query),
         Action::Prepare => ("PREPARE", UpgradeAction::Prepare),
         Action::Finalize => ("FINALIZE", UpgradeAction::Finalize),
     };
     let console = &operator.console;
     if !console.json {
-        console.line(format!("{word} rolling upgrade ..."));
+        console.line(format!("{label} rolling upgrade ..."));
     }
-    let status = match when_ready(operator, &Request::RollingUpgrade { action }).await? {
+    let status = match call_when_ready(operator, &Request::RollingUpgrade { action }).await? {
         Response::RollingUpgrade { status } => status,
         other => return Err(unexpected(&other)),
     };
@@ -60,8 +60,8 @@ fn as_json(status: &UpgradeStatus) -> Value {
 
 fn lines(status: &UpgradeStatus, pool: &BlockPoolId) -> Vec<String> {
     let Some(upgrade) = status.upgrade else {
-        let none = "There is no rolling upgrade in progress or rolling upgrade has already been finalized.";
-        return vec![none.into()];
+        let message = "There is no rolling upgrade in progress or rolling upgrade has already been finalized.";
+        return vec![message.into()];
     };
     let head: &[&str] = match (status.finalized_ms, status.has_image) {
         (Some(_), _) => &["Rolling upgrade is finalized."],
@@ -73,13 +73,13 @@ fn lines(status: &UpgradeStatus, pool: &BlockPoolId) -> Vec<String> {
         ],
     };
     let time = |ms: u64| format!("{} (={ms})", report_time(ms));
-    let ended = status
+    let finalize_time = status
         .finalized_ms
         .map_or_else(|| "<NOT FINALIZED>".into(), time);
     let mut lines: Vec<String> = head.iter().map(ToString::to_string).collect();
     lines.push(format!("  Block Pool ID: {pool}"));
     lines.push(format!("     Start Time: {}", time(upgrade.started_ms)));
-    lines.push(format!("  Finalize Time: {ended}"));
+    lines.push(format!("  Finalize Time: {finalize_time}"));
     lines
 }
 

@@ -1,6 +1,6 @@
 //! `fsck -blockId`: shows which file a block belongs to and where its replicas are.
 
-use super::check::{FileCheck, Leaving};
+use super::check::{FileCheck, LeavingNodes};
 use crate::common::operator::{Operator, unexpected};
 use anyhow::Result;
 use hadal_client::FaultClass;
@@ -10,25 +10,33 @@ use serde_json::{Value, json};
 
 /// Parses the ID from a block name such as `blk_1073741825`, which may be followed by a generation
 /// stamp.
-fn parse(word: &str) -> Option<BlockId> {
-    let digits = word.strip_prefix("blk_")?;
+fn parse(block_name: &str) -> Option<BlockId> {
+    let digits = block_name.strip_prefix("blk_")?;
     let id = digits.split('_').next()?;
     id.parse().ok().map(BlockId)
 }
 
 /// Prints the details of each block. As in HDFS, the exit code reflects the state of the last
 /// replica printed.
-pub(super) async fn run(operator: &Operator, words: &[String], leaving: &Leaving) -> Result<i32> {
+pub(super) async fn run(
+    operator: &Operator,
+    block_names: &[String],
+    leaving: &LeavingNodes,
+) -> Result<i32> {
     let console = &operator.console;
     let (mut code, mut rows) = (0, Vec::new());
-    for word in words {
-        let Some(id) = parse(word) else {
-            console.error(format!("Incorrect blockId format: {word}"));
+    for block_name in block_names {
+        let Some(id) = parse(block_name) else {
+            console.error(format!("Incorrect blockId format: {block_name}"));
             continue;
         };
         let (row, lines, state) = match find(operator, id, leaving).await? {
             Some(file) => describe_block(&file, id, leaving),
-            None => (Value::Null, vec![format!("Block {word} does not exist")], 0),
+            None => (
+                Value::Null,
+                vec![format!("Block {block_name} does not exist")],
+                0,
+            ),
         };
         code = state;
         rows.push(json!({ "block": id.0, "found": row }));
@@ -44,7 +52,11 @@ pub(super) async fn run(operator: &Operator, words: &[String], leaving: &Leaving
 }
 
 /// Finds the file that contains `block`.
-async fn find(operator: &Operator, block: BlockId, leaving: &Leaving) -> Result<Option<FileCheck>> {
+async fn find(
+    operator: &Operator,
+    block: BlockId,
+    leaving: &LeavingNodes,
+) -> Result<Option<FileCheck>> {
     let (active, request) = (operator.active().await?, Request::FindBlock { block });
     let path = match operator.ask_namenode(active, &request).await {
         Ok(Response::BlockOf { path }) => path,
@@ -58,7 +70,11 @@ async fn find(operator: &Operator, block: BlockId, leaving: &Leaving) -> Result<
 }
 
 /// Describes one block of a file. Returns a JSON value, human-readable lines and the exit code.
-fn describe_block(file: &FileCheck, id: BlockId, leaving: &Leaving) -> (Value, Vec<String>, i32) {
+fn describe_block(
+    file: &FileCheck,
+    id: BlockId,
+    leaving: &LeavingNodes,
+) -> (Value, Vec<String>, i32) {
     let mut blocks = file.blocks.iter();
     let Some(block) = blocks.find(|block| block.located.block.id == id) else {
         let lines = vec![format!("Block {id} does not exist")];
@@ -120,7 +136,7 @@ mod tests {
 
     #[test]
     fn last_replica_determines_exit_code() {
-        let leaving = Leaving {
+        let leaving = LeavingNodes {
             decommissioned: [String::from("dn8")].into(),
             decommissioning: [String::from("dn9"), String::from("dn10")].into(),
         };

@@ -13,9 +13,9 @@ pub(super) const MIN_REPLICATION: usize = 1;
 pub(super) enum Condition {
     Healthy,
     /// The block is under-replicated.
-    Under,
+    UnderReplicated,
     /// The block is over-replicated.
-    Over,
+    OverReplicated,
     /// The block has no replicas.
     Missing,
     /// All replicas are corrupt.
@@ -26,7 +26,7 @@ pub(super) enum Condition {
 
 /// DataNodes that are leaving the cluster. As in HDFS, their replicas do not count as live.
 #[derive(Default)]
-pub(super) struct Leaving {
+pub(super) struct LeavingNodes {
     pub(super) decommissioned: Names,
     pub(super) decommissioning: Names,
 }
@@ -40,7 +40,7 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
-    fn classify(block: &LocatedBlock, leaving: &Leaving) -> Self {
+    fn classify(block: &LocatedBlock, leaving: &LeavingNodes) -> Self {
         let count_on = |names: &Names| {
             let nodes = block.locations.iter();
             nodes.filter(|node| names.contains(&node.name)).count()
@@ -77,13 +77,13 @@ impl FileCheck {
         path: String,
         status: &FileStatus,
         located: LocatedBlocks,
-        leaving: &Leaving,
+        leaving: &LeavingNodes,
     ) -> Self {
-        let wanted = usize::from(status.replication);
+        let target_replication = usize::from(status.replication);
         let check = |block: LocatedBlock| {
             let replicas = Replicas::classify(&block, leaving);
             BlockCheck {
-                condition: condition(&block, replicas.live, wanted),
+                condition: condition(&block, replicas.live, target_replication),
                 replicas,
                 located: block,
             }
@@ -92,7 +92,7 @@ impl FileCheck {
         Self {
             path,
             length: located.file_length,
-            replication: wanted,
+            replication: target_replication,
             open: located.under_construction,
             pool: located.pool,
             blocks,
@@ -124,17 +124,17 @@ impl FileCheck {
     }
 }
 
-fn condition(block: &LocatedBlock, live: usize, wanted: usize) -> Condition {
+fn condition(block: &LocatedBlock, live: usize, target_replication: usize) -> Condition {
     if block.under_construction {
         Condition::Open
     } else if block.corrupt {
         Condition::Corrupt
     } else if block.locations.is_empty() {
         Condition::Missing
-    } else if live < wanted {
-        Condition::Under
-    } else if live > wanted {
-        Condition::Over
+    } else if live < target_replication {
+        Condition::UnderReplicated
+    } else if live > target_replication {
+        Condition::OverReplicated
     } else {
         Condition::Healthy
     }
@@ -159,9 +159,9 @@ pub(super) struct Tally {
     pub(super) missing: u64,
     pub(super) missing_bytes: u64,
     pub(super) corrupt: u64,
-    pub(super) bad_files: u64,
+    pub(super) corrupt_files: u64,
     pub(super) replicas: u64,
-    pub(super) replicas_wanted: u64,
+    pub(super) replicas_expected: u64,
     pub(super) replicas_missing: u64,
 }
 
@@ -177,7 +177,7 @@ impl Tally {
     pub(super) fn add(&mut self, file: &FileCheck) {
         self.files += 1;
         self.bytes += file.length;
-        let mut bad = false;
+        let mut is_corrupt = false;
         for block in &file.blocks {
             for node in &block.located.locations {
                 self.datanodes.insert(node.name.clone());
@@ -190,14 +190,14 @@ impl Tally {
             let live = block.replicas.live;
             self.blocks += 1;
             self.replicas += live as u64;
-            self.replicas_wanted += file.replication as u64;
+            self.replicas_expected += file.replication as u64;
             self.replicas_missing += file.replication.saturating_sub(live) as u64;
             self.min_replicated += u64::from(block.located.locations.len() >= MIN_REPLICATION);
             match block.condition {
-                Condition::Under => self.under += 1,
-                Condition::Over => self.over += 1,
+                Condition::UnderReplicated => self.under += 1,
+                Condition::OverReplicated => self.over += 1,
                 Condition::Missing | Condition::Corrupt => {
-                    bad = true;
+                    is_corrupt = true;
                     self.missing_bytes += block.located.block.length;
                     self.missing += 1;
                     self.corrupt += u64::from(block.condition == Condition::Corrupt);
@@ -205,7 +205,7 @@ impl Tally {
                 Condition::Healthy | Condition::Open => {}
             }
         }
-        self.bad_files += u64::from(bad);
+        self.corrupt_files += u64::from(is_corrupt);
     }
 
     /// Returns whether every block is readable.
@@ -274,7 +274,7 @@ pub(super) mod tests {
             is_readable: true,
             tail: None,
         };
-        let leaving = Leaving {
+        let leaving = LeavingNodes {
             decommissioned: [String::from("dn8")].into(),
             decommissioning: [String::from("dn9"), String::from("dn10")].into(),
         };
@@ -293,10 +293,10 @@ pub(super) mod tests {
         assert_eq!(file.blocks[0].replicas, expected);
         assert_eq!(file.blocks[1].replicas.live, 3);
         let block = &file.blocks[0].located;
-        assert_eq!(condition(block, 2, 3), Condition::Under);
+        assert_eq!(condition(block, 2, 3), Condition::UnderReplicated);
         assert_eq!(
             condition(block, 0, 3),
-            Condition::Under,
+            Condition::UnderReplicated,
             "the block is still readable"
         );
     }
@@ -312,8 +312,8 @@ pub(super) mod tests {
             conditions,
             [
                 Condition::Healthy,
-                Condition::Under,
-                Condition::Over,
+                Condition::UnderReplicated,
+                Condition::OverReplicated,
                 Condition::Missing
             ]
         );
@@ -324,7 +324,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_tally_is_healthy_until_a_block_cannot_be_read() {
+    fn missing_block_makes_tally_unhealthy() {
         let mut tally = Tally::default();
         tally.add(&file("/a", &[3, 1], false));
         assert!(tally.is_healthy());
@@ -334,6 +334,6 @@ pub(super) mod tests {
         );
         tally.add(&file("/b", &[0], false));
         assert!(!tally.is_healthy());
-        assert_eq!((tally.bad_files, tally.missing_bytes), (1, 10));
+        assert_eq!((tally.corrupt_files, tally.missing_bytes), (1, 10));
     }
 }

@@ -16,7 +16,7 @@ use crate::common::operator::{self, Operator};
 use crate::common::paths::join;
 use crate::common::unsupported;
 use anyhow::{Result, anyhow};
-use check::{FileCheck, Leaving, Tally};
+use check::{FileCheck, LeavingNodes, Tally};
 use futures_util::{StreamExt, stream};
 use hadal_client::{FaultClass, FileStatus, inode_path};
 use hadal_proto::admin::{
@@ -34,18 +34,18 @@ const CONCURRENT_CHECKS: usize = 32;
 /// Runs the command.
 pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Result<i32> {
     let missing = &args.missing;
-    for (given, what) in [
+    for (is_set, flag) in [
         (missing.include_snapshots, "-includeSnapshots"),
         (missing.maintenance, "-maintenance"),
         (missing.replica_details, "-replicaDetails"),
         (missing.storagepolicies, "-storagepolicies"),
         (missing.upgradedomains, "-upgradedomains"),
     ] {
-        if given {
-            return Ok(unsupported::missing(&console, &format!("fsck {what}")));
+        if is_set {
+            return Ok(unsupported::missing(&console, &format!("fsck {flag}")));
         }
     }
-    for (given, words) in [
+    for (is_set, warning) in [
         (
             args.replicate,
             "-replicate has no effect: the NameNode spreads replicas across racks automatically",
@@ -55,12 +55,12 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
             "The fsck switch -showprogress is deprecated and no longer has any effect. Progress is now shown by default.",
         ),
     ] {
-        if given {
-            console.remark(words);
+        if is_set {
+            console.remark(warning);
         }
     }
-    let named = args.path.as_deref();
-    operator::run_on(global, console, named, async |operator| {
+    let path_arg = args.path.as_deref();
+    operator::run_on(global, console, path_arg, async |operator| {
         let path = operator.path(args.path.as_deref().unwrap_or("/"))?;
         let code = if !args.block_ids.is_empty() {
             let (_, nodes) = operator.datanodes().await?;
@@ -85,12 +85,12 @@ async fn check_safe_mode(operator: &Operator, code: i32) -> i32 {
     let Ok(operators::Response::SafeMode { on: true, message }) = response else {
         return code;
     };
-    let words = format!("fsck: the NameNode is in safe mode. {message}");
+    let warning = format!("fsck: the NameNode is in safe mode. {message}");
     if !message.contains(STALE_METADATA) {
-        operator.console.remark(words);
+        operator.console.remark(warning);
         return code;
     }
-    operator.console.error(words);
+    operator.console.error(warning);
     if code == 0 { 1 } else { code }
 }
 
@@ -141,7 +141,7 @@ async fn list_corrupt(operator: &Operator, path: &str) -> Result<i32> {
 async fn check_all(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i32> {
     let console = &operator.console;
     let started = Instant::now();
-    let Some(top) = operator.dfs.try_file_status(path).await? else {
+    let Some(root) = operator.dfs.try_file_status(path).await? else {
         if console.json {
             console.json(&json!({ "path": path, "status": "NONEXISTENT" }));
         } else {
@@ -161,7 +161,7 @@ async fn check_all(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i
     };
     // Only operators may list all DataNodes. For other users, the tally includes only the nodes
     // that hold a replica.
-    let mut leaving_nodes = Leaving::default();
+    let mut leaving_nodes = LeavingNodes::default();
     if let Ok((_, nodes)) = operator.datanodes().await {
         let live = nodes.iter().filter(|node| node.state.is_alive());
         for node in live {
@@ -178,7 +178,7 @@ async fn check_all(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i
         ProgressBar::hidden()
     };
     let mut problems = Vec::new();
-    let mut run = Run {
+    let mut run = Checker {
         operator,
         args,
         leaving: &leaving_nodes,
@@ -187,7 +187,7 @@ async fn check_all(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i
         spinner: &spinner,
         failed: false,
     };
-    run.walk(path, top).await?;
+    run.walk(path, root).await?;
     let failed = run.failed;
     spinner.finish_and_clear();
     let healthy = tally.is_healthy();
@@ -217,12 +217,12 @@ async fn check_all(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i
 }
 
 /// Returns the DataNodes that are decommissioning or decommissioned.
-fn leaving(nodes: &[DatanodeStatus]) -> Leaving {
+fn leaving(nodes: &[DatanodeStatus]) -> LeavingNodes {
     let in_state = |wanted: DatanodeState| {
         let found = nodes.iter().filter(|node| node.state == wanted);
         found.map(|node| node.name.clone()).collect()
     };
-    Leaving {
+    LeavingNodes {
         decommissioned: in_state(DatanodeState::Decommissioned),
         decommissioning: in_state(DatanodeState::Decommissioning),
     }
@@ -253,10 +253,10 @@ async fn handle_corrupt_file(
     Ok(())
 }
 
-struct Run<'a> {
+struct Checker<'a> {
     operator: &'a Operator,
     args: &'a FsckArgs,
-    leaving: &'a Leaving,
+    leaving: &'a LeavingNodes,
     tally: &'a mut Tally,
     /// The files to include in JSON output: those with problems, or all of them with `-files`.
     problems: &'a mut Vec<serde_json::Value>,
@@ -265,13 +265,13 @@ struct Run<'a> {
     failed: bool,
 }
 
-impl Run<'_> {
-    async fn walk(&mut self, path: &str, top: FileStatus) -> Result<()> {
-        if !top.is_dir {
-            return self.files(vec![(path.to_owned(), top)]).await;
+impl Checker<'_> {
+    async fn walk(&mut self, path: &str, root: FileStatus) -> Result<()> {
+        if !root.is_dir {
+            return self.files(vec![(path.to_owned(), root)]).await;
         }
-        let mut left = vec![path.to_owned()];
-        while let Some(directory) = left.pop() {
+        let mut pending_dirs = vec![path.to_owned()];
+        while let Some(directory) = pending_dirs.pop() {
             self.tally.directories += 1;
             self.spinner.set_message(printable(&directory).into_owned());
             let entries = match self.operator.dfs.list(&directory).await {
@@ -286,7 +286,7 @@ impl Run<'_> {
                 .into_iter()
                 .map(|entry| (join(&directory, &entry.name), entry))
                 .partition(|(_, entry)| entry.is_dir);
-            left.extend(directories.into_iter().rev().map(|(path, _)| path));
+            pending_dirs.extend(directories.into_iter().rev().map(|(path, _)| path));
             self.files(files).await?;
         }
         Ok(())

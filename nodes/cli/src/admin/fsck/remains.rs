@@ -28,7 +28,7 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
     let existing = dfs.try_file_status(&directory).await?;
     ensure!(existing.is_none(), "{directory} already exists");
     dfs.mkdirs(&directory, 0o755, true).await?;
-    let mut chains = Chains {
+    let mut writer = SalvageWriter {
         dfs,
         directory,
         status,
@@ -40,7 +40,7 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
     let mut read_result = Ok(());
     for block in &file.blocks {
         if block.condition == Condition::Missing {
-            chains.end().await?;
+            writer.end().await?;
             continue;
         }
         let (start, length) = (block.located.offset, block.located.block.length);
@@ -49,10 +49,10 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
         input.limit(start + length);
         loop {
             match input.read_chunk().await {
-                Ok(Some(bytes)) => chains.append(bytes).await?,
+                Ok(Some(bytes)) => writer.append(bytes).await?,
                 Ok(None) => break,
                 Err(error) => {
-                    chains.end().await?;
+                    writer.end().await?;
                     // A read error is expected for a corrupt block, so report only errors from
                     // other blocks.
                     if block.condition != Condition::Corrupt {
@@ -63,16 +63,16 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
             }
         }
     }
-    chains.end().await?;
-    let Chains {
+    writer.end().await?;
+    let SalvageWriter {
         directory, files, ..
-    } = chains;
+    } = writer;
     read_result.with_context(|| format!("only some of the data was copied to {directory}"))?;
     Ok(SalvagedData { directory, files })
 }
 
 /// Writes each contiguous run of salvaged bytes to its own file.
-struct Chains<'a> {
+struct SalvageWriter<'a> {
     dfs: &'a Dfs,
     directory: String,
     /// The status of the original file.
@@ -82,7 +82,7 @@ struct Chains<'a> {
     open: Option<DfsOutputStream<TokioRuntime>>,
 }
 
-impl Chains<'_> {
+impl SalvageWriter<'_> {
     async fn append(&mut self, bytes: Bytes) -> Result<()> {
         let mut stream = match self.open.take() {
             Some(stream) => stream,

@@ -5,7 +5,7 @@ use super::check::{BlockCheck, Condition, FileCheck, MIN_REPLICATION, Tally};
 use serde_json::{Value, json};
 
 /// Formats `part` as a percentage of `whole`, the way Java prints a float.
-fn share(part: u64, whole: u64) -> String {
+fn percentage(part: u64, whole: u64) -> String {
     match whole {
         0 => String::new(),
         _ => format!(" ({:?} %)", part as f32 * 100.0 / whole as f32),
@@ -20,7 +20,7 @@ pub(super) fn file(file: &FileCheck, args: &FsckArgs) -> Vec<String> {
         let replicas = block.replicas;
         let id = block_name(&name, block);
         match block.condition {
-            Condition::Under => lines.push(format!(
+            Condition::UnderReplicated => lines.push(format!(
                 "{}:  Under replicated {id}. Target Replicas is {} but found {} live replica(s), {} decommissioned replica(s), {} decommissioning replica(s).",
                 file.path,
                 file.replication,
@@ -50,7 +50,7 @@ pub(super) fn file(file: &FileCheck, args: &FsckArgs) -> Vec<String> {
         ));
     }
     if args.files {
-        let (under, _) = file.count(Condition::Under);
+        let (under, _) = file.count(Condition::UnderReplicated);
         let condition = match (corrupt + missing, under) {
             (0, 0) => "OK".to_owned(),
             (0, under) => format!("Under replicated {under} block(s)"),
@@ -66,8 +66,8 @@ pub(super) fn file(file: &FileCheck, args: &FsckArgs) -> Vec<String> {
         ));
     }
     if args.blocks || args.locations || args.racks {
-        for (at, block) in file.blocks.iter().enumerate() {
-            lines.push(block_line(at, &name, block, args));
+        for (index, block) in file.blocks.iter().enumerate() {
+            lines.push(block_line(index, &name, block, args));
         }
         lines.push(String::new());
     }
@@ -79,10 +79,10 @@ fn block_name(prefix: &str, block: &BlockCheck) -> String {
     format!("{prefix}{}_{}", id.id, id.generation_stamp)
 }
 
-fn block_line(at: usize, prefix: &str, block: &BlockCheck, args: &FsckArgs) -> String {
+fn block_line(index: usize, prefix: &str, block: &BlockCheck, args: &FsckArgs) -> String {
     let located = &block.located;
     let mut line = format!(
-        "{at}. {} len={}",
+        "{index}. {} len={}",
         block_name(prefix, block),
         located.block.length
     );
@@ -118,9 +118,9 @@ pub(super) fn summary(tally: &Tally) -> Vec<String> {
     } else {
         "CORRUPT"
     };
-    let open = |what: &str, count: u64, unit: &str| match tally.open_files + tally.open_blocks {
+    let open = |label: &str, count: u64, unit: &str| match tally.open_files + tally.open_blocks {
         0 => String::new(),
-        _ => format!(" ({what}: {count}{unit})"),
+        _ => format!(" ({label}: {count}{unit})"),
     };
     let average = match tally.blocks {
         0 => String::new(),
@@ -156,22 +156,22 @@ pub(super) fn summary(tally: &Tally) -> Vec<String> {
         ),
     ];
     if !tally.is_healthy() {
-        let below = tally.blocks - tally.min_replicated;
+        let under_min = tally.blocks - tally.min_replicated;
         lines.extend([
             "  ********************************".into(),
             format!(
-                "  UNDER MIN REPL'D BLOCKS:\t{below}{}",
-                share(below, tally.blocks)
+                "  UNDER MIN REPL'D BLOCKS:\t{under_min}{}",
+                percentage(under_min, tally.blocks)
             ),
             format!("  MINIMAL BLOCK REPLICATION:\t{MIN_REPLICATION}"),
-            format!("  CORRUPT FILES:\t{}", tally.bad_files),
+            format!("  CORRUPT FILES:\t{}", tally.corrupt_files),
             format!("  MISSING BLOCKS:\t{}", tally.missing),
             format!("  MISSING SIZE:\t\t{} B", tally.missing_bytes),
             format!("  CORRUPT BLOCKS: \t{}", tally.corrupt),
             "  ********************************".into(),
         ]);
     }
-    let of_blocks = |count: u64| format!("{count}{}", share(count, tally.blocks));
+    let with_percentage = |count: u64| format!("{count}{}", percentage(count, tally.blocks));
     let average = match tally.blocks {
         0 => 0.0,
         blocks => tally.replicas as f32 / blocks as f32,
@@ -179,10 +179,13 @@ pub(super) fn summary(tally: &Tally) -> Vec<String> {
     lines.extend([
         format!(
             " Minimally replicated blocks:\t{}",
-            of_blocks(tally.min_replicated)
+            with_percentage(tally.min_replicated)
         ),
-        format!(" Over-replicated blocks:\t{}", of_blocks(tally.over)),
-        format!(" Under-replicated blocks:\t{}", of_blocks(tally.under)),
+        format!(" Over-replicated blocks:\t{}", with_percentage(tally.over)),
+        format!(
+            " Under-replicated blocks:\t{}",
+            with_percentage(tally.under)
+        ),
         format!(
             " Default replication factor:\t{}",
             tally.default_replication
@@ -193,7 +196,7 @@ pub(super) fn summary(tally: &Tally) -> Vec<String> {
         format!(
             " Missing replicas:\t\t{}{}",
             tally.replicas_missing,
-            share(tally.replicas_missing, tally.replicas_wanted)
+            percentage(tally.replicas_missing, tally.replicas_expected)
         ),
     ]);
     lines
@@ -220,7 +223,7 @@ pub(super) fn summary_json(tally: &Tally) -> Value {
         "missing_blocks": tally.missing,
         "missing_bytes": tally.missing_bytes,
         "corrupt_blocks": tally.corrupt,
-        "corrupt_files": tally.bad_files,
+        "corrupt_files": tally.corrupt_files,
     })
 }
 
@@ -232,8 +235,8 @@ pub(super) fn file_json(file: &FileCheck, blocks: bool) -> Value {
         "length": file.length,
         "replication": file.replication,
         "open": file.open,
-        "under_replicated": count(Condition::Under),
-        "over_replicated": count(Condition::Over),
+        "under_replicated": count(Condition::UnderReplicated),
+        "over_replicated": count(Condition::OverReplicated),
         "missing": count(Condition::Missing),
         "corrupt": count(Condition::Corrupt),
     });

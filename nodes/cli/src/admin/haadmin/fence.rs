@@ -89,12 +89,12 @@ mod tests {
         // Treat a zombie as dead, because its new parent may not reap it right away. The process
         // also takes a moment to exit after the signal.
         let state = || std::fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();
-        let gone = async {
+        let child_exit = async {
             while !(state().is_empty() || state().contains(") Z")) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        let waited = tokio::time::timeout(Duration::from_secs(20), gone).await;
-        assert!(waited.is_ok(), "{}", state());
+        let result = tokio::time::timeout(Duration::from_secs(20), child_exit).await;
+        assert!(result.is_ok(), "{}", state());
     }
 }

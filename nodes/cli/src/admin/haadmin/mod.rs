@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 /// Hadoop's HAAdmin exits with -1 (255 in a shell) when a command fails or when a NameNode is
 /// unknown or unhealthy.
-const REFUSED: i32 = USAGE;
+const FAILURE: i32 = USAGE;
 
 /// Subcommands of `haadmin`.
 #[derive(Subcommand, Clone, Debug)]
@@ -90,19 +90,19 @@ pub(crate) enum Haadmin {
 }
 
 /// Runs a `haadmin` subcommand.
-pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Haadmin) -> Result<i32> {
-    if let Haadmin::Other(words) = &verb {
+pub(crate) fn run(global: &Global, console: Arc<Console>, subcommand: Haadmin) -> Result<i32> {
+    if let Haadmin::Other(words) = &subcommand {
         return Ok(missing(&console, &format!("haadmin -{}", words[0])));
     }
     let error_report = Arc::clone(&console);
-    let done = operator::run(global, console, async |operator| {
+    let result = operator::run(global, console, async |operator| {
         let operator = &*operator;
-        match verb {
+        match subcommand {
             Haadmin::GetServiceState { id } => service_state(operator, &id).await,
             Haadmin::GetAllServiceState => all_states(operator).await,
             Haadmin::CheckHealth { id } => check_health(operator, &id).await,
             Haadmin::TransitionToActive { forceactive, id } => {
-                to_active(operator, &id, forceactive).await
+                transition_to_active(operator, &id, forceactive).await
             }
             Haadmin::TransitionToStandby { forcemanual, id } => {
                 transition(operator, &id, HaState::Standby, forcemanual).await
@@ -122,7 +122,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Haadmin) -> Resu
                 let plan = FailoverPlan {
                     from,
                     to,
-                    fence_required: fence.required || shares_edits(operator),
+                    fence_required: fence.required || uses_shared_edits_dir(operator),
                     fence_configured: !fence.command.is_empty(),
                     force_fence: forcefence,
                     force_active: forceactive,
@@ -134,19 +134,19 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Haadmin) -> Resu
                     }
                     Err(reason) => {
                         operator.console.error(format!("Failover failed: {reason}"));
-                        Ok(REFUSED)
+                        Ok(FAILURE)
                     }
                 }
             }
             Haadmin::Other(_) => unreachable!("handled above"),
         }
     });
-    done.or_else(|error| {
+    result.or_else(|error| {
         error_report.error(format!(
             "Operation failed: {}",
             crate::common::exit::error_report(&error)
         ));
-        Ok(REFUSED)
+        Ok(FAILURE)
     })
 }
 
@@ -229,22 +229,24 @@ async fn check_health(operator: &Operator, id: &str) -> Result<i32> {
     } else if health.is_err() {
         console.error(format!("Health check failed: {reason}"));
     }
-    Ok(if health.is_ok() { 0 } else { REFUSED })
+    Ok(if health.is_ok() { 0 } else { FAILURE })
 }
 
-async fn to_active(operator: &Operator, id: &str, force: bool) -> Result<i32> {
+async fn transition_to_active(operator: &Operator, id: &str, force: bool) -> Result<i32> {
     operator.namenode(id)?;
     if !force {
         let others = operator.statuses().await;
         let unresponsive = others
             .iter()
             .find(|(member, status)| member.id != id && status.is_err());
-        if let Some((member, Err(reason))) = unresponsive.filter(|_| shares_edits(operator)) {
+        if let Some((member, Err(reason))) =
+            unresponsive.filter(|_| uses_shared_edits_dir(operator))
+        {
             operator.console.error(format!(
                 "transitionToActive: {} is not responding ({reason}) and may still be writing to the shared directory: use -failover {} {id} to fence it, or --forceactive if you are sure that it is down",
                 member.id, member.id
             ));
-            return Ok(REFUSED);
+            return Ok(FAILURE);
         }
         let active = others.iter().find(|(member, status)| {
             let active = matches!(status, Ok(status) if status.state == HaState::Active);
@@ -255,7 +257,7 @@ async fn to_active(operator: &Operator, id: &str, force: bool) -> Result<i32> {
                 "transitionToActive: Node {} is already active\nUsage: haadmin [-transitionToActive [--forceactive] <serviceId>]",
                 member.id
             ));
-            return Ok(REFUSED);
+            return Ok(FAILURE);
         }
     }
     transition(operator, id, HaState::Active, force).await
@@ -270,7 +272,7 @@ async fn transition(operator: &Operator, id: &str, to: HaState, force: bool) -> 
         Err(error) if error.class() == Some(FaultClass::Unsupported) => Err(error.into()),
         Err(error) => {
             operator.console.error(format!("Operation failed: {error}"));
-            Ok(REFUSED)
+            Ok(FAILURE)
         }
     }
 }
@@ -323,7 +325,7 @@ async fn withdraw(operator: &Operator, member: &Member) -> Result<(), String> {
 
 /// Returns whether the journal is a shared directory. A shared directory cannot reject a deposed
 /// writer, so fencing is mandatory.
-fn shares_edits(operator: &Operator) -> bool {
+fn uses_shared_edits_dir(operator: &Operator) -> bool {
     let dir = &operator.config.cluster.shared_edits_dir;
     !dir.as_os_str().is_empty()
 }
@@ -352,7 +354,7 @@ async fn demote(
         Ok(status) if status.state == HaState::Active => {}
         // A shared edits directory has no lease, so a NameNode that reports itself as standby could
         // be about to become active. Send the request to transition to standby anyway.
-        Ok(status) if status.state == HaState::Standby && shares_edits(operator) => {}
+        Ok(status) if status.state == HaState::Standby && uses_shared_edits_dir(operator) => {}
         Ok(_) => {
             failover.handle_demoted(Ok(()));
             return Ok(());
@@ -366,7 +368,7 @@ async fn demote(
     }
     // A shared directory does not support handover. Instead, the source becomes standby and then
     // the target becomes active.
-    let handover = if shares_edits(operator) {
+    let handover = if uses_shared_edits_dir(operator) {
         Request::Transition {
             to: HaState::Standby,
             force: false,

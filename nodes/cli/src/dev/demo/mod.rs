@@ -22,7 +22,7 @@ const PORT_BASE: u16 = 18_400;
 /// replaced.
 const DATANODES: u16 = 4;
 /// How long to wait for every block to be fully replicated again.
-const HEAL_WAIT: Duration = Duration::from_secs(300);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Options for the demo.
 #[derive(Clone, Debug, Default)]
@@ -122,7 +122,7 @@ async fn phases(cluster: &Cluster, dfs: Dfs, tree: &Arc<Tree>) -> Result<()> {
         total,
         &kills,
         &dfs,
-        |done| work::write_tree(dfs.clone(), Arc::clone(tree), done),
+        |progress| work::write_tree(dfs.clone(), Arc::clone(tree), progress),
     )
     .await?;
     for id in ["dn1", "jn1"] {
@@ -145,26 +145,26 @@ async fn phases(cluster: &Cluster, dfs: Dfs, tree: &Arc<Tree>) -> Result<()> {
         tree::BIG_BYTES,
         &kills,
         &dfs,
-        |done| work::write_big(dfs.clone(), done),
+        |progress| work::write_big(dfs.clone(), progress),
     )
     .await?;
     for id in killed {
         cluster.start_node(&id)?;
     }
-    wait_until_healed(&dfs).await?;
-    let everything = total + tree::BIG_BYTES;
+    wait_until_replicated(&dfs).await?;
+    let total_bytes = total + tree::BIG_BYTES;
     let kills = [PlannedKill {
-        after: everything / 3,
+        after: total_bytes / 3,
         victim: Victim::Node("dn3"),
     }];
     phase(
         cluster,
         "read and compare",
         tree.files.len() + 1,
-        everything,
+        total_bytes,
         &kills,
         &dfs,
-        |done| work::compare_all(dfs.clone(), Arc::clone(tree), done),
+        |progress| work::compare_all(dfs.clone(), Arc::clone(tree), progress),
     )
     .await?;
     let restart = Instant::now();
@@ -177,13 +177,13 @@ async fn phases(cluster: &Cluster, dfs: Dfs, tree: &Arc<Tree>) -> Result<()> {
         cluster,
         "read and compare again",
         tree.files.len() + 1,
-        everything,
+        total_bytes,
         &[],
         &dfs,
-        |done| work::compare_all(dfs.clone(), Arc::clone(tree), done),
+        |progress| work::compare_all(dfs.clone(), Arc::clone(tree), progress),
     )
     .await?;
-    wait_until_healed(&dfs).await
+    wait_until_replicated(&dfs).await
 }
 
 /// Runs one phase, killing nodes as planned, and prints its throughput. Returns the IDs of the
@@ -200,12 +200,12 @@ async fn phase<F>(
 where
     F: Future<Output = Result<()>> + Send + 'static,
 {
-    let done = Arc::new(AtomicU64::new(0));
+    let progress = Arc::new(AtomicU64::new(0));
     let started = Instant::now();
-    let mut task = tokio::spawn(work(Arc::clone(&done)));
+    let mut task = tokio::spawn(work(Arc::clone(&progress)));
     let (mut killed, mut notes, mut kill_tasks) = (Vec::new(), Vec::new(), Vec::new());
     for kill in kills {
-        while done.load(Ordering::Relaxed) < kill.after && !task.is_finished() {
+        while progress.load(Ordering::Relaxed) < kill.after && !task.is_finished() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         if task.is_finished() {
@@ -224,8 +224,8 @@ where
         kill_tasks.push(tokio::task::spawn_blocking(move || {
             kill_process(&layout, &victim)
         }));
-        let at = done.load(Ordering::Relaxed) as f64 * 100.0 / bytes.max(1) as f64;
-        notes.push(format!("{id}{role} killed at {at:.0}%"));
+        let percent = progress.load(Ordering::Relaxed) as f64 * 100.0 / bytes.max(1) as f64;
+        notes.push(format!("{id}{role} killed at {percent:.0}%"));
         killed.push(id);
     }
     (&mut task)
@@ -249,7 +249,7 @@ where
 }
 
 /// Waits until no block is missing or under-replicated.
-async fn wait_until_healed(dfs: &Dfs) -> Result<()> {
+async fn wait_until_replicated(dfs: &Dfs) -> Result<()> {
     let started = Instant::now();
     loop {
         let stats = dfs.fs_stats().await?;
@@ -261,10 +261,10 @@ async fn wait_until_healed(dfs: &Dfs) -> Result<()> {
             );
             return Ok(());
         }
-        if started.elapsed() > HEAL_WAIT {
+        if started.elapsed() > REPLICATION_TIMEOUT {
             bail!(
                 "after {} s, {} blocks are still under-replicated, {} are missing and {} are corrupt",
-                HEAL_WAIT.as_secs(),
+                REPLICATION_TIMEOUT.as_secs(),
                 stats.under_replicated,
                 stats.missing_blocks,
                 stats.corrupt_blocks

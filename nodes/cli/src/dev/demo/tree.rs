@@ -65,8 +65,9 @@ impl Tree {
                     todo.push((entry.path(), target));
                 } else if kind.is_file() {
                     let length = entry.metadata()?.len();
-                    let over = tree.files.len() >= FILES_MAX || tree.bytes + length > BYTES_MAX;
-                    if full || !over {
+                    let exceeds_limit =
+                        tree.files.len() >= FILES_MAX || tree.bytes + length > BYTES_MAX;
+                    if full || !exceeds_limit {
                         tree.bytes += length;
                         tree.files.push(Entry {
                             local: entry.path(),

@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 /// Number of files to process concurrently.
 const MAX_CONCURRENT_FILES: usize = 16;
 /// Number of bytes to read from a local file at a time.
-const PIECE: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 /// Path of the generated file.
 const BIG_PATH: &str = "/demo/large";
 
@@ -29,15 +29,15 @@ where
         .await
 }
 
-pub(super) async fn write_tree(dfs: Dfs, tree: Arc<Tree>, done: Arc<AtomicU64>) -> Result<()> {
+pub(super) async fn write_tree(dfs: Dfs, tree: Arc<Tree>, progress: Arc<AtomicU64>) -> Result<()> {
     for directory in &tree.directories {
         dfs.mkdirs(directory, 0o755, true).await?;
     }
     for_each_file(&tree, |tree, at| {
-        let (dfs, done) = (dfs.clone(), Arc::clone(&done));
+        let (dfs, progress) = (dfs.clone(), Arc::clone(&progress));
         async move {
             let entry = &tree.files[at];
-            write_file(&dfs, entry, &done)
+            write_file(&dfs, entry, &progress)
                 .await
                 .with_context(|| entry.remote.clone())
         }
@@ -45,54 +45,54 @@ pub(super) async fn write_tree(dfs: Dfs, tree: Arc<Tree>, done: Arc<AtomicU64>) 
     .await
 }
 
-async fn write_file(dfs: &Dfs, entry: &Entry, done: &AtomicU64) -> Result<()> {
+async fn write_file(dfs: &Dfs, entry: &Entry, progress: &AtomicU64) -> Result<()> {
     let mut local = tokio::fs::File::open(&entry.local).await?;
     let mut file = dfs.create(&entry.remote, &CreateOptions::default()).await?;
     loop {
-        let mut piece = Vec::with_capacity(PIECE.min(usize::try_from(entry.length)? + 1));
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES.min(usize::try_from(entry.length)? + 1));
         (&mut local)
-            .take(PIECE as u64)
-            .read_to_end(&mut piece)
+            .take(CHUNK_BYTES as u64)
+            .read_to_end(&mut chunk)
             .await?;
-        if piece.is_empty() {
+        if chunk.is_empty() {
             break;
         }
-        let length = piece.len() as u64;
-        file.write_bytes(Bytes::from(piece)).await?;
-        done.fetch_add(length, Ordering::Relaxed);
+        let length = chunk.len() as u64;
+        file.write_bytes(Bytes::from(chunk)).await?;
+        progress.fetch_add(length, Ordering::Relaxed);
     }
     file.close().await?;
     Ok(())
 }
 
-pub(super) async fn write_big(dfs: Dfs, done: Arc<AtomicU64>) -> Result<()> {
+pub(super) async fn write_big(dfs: Dfs, progress: Arc<AtomicU64>) -> Result<()> {
     let mut file = dfs.create(BIG_PATH, &CreateOptions::default()).await?;
     let mut offset = 0;
     while offset < BIG_BYTES {
-        let length = usize::try_from((BIG_BYTES - offset).min(PIECE as u64))?;
+        let length = usize::try_from((BIG_BYTES - offset).min(CHUNK_BYTES as u64))?;
         file.write_bytes(big_bytes(offset, length)).await?;
         offset += length as u64;
-        done.store(offset, Ordering::Relaxed);
+        progress.store(offset, Ordering::Relaxed);
     }
     file.close().await?;
     Ok(())
 }
 
-pub(super) async fn compare_all(dfs: Dfs, tree: Arc<Tree>, done: Arc<AtomicU64>) -> Result<()> {
+pub(super) async fn compare_all(dfs: Dfs, tree: Arc<Tree>, progress: Arc<AtomicU64>) -> Result<()> {
     for_each_file(&tree, |tree, at| {
-        let (dfs, done) = (dfs.clone(), Arc::clone(&done));
+        let (dfs, progress) = (dfs.clone(), Arc::clone(&progress));
         async move {
             let entry = &tree.files[at];
-            compare_file(&dfs, entry, &done)
+            compare_file(&dfs, entry, &progress)
                 .await
                 .with_context(|| entry.remote.clone())
         }
     })
     .await?;
-    compare_big(&dfs, &done).await.context(BIG_PATH)
+    compare_big(&dfs, &progress).await.context(BIG_PATH)
 }
 
-async fn compare_file(dfs: &Dfs, entry: &Entry, done: &AtomicU64) -> Result<()> {
+async fn compare_file(dfs: &Dfs, entry: &Entry, progress: &AtomicU64) -> Result<()> {
     let mut local = tokio::fs::File::open(&entry.local).await?;
     let mut file = dfs.open(&entry.remote).await?;
     ensure!(
@@ -108,7 +108,7 @@ async fn compare_file(dfs: &Dfs, entry: &Entry, done: &AtomicU64) -> Result<()> 
         if bytes != expected.as_slice() {
             bail!("contents differ before byte {}", file.position());
         }
-        done.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        progress.fetch_add(bytes.len() as u64, Ordering::Relaxed);
     }
     ensure!(
         file.position() == entry.length,
@@ -118,7 +118,7 @@ async fn compare_file(dfs: &Dfs, entry: &Entry, done: &AtomicU64) -> Result<()> 
     Ok(())
 }
 
-async fn compare_big(dfs: &Dfs, done: &AtomicU64) -> Result<()> {
+async fn compare_big(dfs: &Dfs, progress: &AtomicU64) -> Result<()> {
     let mut file = dfs.open(BIG_PATH).await?;
     ensure!(
         file.length() == BIG_BYTES,
@@ -128,12 +128,12 @@ async fn compare_big(dfs: &Dfs, done: &AtomicU64) -> Result<()> {
     let mut at = 0;
     while let Some(bytes) = file.read_chunk().await? {
         let skip = at % 8;
-        let wanted = big_bytes(at - skip, bytes.len() + usize::try_from(skip)?);
-        if bytes != wanted.slice(usize::try_from(skip)?..) {
+        let expected = big_bytes(at - skip, bytes.len() + usize::try_from(skip)?);
+        if bytes != expected.slice(usize::try_from(skip)?..) {
             bail!("contents differ between bytes {at} and {}", file.position());
         }
         at += bytes.len() as u64;
-        done.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        progress.fetch_add(bytes.len() as u64, Ordering::Relaxed);
     }
     ensure!(at == BIG_BYTES, "unexpected end of file at byte {at}");
     Ok(())

@@ -47,9 +47,9 @@ fn certificate(dir: &Path, name: &str, role: Option<Role>) -> Finding {
     let path = dir.join(format!("{name}.pem"));
     let key = dir.join(format!("{name}-key.pem"));
     let check = format!("certificate {}", path.display());
-    let shown = dir.display();
-    let wanted = role.unwrap_or(Role::Client);
-    let issue = format!("hadal tls issue --role {wanted} --name {name} {shown}");
+    let display_dir = dir.display();
+    let expected_role = role.unwrap_or(Role::Client);
+    let issue = format!("hadal tls issue --role {expected_role} --name {name} {display_dir}");
     let identity = match Identity::load(&dir.join("ca.pem"), &path, &key) {
         Ok(identity) => identity,
         Err(error) => {
@@ -146,9 +146,9 @@ mod tests {
             address: ([127, 0, 0, 1], 8020).into(),
             http: None,
         }];
-        let wrong = &check(&config)[1];
-        assert_eq!(wrong.verdict, Verdict::Bad);
-        assert!(wrong.detail.contains("datanode/nn1"), "{wrong:?}");
-        assert!(wrong.remedy.contains("--role namenode"), "{wrong:?}");
+        let mismatch = &check(&config)[1];
+        assert_eq!(mismatch.verdict, Verdict::Bad);
+        assert!(mismatch.detail.contains("datanode/nn1"), "{mismatch:?}");
+        assert!(mismatch.remedy.contains("--role namenode"), "{mismatch:?}");
     }
 }

@@ -74,8 +74,8 @@ async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> QueryResult 
         Ok(Response::Status { status }) => {
             // The node read its clock at some point between `before` and `after`. Only a reading
             // outside that window counts as skew.
-            let theirs = i64::try_from(status.wall_ms).unwrap_or(i64::MAX);
-            let ahead_ms = (theirs - after).max(0) + (theirs - before).min(0);
+            let remote_ms = i64::try_from(status.wall_ms).unwrap_or(i64::MAX);
+            let ahead_ms = (remote_ms - after).max(0) + (remote_ms - before).min(0);
             QueryResult::Status {
                 name: status.name,
                 state: status.state,
@@ -91,7 +91,7 @@ async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> QueryResult 
 }
 
 /// Returns the address of this host's DataNode.
-fn own_datanode(config: &Config) -> SocketAddr {
+fn local_datanode_address(config: &Config) -> SocketAddr {
     let mut address = config.datanode.address;
     if address.ip().is_unspecified() {
         address.set_ip(match address {
@@ -141,7 +141,7 @@ impl Cluster {
             let all = namenodes
                 .map(|it| member(Role::Namenode, it))
                 .chain(journalnodes.map(|it| member(Role::Journalnode, it)));
-            let (address, expect) = (own_datanode(config), Expect::role(Role::Datanode));
+            let (address, expect) = (local_datanode_address(config), Expect::role(Role::Datanode));
             let (mut queried, result) =
                 futures_util::join!(join_all(all), status(&dfs, address, &expect));
             queried.push(QueriedNode {
@@ -227,26 +227,26 @@ impl Cluster {
     }
 
     fn clocks(&self) -> Option<Finding> {
-        let mut known = 0;
+        let mut checked = 0;
         let mut skewed = Vec::new();
         let mut max_skew_ms = 0;
         for queried in &self.queried {
             let QueryResult::Status { name, ahead_ms, .. } = &queried.result else {
                 continue;
             };
-            known += 1;
+            checked += 1;
             if ahead_ms.unsigned_abs() > SKEW_WARNING_MS {
                 let seconds = ahead_ms.unsigned_abs().div_ceil(1_000);
-                let side = if *ahead_ms > 0 { "ahead" } else { "behind" };
-                skewed.push(format!("{name} is {seconds} s {side}"));
+                let direction = if *ahead_ms > 0 { "ahead" } else { "behind" };
+                skewed.push(format!("{name} is {seconds} s {direction}"));
                 max_skew_ms = max_skew_ms.max(ahead_ms.unsigned_abs());
             }
         }
-        if known == 0 {
+        if checked == 0 {
             return None;
         }
         if skewed.is_empty() {
-            let detail = format!("within one second of the clocks of all {known} nodes checked");
+            let detail = format!("within one second of the clocks of all {checked} nodes checked");
             return Some(Finding::good("clock", detail));
         }
         let verdict = if max_skew_ms > SKEW_ERROR_MS {

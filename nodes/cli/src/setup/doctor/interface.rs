@@ -27,7 +27,7 @@ const OFFLOADS: [(&str, &str); 3] = [
 
 pub(super) fn check(config: &Config) -> Vec<Finding> {
     let address = config.datanode.address.ip();
-    let Some(name) = interface_with(address).filter(|_| !address.is_loopback()) else {
+    let Some(name) = find_interface(address).filter(|_| !address.is_loopback()) else {
         let reason = format!(
             "datanode.address is {address}, which does not belong to a network card on this host"
         );
@@ -45,12 +45,14 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     findings
 }
 
-fn interface_with(address: IpAddr) -> Option<String> {
+fn find_interface(address: IpAddr) -> Option<String> {
     let mut interfaces = nix::ifaddrs::getifaddrs().ok()?;
     let found = interfaces.find(|interface| {
-        interface.address.is_some_and(|own| match address {
-            IpAddr::V4(v4) => own.as_sockaddr_in().is_some_and(|own| own.ip() == v4),
-            IpAddr::V6(v6) => own.as_sockaddr_in6().is_some_and(|own| own.ip() == v6),
+        interface.address.is_some_and(|local| match address {
+            IpAddr::V4(v4) => local.as_sockaddr_in().is_some_and(|local| local.ip() == v4),
+            IpAddr::V6(v6) => local
+                .as_sockaddr_in6()
+                .is_some_and(|local| local.ip() == v6),
         })
     });
     // An alias such as `eth0:1` shares the settings of its underlying device.

@@ -55,7 +55,7 @@ fn open_files() -> Finding {
     )
 }
 
-fn check_limit(check: &str, limit: nix::Result<u64>, wanted: u64, remedy: &str) -> Finding {
+fn check_limit(check: &str, limit: nix::Result<u64>, recommended: u64, remedy: &str) -> Finding {
     let limit = match limit {
         Ok(limit) => limit,
         Err(error) => return Finding::skipped(check, error.to_string()),
@@ -64,13 +64,13 @@ fn check_limit(check: &str, limit: nix::Result<u64>, wanted: u64, remedy: &str) 
         u64::MAX => "unlimited".to_owned(),
         limit => format!("limit {limit}"),
     };
-    if limit >= wanted {
+    if limit >= recommended {
         Finding::good(check, text)
     } else {
         Finding::new(
             check,
             Verdict::Poor,
-            format!("{text}; the recommended limit is {wanted}"),
+            format!("{text}; the recommended limit is {recommended}"),
             remedy,
         )
     }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn low_limits_come_with_a_remedy() {
+    fn low_limit_finding_includes_remedy() {
         let low = check_limit("open files", Ok(1024), OPEN_FILES, "raise it");
         assert_eq!(
             (low.verdict, low.remedy.as_str()),

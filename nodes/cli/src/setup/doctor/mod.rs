@@ -38,20 +38,20 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> 
     findings.extend(network::ports(config, &cluster));
     findings.extend(certificates::check(config));
     findings.extend(cluster.findings());
-    let bad = findings
+    let has_errors = findings
         .iter()
         .any(|finding| finding.verdict == Verdict::Bad);
     if console.json {
         let rows: Vec<_> = findings.iter().map(to_json).collect();
-        console.json(&json!({ "healthy": !bad, "findings": rows }));
+        console.json(&json!({ "healthy": !has_errors, "findings": rows }));
     } else {
         findings.iter().for_each(|finding| print(&console, finding));
     }
     console.flush();
-    Ok(i32::from(bad))
+    Ok(i32::from(has_errors))
 }
 
-fn word(verdict: Verdict) -> (&'static str, u8) {
+fn label(verdict: Verdict) -> (&'static str, u8) {
     match verdict {
         Verdict::Good => ("good", 32),
         Verdict::Poor => ("poor", 33),
@@ -63,16 +63,16 @@ fn word(verdict: Verdict) -> (&'static str, u8) {
 fn to_json(finding: &Finding) -> serde_json::Value {
     json!({
         "check": finding.check,
-        "verdict": word(finding.verdict).0,
+        "verdict": label(finding.verdict).0,
         "detail": finding.detail,
         "remedy": finding.remedy,
     })
 }
 
 fn print(console: &Console, finding: &Finding) {
-    let (word, color) = word(finding.verdict);
+    let (label, color) = label(finding.verdict);
     let rest = format!("  {}: {}", finding.check, finding.detail);
-    console.painted(color, &format!("{word:>7}"), &rest);
+    console.colored_line(color, &format!("{label:>7}"), &rest);
     if !finding.remedy.is_empty() {
         console.line(format!("         {}", finding.remedy));
     }

@@ -89,19 +89,19 @@ pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
     // Hadoop clients talk only to NameNodes and DataNodes.
     let namenodes = nodes.all_namenodes().map(|it| (it, hadoop.enabled));
     let journalnodes = nodes.all_journalnodes().map(|it| (it, false));
-    for (member, speaks_hadoop) in namenodes.chain(journalnodes) {
+    for (member, serves_hadoop_clients) in namenodes.chain(journalnodes) {
         if !is_local_address(member.address.ip()) {
             continue;
         }
         let responds = cluster.responds_at(member.address);
         let tcp = |port| SocketAddr::new(hadoop.listen, port);
         add(&member.id, Transport::Udp, member.address, responds);
-        if speaks_hadoop {
+        if serves_hadoop_clients {
             let address = tcp(member.address.port());
             add(&member.id, Transport::Tcp, address, responds);
         }
         if let Some(http) = member.http
-            && (speaks_hadoop || config.console.enabled)
+            && (serves_hadoop_clients || config.console.enabled)
         {
             add(&member.id, Transport::Tcp, tcp(http.port()), responds);
         }
@@ -143,12 +143,13 @@ fn port(port: &Port) -> Finding {
         responds,
     } = port;
     let check = format!("port {address} ({transport}, {node_name})");
-    let users = match transport {
+    let list_command = match transport {
         Transport::Udp => "ss -ulpn",
         Transport::Tcp => "ss -tlpn",
     };
-    let remedy =
-        format!("find the other program with `{users}' and stop it, or configure a different port");
+    let remedy = format!(
+        "find the other program with `{list_command}' and stop it, or configure a different port"
+    );
     match bind(*transport, *address) {
         Ok(()) => Finding::good(check, "free"),
         Err(error) if error.kind() == ErrorKind::AddrInUse => match responds {
@@ -194,17 +195,17 @@ mod tests {
 
     #[test]
     fn port_must_be_free_or_used_by_its_node() {
-        let is_free_again = || {
-            let held = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-            let address = held.local_addr().unwrap();
+        let is_free_after_close = || {
+            let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+            let address = socket.local_addr().unwrap();
             assert_eq!(verdict(address, Some(true)), Verdict::Good);
             assert_eq!(verdict(address, Some(false)), Verdict::Bad);
             assert_eq!(verdict(address, None), Verdict::Poor);
-            drop(held);
+            drop(socket);
             verdict(address, Some(false)) == Verdict::Good
         };
         // Retry, because the system occasionally gives the port to another process right away.
-        assert!((0..10).any(|_| is_free_again()));
+        assert!((0..10).any(|_| is_free_after_close()));
     }
 
     #[test]

@@ -15,9 +15,9 @@ const BLOCK: usize = 4096;
 
 /// Returns the directories given on the command line. If there are none, returns the configured
 /// directories that exist.
-pub(super) fn directories(config: &Config, given: &[PathBuf]) -> Vec<PathBuf> {
-    if !given.is_empty() {
-        return given.to_vec();
+pub(super) fn directories(config: &Config, explicit: &[PathBuf]) -> Vec<PathBuf> {
+    if !explicit.is_empty() {
+        return explicit.to_vec();
     }
     let configured = [
         &config.namenode.dir,
@@ -47,20 +47,20 @@ fn disk(dir: &Path) -> io::Result<String> {
 /// Checks for directories that share a disk but should each have their own.
 pub(super) fn disks(config: &Config) -> Vec<Finding> {
     let disk_pairs = |dirs: &[PathBuf]| -> Vec<(String, String)> {
-        let known = dirs.iter().filter_map(|dir| {
+        let pairs = dirs.iter().filter_map(|dir| {
             let disk = disk(dir).ok()?;
             Some((disk, dir.display().to_string()))
         });
-        known.collect()
+        pairs.collect()
     };
     let data = disk_pairs(&config.datanode.dirs);
     let journal = disk_pairs(std::slice::from_ref(&config.journalnode.dir));
-    shared(&data, &journal)
+    check_shared_disks(&data, &journal)
 }
 
 /// Finds the disks that are used more than once. Both arguments are lists of (disk, directory)
 /// pairs.
-fn shared(data: &[(String, String)], journal: &[(String, String)]) -> Vec<Finding> {
+fn check_shared_disks(data: &[(String, String)], journal: &[(String, String)]) -> Vec<Finding> {
     let mut disks: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (disk, dir) in data {
         disks.entry(disk).or_default().push(dir);
@@ -103,7 +103,7 @@ pub(super) fn check(directories: &[PathBuf]) -> Vec<Finding> {
     }
     let finding = |dir: &PathBuf| {
         let check = format!("O_DIRECT in {}", dir.display());
-        match write_directly(dir) {
+        match try_direct_write(dir) {
             Ok(()) => Finding::good(check, "a direct, synchronous write succeeded"),
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => Finding::new(
                 check,
@@ -122,7 +122,7 @@ pub(super) fn check(directories: &[PathBuf]) -> Vec<Finding> {
     directories.iter().map(finding).collect()
 }
 
-fn write_directly(dir: &Path) -> io::Result<()> {
+fn try_direct_write(dir: &Path) -> io::Result<()> {
     // Use a named file, because some file systems do not support anonymous ones.
     let file = tempfile::Builder::new()
         .prefix("doctor-")
@@ -156,20 +156,20 @@ mod tests {
             all.map(|(disk, dir)| ((*disk).into(), (*dir).into()))
                 .collect()
         };
-        let apart = shared(
+        let separate = check_shared_disks(
             &disk_pairs(&[("sda", "/1"), ("sdb", "/2")]),
             &disk_pairs(&[("sdc", "/j")]),
         );
-        assert_eq!(apart.len(), 1);
-        assert_eq!(apart[0].verdict, Verdict::Good);
-        let all = shared(
+        assert_eq!(separate.len(), 1);
+        assert_eq!(separate[0].verdict, Verdict::Good);
+        let all = check_shared_disks(
             &disk_pairs(&[("sda", "/1"), ("sda", "/2")]),
             &disk_pairs(&[("sda", "/j")]),
         );
         let details: Vec<&str> = all.iter().map(|finding| &*finding.detail).collect();
         assert!(details[0].contains("/1 and /2"), "{details:?}");
         assert!(details[1].contains("/j"), "{details:?}");
-        assert!(shared(&[], &disk_pairs(&[("sda", "/j")])).is_empty());
+        assert!(check_shared_disks(&[], &disk_pairs(&[("sda", "/j")])).is_empty());
     }
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn explicit_directories_override_configured_ones() {
         let config = Config::default();
-        let given = [PathBuf::from("/x")];
-        assert_eq!(directories(&config, &given), given);
+        let explicit = [PathBuf::from("/x")];
+        assert_eq!(directories(&config, &explicit), explicit);
     }
 }

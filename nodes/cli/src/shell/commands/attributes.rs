@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Maximum number of concurrent changes.
-const CHANGES: usize = 16;
+const MAX_CONCURRENT_CHANGES: usize = 16;
 /// Interval between checks of a file's replicas.
-const WAIT: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of checks between progress messages.
 const CHECKS_PER_MESSAGE: u32 = 40;
 
@@ -28,14 +28,14 @@ where
     F: Future<Output = Result<Option<String>, Failure>>,
     W: Fn(PathData) -> F,
 {
-    let tops = shell.existing(arguments).await;
+    let roots = shell.existing(arguments).await;
     let mut changes = pin!(
-        paths(shell, tops, recursive)
+        paths(shell, roots, recursive)
             // Skip local symlinks. Changing one would change its target, which may be outside the
             // tree.
             .filter(|path| std::future::ready(!path.is_link()))
             .map(work)
-            .buffered(CHANGES)
+            .buffered(MAX_CONCURRENT_CHANGES)
     );
     while let Some(outcome) = changes.next().await {
         match outcome {
@@ -60,7 +60,9 @@ pub(crate) async fn chmod(shell: &Shell) -> Result<(), Failure> {
         let bits = mode.apply(status.permission, status.is_dir);
         if bits != status.permission {
             let done = path.set_permission(bits).await;
-            done.map_err(|it| it.context(&format!("changing permissions of '{}'", path.shown)))?;
+            done.map_err(|it| {
+                it.context(&format!("changing permissions of '{}'", path.display_path))
+            })?;
         }
         Ok(None)
     })
@@ -87,7 +89,7 @@ pub(crate) async fn chgrp(shell: &Shell) -> Result<(), Failure> {
         .args
         .split_first()
         .expect("at least two arguments are required");
-    if text.is_empty() || !is_account(text) {
+    if text.is_empty() || !is_valid_account_name(text) {
         return Err(Failure::Usage(format!(
             "'{text}' does not match expected pattern for group"
         )));
@@ -104,7 +106,9 @@ async fn set_owner(shell: &Shell, arguments: &[String], owner: Option<&str>, gro
         let group = group.filter(|group| *group != status.group);
         if owner.is_some() || group.is_some() {
             let done = path.set_owner(owner, group).await;
-            done.map_err(|it| it.context(&format!("changing ownership of '{}'", path.shown)))?;
+            done.map_err(|it| {
+                it.context(&format!("changing ownership of '{}'", path.display_path))
+            })?;
         }
         Ok(None)
     })
@@ -114,7 +118,7 @@ async fn set_owner(shell: &Shell, arguments: &[String], owner: Option<&str>, gro
 /// Parses `[OWNER][:[GROUP]]`.
 fn parse_owner(text: &str) -> Result<(Option<&str>, Option<&str>), Failure> {
     let (owner, group) = text.split_once(':').unwrap_or((text, ""));
-    if !is_account(owner) || !is_account(group) {
+    if !is_valid_account_name(owner) || !is_valid_account_name(group) {
         return Err(Failure::Usage(format!(
             "'{text}' does not match expected pattern for [owner][:group]."
         )));
@@ -132,7 +136,7 @@ fn parse_owner(text: &str) -> Result<(Option<&str>, Option<&str>), Failure> {
 }
 
 /// Returns whether Hadoop accepts `name` as a user or group name.
-fn is_account(name: &str) -> bool {
+fn is_valid_account_name(name: &str) -> bool {
     name.chars()
         .all(|c| c.is_ascii_alphanumeric() || "-+_./@".contains(c))
 }
@@ -150,8 +154,8 @@ pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
         return Err(Failure::Usage("replication must be >= 1".into()));
     }
     let replication = replication.unsigned_abs();
-    let waits = shell.args.has("w");
-    let waiting = &Mutex::new(Vec::new());
+    let should_wait = shell.args.has("w");
+    let pending_files = &Mutex::new(Vec::new());
     // Always recurse into directories, with or without -R.
     change(shell, arguments, true, |path| async move {
         if path.is_dir() {
@@ -162,26 +166,27 @@ pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
                 .dfs
                 .set_replication(&path.path, replication)
                 .await
-                .at(&path.shown)?,
+                .at(&path.display_path)?,
             // A local file always has exactly one replica.
             None => replication == 1,
         };
         if !done {
             return Err(Failure::Message(format!(
                 "Could not set replication for: {}",
-                path.shown
+                path.display_path
             )));
         }
-        let line = format!("Replication {replication} set: {}", path.shown);
-        if waits {
-            let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            waiting.push(path);
+        let line = format!("Replication {replication} set: {}", path.display_path);
+        if should_wait {
+            let mut pending_files = pending_files.lock().unwrap_or_else(PoisonError::into_inner);
+            pending_files.push(path);
         }
         Ok(Some(line))
     })
     .await;
-    let waiting = std::mem::take(&mut *waiting.lock().unwrap_or_else(PoisonError::into_inner));
-    for file in waiting {
+    let pending_files =
+        std::mem::take(&mut *pending_files.lock().unwrap_or_else(PoisonError::into_inner));
+    for file in pending_files {
         if shell.should_stop() {
             break;
         }
@@ -199,44 +204,44 @@ async fn wait_for_replicas(
         shell.console.text(text);
         shell.console.flush();
     };
-    print_progress(&format!("Waiting for {} ...", file.shown));
+    print_progress(&format!("Waiting for {} ...", file.display_path));
     let Some(client) = file.fs.client() else {
         print_progress(" done\n");
         return Ok(());
     };
-    let wanted = usize::from(replication);
+    let target = usize::from(replication);
     let mut checks = 0;
     loop {
         let located = client.dfs.locations(&file.path, 0, u64::MAX).await;
-        let located = located.at(&file.shown)?;
+        let located = located.at(&file.display_path)?;
         let replicas = located.blocks.iter().map(|block| block.locations.len());
-        if replicas.clone().all(|replicas| replicas == wanted) {
+        if replicas.clone().all(|replicas| replicas == target) {
             print_progress(" done\n");
             return Ok(());
         }
         if checks % CHECKS_PER_MESSAGE == 0 {
-            let fewest = replicas.min().unwrap_or_default();
-            if let Some(nodes) = datanodes_for_blocks(shell, client).await
-                && nodes < wanted
+            let min_replicas = replicas.min().unwrap_or_default();
+            if let Some(nodes) = usable_datanode_count(shell, client).await
+                && nodes < target
             {
                 print_progress("\n");
                 return Err(Failure::Message(format!(
-                    "`{}': {wanted} replicas were requested, but the cluster has only {nodes} DataNodes; not waiting. The remaining replicas will be created when DataNodes are added",
-                    file.shown
+                    "`{}': {target} replicas were requested, but the cluster has only {nodes} DataNodes; not waiting. The remaining replicas will be created when DataNodes are added",
+                    file.display_path
                 )));
             }
             if checks > 0 {
-                print_progress(&format!(" {fewest} of {wanted} ..."));
+                print_progress(&format!(" {min_replicas} of {target} ..."));
             }
         }
         checks += 1;
-        tokio::time::sleep(WAIT).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns the number of DataNodes that can hold blocks, including those that are temporarily down.
 /// Returns `None` if the user is not an operator and cannot list them.
-async fn datanodes_for_blocks(shell: &Shell, client: &Client) -> Option<usize> {
+async fn usable_datanode_count(shell: &Shell, client: &Client) -> Option<usize> {
     let operator = Operator {
         dfs: client.dfs.clone(),
         config: client.config.clone(),
@@ -244,12 +249,14 @@ async fn datanodes_for_blocks(shell: &Shell, client: &Client) -> Option<usize> {
         console: Arc::clone(&shell.console),
     };
     let (_, nodes) = operator.datanodes().await.ok()?;
-    let leaving = [
+    let excluded_states = [
         DatanodeState::Decommissioning,
         DatanodeState::Decommissioned,
     ];
-    let staying = nodes.iter().filter(|node| !leaving.contains(&node.state));
-    Some(staying.count())
+    let usable_nodes = nodes
+        .iter()
+        .filter(|node| !excluded_states.contains(&node.state));
+    Some(usable_nodes.count())
 }
 
 #[cfg(test)]

@@ -12,34 +12,34 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     let compile = |pattern: &str| Pattern::new(pattern).map_err(Failure::Usage);
     let names = shell.args.values("name").iter().map(|it| compile(it));
     let names = names.collect::<Result<Vec<_>, _>>()?;
-    let any_case = shell
+    let case_insensitive_names = shell
         .args
         .values("iname")
         .iter()
         .map(|it| compile(&it.to_lowercase()));
-    let any_case = any_case.collect::<Result<Vec<_>, _>>()?;
-    let tops = shell.existing(&shell.paths_or(".")).await;
+    let case_insensitive_names = case_insensitive_names.collect::<Result<Vec<_>, _>>()?;
+    let roots = shell.existing(&shell.paths_or(".")).await;
     // Reject `-L` for local paths, where it is not supported. It is accepted for cluster paths,
     // because the cluster has no symbolic links.
-    if tops.iter().any(|top| top.fs.is_local()) {
+    if roots.iter().any(|root| root.fs.is_local()) {
         shell.reject_options(&["L"])?;
     }
-    let mut found = pin!(paths(shell, tops, true));
+    let mut found = pin!(paths(shell, roots, true));
     while let Some(path) = found.next().await {
-        let fits = names.iter().all(|it| it.matches(path.name()))
-            && any_case
+        let is_match = names.iter().all(|it| it.matches(path.name()))
+            && case_insensitive_names
                 .iter()
                 .all(|it| it.matches(&path.name().to_lowercase()));
-        if !fits {
+        if !is_match {
             continue;
         }
         if shell.console.json {
             shell.row(json!(path.path));
         } else if shell.args.has("print0") {
-            shell.console.bytes(path.shown.as_bytes());
+            shell.console.bytes(path.display_path.as_bytes());
             shell.console.bytes(b"\0");
         } else {
-            shell.line(&path.shown);
+            shell.line(&path.display_path);
         }
     }
     Ok(())

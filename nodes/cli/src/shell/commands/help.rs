@@ -35,12 +35,12 @@ pub(crate) fn help(console: &Console, names: &[String]) -> i32 {
     if names.is_empty() {
         console.line(all_usages());
         let all: Vec<String> = current_verbs().map(|verb| verb.name.to_owned()).collect();
-        return print_each(console, "help", &all, described);
+        return print_each(console, "help", &all, help_text);
     }
-    print_each(console, "help", names, described)
+    print_each(console, "help", names, help_text)
 }
 
-fn described(verb: &Verb) -> String {
+fn help_text(verb: &Verb) -> String {
     format!("-{} {} :\n  {}\n", verb.name, verb.usage, verb.about)
 }
 

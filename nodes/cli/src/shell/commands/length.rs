@@ -6,7 +6,7 @@ use crate::shell::fs::path::PathData;
 use std::time::Duration;
 
 /// Interval between checks of a file whose last block is being recovered. Hadoop uses 1 s.
-const WAIT: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs `-truncate`.
 pub(crate) async fn truncate(shell: &Shell) -> Result<(), Failure> {
@@ -17,30 +17,38 @@ pub(crate) async fn truncate(shell: &Shell) -> Result<(), Failure> {
         .expect("at least two arguments are required");
     let length: i64 = shell.number(length, "Illegal length, a non-negative integer expected")?;
     let length = u64::try_from(length).map_err(|_| Failure::Usage("length must be >= 0".into()))?;
-    let truncated =
-        |path: &PathData| shell.line(format!("Truncated {} to length: {length}", path.shown));
-    let mut waiting = Vec::new();
+    let print_truncated = |path: &PathData| {
+        shell.line(format!(
+            "Truncated {} to length: {length}",
+            path.display_path
+        ))
+    };
+    let mut pending_files = Vec::new();
     for path in shell.existing(paths).await {
         if shell.should_stop() {
             break;
         }
         match truncate_file(&path, length).await {
-            Ok(true) => truncated(&path),
-            Ok(false) if shell.args.has("w") => waiting.push(path),
+            Ok(true) => print_truncated(&path),
+            Ok(false) if shell.args.has("w") => pending_files.push(path),
             Ok(false) => shell.line(format!(
                 "Truncating {} to length: {length}. Wait for block recovery to complete before further updating this file.",
-                path.shown
+                path.display_path
             )),
             Err(failure) => shell.print_error(&failure),
         }
     }
-    for path in waiting {
+    for path in pending_files {
         if shell.should_stop() {
             break;
         }
-        shell.line(format!("Waiting for {} ...", path.shown));
+        shell.line(format!("Waiting for {} ...", path.display_path));
         shell.console.flush();
-        shell.report_error(wait_until_closed(&path).await.map(|()| truncated(&path)));
+        shell.report_error(
+            wait_until_closed(&path)
+                .await
+                .map(|()| print_truncated(&path)),
+        );
     }
     Ok(())
 }
@@ -48,7 +56,7 @@ pub(crate) async fn truncate(shell: &Shell) -> Result<(), Failure> {
 async fn truncate_file(path: &PathData, length: u64) -> Result<bool, Failure> {
     let status = path.require()?;
     if status.is_dir {
-        return Err(Failure::is_directory(&path.shown));
+        return Err(Failure::is_directory(&path.display_path));
     }
     if length > status.length {
         return Err(Failure::Usage(format!(
@@ -66,9 +74,9 @@ async fn wait_until_closed(path: &PathData) -> Result<(), Failure> {
             .dfs
             .is_file_closed(&file.path)
             .await
-            .at(&file.shown)?
+            .at(&file.display_path)?
     {
-        tokio::time::sleep(WAIT).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -76,8 +84,8 @@ async fn wait_until_closed(path: &PathData) -> Result<(), Failure> {
 /// Runs `-concat`.
 pub(crate) async fn concat(shell: &Shell) -> Result<(), Failure> {
     let mut files = Vec::new();
-    for written in &shell.args.args {
-        files.extend(shell.expand(written).await?);
+    for argument in &shell.args.args {
+        files.extend(shell.expand(argument).await?);
     }
     let reject = |problem: String| Err(Failure::Message(problem));
     let usage = shell.verb().usage;
@@ -100,7 +108,7 @@ pub(crate) async fn concat(shell: &Shell) -> Result<(), Failure> {
         }
         if source.fs != target.fs {
             return Err(Failure::path(
-                &source.shown,
+                &source.display_path,
                 "Does not match target filesystem",
             ));
         }
@@ -113,5 +121,5 @@ pub(crate) async fn concat(shell: &Shell) -> Result<(), Failure> {
         .dfs
         .concat(&target.path, &sources)
         .await
-        .at(&target.shown)
+        .at(&target.display_path)
 }

@@ -44,7 +44,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     let mut listing = Listing {
         shell,
         widths: Widths::default(),
-        form: LineFormat {
+        line_format: LineFormat {
             human: shell.args.has("h"),
             accessed: shell.args.has("u"),
             mask: shell.args.has("q"),
@@ -67,7 +67,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
 struct Listing<'a> {
     shell: &'a Shell,
     widths: Widths,
-    form: LineFormat,
+    line_format: LineFormat,
     paths_only: bool,
 }
 
@@ -81,7 +81,7 @@ impl Listing<'_> {
             self.print(entries);
             return Ok(());
         }
-        self.adjust(&entries);
+        self.update_widths(&entries);
         let mut pending: Vec<PathData> = entries.into_iter().rev().collect();
         while let Some(entry) = pending.pop() {
             if self.shell.should_stop() {
@@ -94,7 +94,7 @@ impl Listing<'_> {
             match self.shell.children(&entry).await {
                 Ok(children) => {
                     let children = self.sorted(children);
-                    self.adjust(&children);
+                    self.update_widths(&children);
                     pending.extend(children.into_iter().rev());
                 }
                 Err(failure) => self.shell.print_error(&failure),
@@ -109,7 +109,7 @@ impl Listing<'_> {
         let key = |path: &PathData| {
             path.status
                 .as_ref()
-                .map(|status| match (by_time, self.form.accessed) {
+                .map(|status| match (by_time, self.line_format.accessed) {
                     (true, true) => status.accessed_ms,
                     (true, false) => status.modified_ms,
                     (false, _) => status.length,
@@ -126,7 +126,7 @@ impl Listing<'_> {
         entries
     }
 
-    fn adjust(&mut self, entries: &[PathData]) {
+    fn update_widths(&mut self, entries: &[PathData]) {
         for status in entries.iter().filter_map(|path| path.status.as_ref()) {
             let widths = &mut self.widths;
             let grow = |width: &mut usize, text: &str| *width = (*width).max(text.chars().count());
@@ -139,7 +139,7 @@ impl Listing<'_> {
     }
 
     fn print(&mut self, entries: Vec<PathData>) {
-        self.adjust(&entries);
+        self.update_widths(&entries);
         for entry in &entries {
             self.line(entry);
         }
@@ -150,15 +150,20 @@ impl Listing<'_> {
         if self.shell.console.json {
             self.shell.row(to_json(path, status));
         } else if self.paths_only {
-            self.shell.line(shown(&path.shown, self.form.mask));
-        } else {
             self.shell
-                .line(format_line(&path.shown, status, &self.widths, self.form));
+                .line(display_path(&path.display_path, self.line_format.mask));
+        } else {
+            self.shell.line(format_line(
+                &path.display_path,
+                status,
+                &self.widths,
+                self.line_format,
+            ));
         }
     }
 }
 
-fn shown(path: &str, mask: bool) -> Cow<'_, str> {
+fn display_path(path: &str, mask: bool) -> Cow<'_, str> {
     if mask {
         printable(path)
     } else {
@@ -166,13 +171,18 @@ fn shown(path: &str, mask: bool) -> Cow<'_, str> {
     }
 }
 
-fn format_line(path: &str, status: &FileStatus, widths: &Widths, form: LineFormat) -> String {
+fn format_line(
+    path: &str,
+    status: &FileStatus,
+    widths: &Widths,
+    line_format: LineFormat,
+) -> String {
     let (kind, replication) = if status.is_dir {
         ('d', "-".to_owned())
     } else {
         ('-', status.replication.to_string())
     };
-    let time = if form.accessed {
+    let time = if line_format.accessed {
         status.accessed_ms
     } else {
         status.modified_ms
@@ -182,9 +192,9 @@ fn format_line(path: &str, status: &FileStatus, widths: &Widths, form: LineForma
         humanize::permission(status.permission),
         status.owner,
         status.group,
-        humanize::size(status.length, form.human),
+        humanize::size(status.length, line_format.human),
         humanize::listing_time(time),
-        shown(path, form.mask),
+        display_path(path, line_format.mask),
         r = widths.replication,
         o = widths.owner,
         g = widths.group,
@@ -285,7 +295,7 @@ mod tests {
 
     #[test]
     fn control_characters_can_be_masked() {
-        assert_eq!(shown("/a\nb", true), "/a?b");
-        assert_eq!(shown("/a\nb", false), "/a\nb");
+        assert_eq!(display_path("/a\nb", true), "/a?b");
+        assert_eq!(display_path("/a\nb", false), "/a\nb");
     }
 }

@@ -19,26 +19,26 @@ pub(crate) struct Change {
     bits: u16,
     /// Set by `X`, which applies execute only to directories and to files that already have an
     /// execute bit.
-    execute_if: bool,
+    conditional_execute: bool,
     sticky: bool,
 }
 
 impl Mode {
     /// Parses a mode. On failure, returns FsShell's error message.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let bad = || format!("chmod : mode '{text}' does not match the expected pattern.");
+        let invalid = || format!("chmod : mode '{text}' does not match the expected pattern.");
         let digits = text.trim().trim_start_matches('+');
         if digits.chars().all(|c| c.is_digit(8)) && matches!(digits.len(), 3 | 4) {
-            let bits = u16::from_str_radix(digits, 8).map_err(|_| bad())?;
+            let bits = u16::from_str_radix(digits, 8).map_err(|_| invalid())?;
             return match bits {
                 0..=0o1777 => Ok(Self::Absolute(bits)),
-                _ => Err(bad()),
+                _ => Err(invalid()),
             };
         }
         let clauses: Vec<&str> = text.split(',').map(str::trim).collect();
         let mut changes = Vec::new();
         for clause in clauses {
-            changes.extend(clause_changes(clause).ok_or_else(bad)?);
+            changes.extend(clause_changes(clause).ok_or_else(invalid)?);
         }
         Ok(Self::Symbolic(changes))
     }
@@ -57,14 +57,14 @@ impl Mode {
 
 impl Change {
     fn apply(&self, bits: u16, is_dir: bool) -> u16 {
-        let mut wanted = self.bits;
-        if self.execute_if && (is_dir || bits & 0o111 != 0) {
-            wanted |= 1;
+        let mut rwx = self.bits;
+        if self.conditional_execute && (is_dir || bits & 0o111 != 0) {
+            rwx |= 1;
         }
         let mut mask = self
             .classes
             .iter()
-            .fold(0, |mask, shift| mask | wanted << shift);
+            .fold(0, |mask, shift| mask | rwx << shift);
         if self.sticky {
             mask |= 0o1000;
         }
@@ -82,9 +82,9 @@ impl Change {
 /// Splits a clause into changes. For example, `ug+rw-x` is two changes to the same classes.
 fn clause_changes(clause: &str) -> Option<Vec<Change>> {
     let start = clause.find(['+', '-', '='])?;
-    let (who, mut rest) = clause.split_at(start);
+    let (class_letters, mut rest) = clause.split_at(start);
     let mut classes = Vec::new();
-    for c in who.chars() {
+    for c in class_letters.chars() {
         match c {
             'u' => classes.push(6),
             'g' => classes.push(3),
@@ -100,27 +100,27 @@ fn clause_changes(clause: &str) -> Option<Vec<Change>> {
     while let Some(operation) = rest.chars().next() {
         rest = &rest[1..];
         let end = rest.find(['+', '-', '=']).unwrap_or(rest.len());
-        let (which, after) = rest.split_at(end);
+        let (permission_letters, after) = rest.split_at(end);
         let mut change = Change {
             classes: classes.clone(),
             operation,
             bits: 0,
-            execute_if: false,
+            conditional_execute: false,
             sticky: false,
         };
-        for c in which.chars() {
+        for c in permission_letters.chars() {
             match c {
                 'r' => change.bits |= 4,
                 'w' => change.bits |= 2,
                 'x' => change.bits |= 1,
-                'X' => change.execute_if = true,
+                'X' => change.conditional_execute = true,
                 't' => change.sticky = true,
                 _ => return None,
             }
         }
         // An empty permission list is valid only after `=`. For example, `u=` clears the user's
         // bits, but `u+` is meaningless.
-        if which.is_empty() && operation != '=' {
+        if permission_letters.is_empty() && operation != '=' {
             return None;
         }
         changes.push(change);
@@ -168,11 +168,11 @@ mod tests {
 
     #[test]
     fn invalid_modes_are_rejected_with_hadoop_message() {
-        for bad in ["", "u", "99", "7777", "u+q", "z+x", "u+x,", "75", "u+"] {
-            let error = Mode::parse(bad).unwrap_err();
+        for invalid in ["", "u", "99", "7777", "u+q", "z+x", "u+x,", "75", "u+"] {
+            let error = Mode::parse(invalid).unwrap_err();
             assert!(
                 error.ends_with("does not match the expected pattern."),
-                "{bad}"
+                "{invalid}"
             );
         }
     }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// `-rm -safely` removes up to this many files without prompting (Hadoop's
 /// `hadoop.shell.safely.delete.limit.num.files`).
-const SAFE_FILES: u64 = 100;
+const SAFE_DELETE_LIMIT: u64 = 100;
 
 /// Runs `-mkdir`.
 pub(crate) async fn mkdir(shell: &Shell) -> Result<(), Failure> {
@@ -25,14 +25,14 @@ pub(crate) async fn mkdir(shell: &Shell) -> Result<(), Failure> {
 async fn make_directory(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     let with_parents = shell.args.has("p");
     match &path.status {
-        Some(status) if !status.is_dir => return Err(Failure::not_directory(&path.shown)),
-        Some(_) if !with_parents => return Err(Failure::exists(&path.shown)),
+        Some(status) if !status.is_dir => return Err(Failure::not_directory(&path.display_path)),
+        Some(_) if !with_parents => return Err(Failure::exists(&path.display_path)),
         Some(_) => return Ok(()),
         None => {}
     }
     match (path.mkdir(with_parents).await, path.parent()) {
         // The parent is missing, so report the parent's path, as FsShell does.
-        (Err(Failure::NotFound(_)), Some(parent)) => Err(Failure::NotFound(parent.shown)),
+        (Err(Failure::NotFound(_)), Some(parent)) => Err(Failure::NotFound(parent.display_path)),
         (outcome, _) => outcome,
     }
 }
@@ -63,7 +63,7 @@ pub(crate) async fn rm(shell: &Shell) -> Result<(), Failure> {
 async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     let recursive = shell.args.has("r") || shell.args.has("R");
     if path.require()?.is_dir && !recursive {
-        return Err(Failure::is_directory(&path.shown));
+        return Err(Failure::is_directory(&path.display_path));
     }
     if shell.args.has("safely") && !confirm_delete(shell, path).await? {
         shell.console.error("Delete aborted at user request.");
@@ -71,21 +71,21 @@ async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     }
     path.delete(recursive).await?;
     if !shell.console.quiet {
-        shell.line(format!("Deleted {}", path.shown));
+        shell.line(format!("Deleted {}", path.display_path));
     }
     Ok(())
 }
 
-/// Implements `-safely`: asks for confirmation before removing more than `SAFE_FILES` files. An
+/// Implements `-safely`: asks for confirmation before removing more than `SAFE_DELETE_LIMIT` files. An
 /// empty response means no.
 async fn confirm_delete(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
     let files = path.summary().await?.files;
-    if files <= SAFE_FILES {
+    if files <= SAFE_DELETE_LIMIT {
         return Ok(true);
     }
     shell.console.error(format!(
         "Proceed deleting {files} files of {}? (Y or N)",
-        path.shown
+        path.display_path
     ));
     let response = tokio::task::spawn_blocking(|| {
         let mut response = String::new();
@@ -107,7 +107,7 @@ pub(crate) async fn rmdir(shell: &Shell) -> Result<(), Failure> {
         // Deleting a local symlink would succeed even if its target directory is not empty.
         let is_link = path.fs.is_local() && Path::new(&path.path).is_symlink();
         if !path.is_dir() || is_link {
-            shell.print_error(&Failure::not_directory(&path.shown));
+            shell.print_error(&Failure::not_directory(&path.display_path));
             continue;
         }
         match path.delete(false).await {
@@ -125,13 +125,13 @@ pub(crate) async fn check_destination(
     sources: usize,
     overwrite: bool,
 ) -> Result<(), Failure> {
-    let shown = &destination.shown;
+    let display_path = &destination.display_path;
     match &destination.status {
         Some(status) if status.is_dir => Ok(()),
-        Some(_) if sources > 1 => Err(Failure::not_directory(shown)),
+        Some(_) if sources > 1 => Err(Failure::not_directory(display_path)),
         Some(_) if overwrite => Ok(()),
-        Some(_) => Err(Failure::exists(shown)),
-        None if sources > 1 => Err(Failure::not_found(shown)),
+        Some(_) => Err(Failure::exists(display_path)),
+        None if sources > 1 => Err(Failure::not_found(display_path)),
         None => check_parent(destination).await,
     }
 }
@@ -152,13 +152,17 @@ pub(crate) fn check_not_into_itself(source: &PathData, target: &PathData) -> Res
         Ok(())
     } else if target.is_same(source) {
         Err(Failure::between(
-            &source.shown,
+            &source.display_path,
             &target.qualified(),
             "are identical",
         ))
     } else if target.is_below(source) {
         let problem = "is a subdirectory of itself";
-        Err(Failure::between(&source.shown, &target.shown, problem))
+        Err(Failure::between(
+            &source.display_path,
+            &target.display_path,
+            problem,
+        ))
     } else {
         Ok(())
     }
@@ -198,7 +202,7 @@ async fn rename(source: &PathData, destination: &PathData) -> Result<(), Failure
     let target = target_of(destination, source.name());
     check_not_into_itself(source, &target)?;
     if source.fs == target.fs && source.path == target.path {
-        return Err(Failure::exists(&target.shown));
+        return Err(Failure::exists(&target.display_path));
     }
     source.rename(&target).await
 }
@@ -210,21 +214,21 @@ pub(crate) async fn touchz(shell: &Shell) -> Result<(), Failure> {
             break;
         }
         let outcome = match &path.status {
-            Some(status) if status.is_dir => Err(Failure::is_directory(&path.shown)),
+            Some(status) if status.is_dir => Err(Failure::is_directory(&path.display_path)),
             Some(status) if status.length > 0 => {
-                Err(Failure::path(&path.shown, "Not a zero-length file"))
+                Err(Failure::path(&path.display_path, "Not a zero-length file"))
             }
             // Only update the timestamp. FsShell recreates the file, but that would destroy
             // anything another client has written in the meantime.
             Some(_) => path.set_times(Some(humanize::now_ms()), None).await,
-            None => make_empty(shell, &path).await,
+            None => create_empty_file(shell, &path).await,
         };
         shell.report_error(outcome);
     }
     Ok(())
 }
 
-async fn make_empty(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+async fn create_empty_file(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     if path.represents_directory() {
         return Err(path.parent_missing());
     }
@@ -237,7 +241,7 @@ async fn make_empty(shell: &Shell, path: &PathData) -> Result<(), Failure> {
 
 /// Runs `-touch`.
 pub(crate) async fn touch(shell: &Shell) -> Result<(), Failure> {
-    let given = shell.args.value("t").map(timestamp).transpose()?;
+    let explicit_time = shell.args.value("t").map(timestamp).transpose()?;
     let (access, change) = (shell.args.has("a"), shell.args.has("m"));
     let (access, change) = (access || !change, change || !access);
     for path in shell.expand_all(&shell.args.args).await {
@@ -245,17 +249,17 @@ pub(crate) async fn touch(shell: &Shell) -> Result<(), Failure> {
             break;
         }
         let outcome = async {
-            let time = match (&path.status, given) {
+            let time = match (&path.status, explicit_time) {
                 (None, _) if shell.args.has("c") => return check_parent(&path).await,
-                (None, given) => {
-                    make_empty(shell, &path).await?;
+                (None, explicit_time) => {
+                    create_empty_file(shell, &path).await?;
                     // A new file already has the current time.
-                    match given {
+                    match explicit_time {
                         Some(time) => time,
                         None => return Ok(()),
                     }
                 }
-                (Some(_), given) => given.unwrap_or_else(humanize::now_ms),
+                (Some(_), explicit_time) => explicit_time.unwrap_or_else(humanize::now_ms),
             };
             let (modified, accessed) = (change.then_some(time), access.then_some(time));
             path.set_times(modified, accessed).await

@@ -12,7 +12,7 @@ const PREVIEW_BYTES: u64 = 1024;
 /// Default polling interval for `-tail -f` when `-s` is not given. Hadoop also uses 5 s.
 const FOLLOW_MS: u64 = 5000;
 /// Magic bytes of the file formats that Hadoop's `-text` can decode but Hadal's cannot.
-const ENCODED: [(&[u8], &str); 4] = [
+const UNSUPPORTED_FORMATS: [(&[u8], &str); 4] = [
     (b"\x1f\x8b", "gzip"),
     (b"SEQ", "sequence file"),
     (b"Obj\x01", "Avro"),
@@ -40,11 +40,11 @@ async fn print(shell: &Shell, path: &PathData, text: bool) -> Result<(), Failure
     let mut first = text;
     while let Some(bytes) = file.next().await? {
         if std::mem::replace(&mut first, false)
-            && let Some(form) = encoding(&bytes)
+            && let Some(format_name) = encoding(&bytes)
         {
             return Err(Failure::unsupported(&format!(
-                "-text on `{}' ({form} format)",
-                path.shown
+                "-text on `{}' ({format_name} format)",
+                path.display_path
             )));
         }
         shell.console.bytes(&bytes);
@@ -53,12 +53,14 @@ async fn print(shell: &Shell, path: &PathData, text: bool) -> Result<(), Failure
 }
 
 fn encoding(bytes: &Bytes) -> Option<&'static str> {
-    let found = ENCODED.iter().find(|(magic, _)| bytes.starts_with(magic));
-    found.map(|(_, form)| *form)
+    let found = UNSUPPORTED_FORMATS
+        .iter()
+        .find(|(magic, _)| bytes.starts_with(magic));
+    found.map(|(_, format_name)| *format_name)
 }
 
 /// Resolves the argument of `-head` or `-tail`, which FsShell does not treat as a pattern.
-async fn only_file(shell: &Shell) -> Result<PathData, Failure> {
+async fn single_file_argument(shell: &Shell) -> Result<PathData, Failure> {
     let path = shell.lookup_literal(&shell.args.args[0]).await?;
     path.require()?;
     Ok(path)
@@ -66,15 +68,15 @@ async fn only_file(shell: &Shell) -> Result<PathData, Failure> {
 
 /// Runs `-head`.
 pub(crate) async fn head(shell: &Shell) -> Result<(), Failure> {
-    let path = only_file(shell).await?;
+    let path = single_file_argument(shell).await?;
     let mut file = Reader::open(&path).await?;
-    let mut left = usize::try_from(PREVIEW_BYTES).expect("the preview size fits in a usize");
-    while left > 0 {
+    let mut remaining = usize::try_from(PREVIEW_BYTES).expect("the preview size fits in a usize");
+    while remaining > 0 {
         let Some(mut bytes) = file.next().await? else {
             break;
         };
-        bytes.truncate(left);
-        left -= bytes.len();
+        bytes.truncate(remaining);
+        remaining -= bytes.len();
         shell.console.bytes(&bytes);
     }
     Ok(())
@@ -94,7 +96,7 @@ pub(crate) async fn tail(shell: &Shell) -> Result<(), Failure> {
     } else {
         FOLLOW_MS
     };
-    let path = only_file(shell).await?;
+    let path = single_file_argument(shell).await?;
     let mut file = Reader::open(&path).await?;
     file.start_at(file.length.saturating_sub(PREVIEW_BYTES))?;
     print_rest(shell, &mut file).await?;
@@ -119,7 +121,11 @@ async fn follow(
     mut file: Reader,
     pause: Duration,
 ) -> Result<(), Failure> {
-    let warn = |what: &str| shell.console.error(format!("tail: {}: {what}", path.shown));
+    let warn = |message: &str| {
+        shell
+            .console
+            .error(format!("tail: {}: {message}", path.display_path))
+    };
     let mut is_missing = false;
     loop {
         shell.console.flush();

@@ -9,24 +9,24 @@ use hadal_client::ContentSummary;
 use serde_json::json;
 
 /// Maximum number of concurrent summary requests.
-const SUMMARIES: usize = 16;
+const MAX_CONCURRENT_SUMMARIES: usize = 16;
 
 /// Runs `-du`.
 pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
-    let (sums, human) = (shell.args.has("s"), shell.args.has("h"));
-    let mut wanted = Vec::new();
+    let (totals_only, human) = (shell.args.has("s"), shell.args.has("h"));
+    let mut targets = Vec::new();
     for path in shell.existing(&shell.paths_or(".")).await {
-        if sums || !path.is_dir() {
-            wanted.push(path);
+        if totals_only || !path.is_dir() {
+            targets.push(path);
             continue;
         }
         match shell.children(&path).await {
-            Ok(children) => wanted.extend(children),
+            Ok(children) => targets.extend(children),
             Err(failure) => shell.print_error(&failure),
         }
     }
     let mut table = Table::new(&[false, false, false]);
-    if shell.args.has("v") && !wanted.is_empty() && !shell.console.json {
+    if shell.args.has("v") && !targets.is_empty() && !shell.console.json {
         table.row(
             [
                 "SIZE",
@@ -36,7 +36,7 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
             .map(str::to_owned),
         );
     }
-    let mut results = summaries(wanted);
+    let mut results = summaries(targets);
     while let Some((path, outcome)) = results.next().await {
         match outcome {
             Ok(summary) if shell.console.json => shell.row(json!({
@@ -47,7 +47,7 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
             Ok(summary) => table.row([
                 humanize::size(summary.length, human),
                 humanize::size(summary.space_consumed, human),
-                path.shown,
+                path.display_path,
             ]),
             Err(failure) => shell.print_error(&failure),
         }
@@ -66,7 +66,9 @@ fn summaries(
         let outcome = path.summary().await;
         (path, outcome)
     };
-    stream::iter(paths).map(summary).buffered(SUMMARIES)
+    stream::iter(paths)
+        .map(summary)
+        .buffered(MAX_CONCURRENT_SUMMARIES)
 }
 
 /// Runs `-df`.
@@ -146,7 +148,7 @@ pub(crate) async fn count(shell: &Shell) -> Result<(), Failure> {
                 "quota": summary.quota,
                 "space_quota": summary.space_quota,
             })),
-            Ok(summary) => shell.line(columns.line(&summary, &path.shown)),
+            Ok(summary) => shell.line(columns.line(&summary, &path.display_path)),
             Err(failure) => shell.print_error(&failure),
         }
     }
@@ -183,14 +185,16 @@ impl Columns {
         let size = |bytes| humanize::size(bytes, self.human);
         if self.quota {
             // A quota can be set below the current usage, in which case the remainder is negative.
-            let rest = |quota: Option<u64>, used: u64| match quota {
+            let quota_cells = |quota: Option<u64>, used: u64| match quota {
                 None => ("none".to_owned(), "inf".to_owned()),
                 Some(quota) if used > quota => (size(quota), format!("-{}", size(used - quota))),
                 Some(quota) => (size(quota), size(quota - used)),
             };
-            let (quota, left) = rest(summary.quota, summary.directories + summary.files);
-            let (space, space_left) = rest(summary.space_quota, summary.space_consumed);
-            text += &format!("{quota:>12} {left:>15} {space:>15} {space_left:>15} ");
+            let (quota, quota_remaining) =
+                quota_cells(summary.quota, summary.directories + summary.files);
+            let (space, space_remaining) = quota_cells(summary.space_quota, summary.space_consumed);
+            text +=
+                &format!("{quota:>12} {quota_remaining:>15} {space:>15} {space_remaining:>15} ");
         }
         if self.counts {
             text += &format!(

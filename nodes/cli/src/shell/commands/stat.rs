@@ -24,8 +24,8 @@ pub(crate) async fn stat(shell: &Shell) -> Result<(), Failure> {
             "Not enough arguments: expected 1 but got 0".into(),
         ));
     }
-    let tops = shell.existing(arguments).await;
-    let mut found = pin!(paths(shell, tops, shell.args.has("R")));
+    let roots = shell.existing(arguments).await;
+    let mut found = pin!(paths(shell, roots, shell.args.has("R")));
     while let Some(path) = found.next().await {
         let status = path.require()?;
         if shell.console.json {
@@ -34,14 +34,14 @@ pub(crate) async fn stat(shell: &Shell) -> Result<(), Failure> {
             // Sanitize only the file name, because the format string may contain intentional
             // newlines.
             let name = shell.console.name(path.name());
-            shell.console.line(formatted(format, &name, status));
+            shell.console.line(format_status(format, &name, status));
         }
     }
     Ok(())
 }
 
 /// Formats a status according to a `-stat` format string.
-fn formatted(format: &str, name: &str, status: &FileStatus) -> String {
+fn format_status(format: &str, name: &str, status: &FileStatus) -> String {
     let mut text = String::new();
     let mut chars = format.chars();
     while let Some(c) = chars.next() {
@@ -76,19 +76,19 @@ fn formatted(format: &str, name: &str, status: &FileStatus) -> String {
 
 /// Runs `-test`.
 pub(crate) async fn test(shell: &Shell) -> Result<(), Failure> {
-    let given: Vec<&str> = ["d", "e", "f", "s", "w", "r", "z"]
+    let flags: Vec<&str> = ["d", "e", "f", "s", "w", "r", "z"]
         .into_iter()
         .filter(|flag| shell.args.has(flag))
         .collect();
-    let [flag] = given[..] else {
-        return Err(Failure::Usage(match given.len() {
+    let [flag] = flags[..] else {
+        return Err(Failure::Usage(match flags.len() {
             0 => "No test flag given".into(),
             _ => "Only one test flag is allowed".into(),
         }));
     };
     let paths = shell.expand_all(&shell.args.args).await;
     for path in paths {
-        let holds = match &path.status {
+        let passed = match &path.status {
             None => false,
             Some(status) => match flag {
                 "d" => status.is_dir,
@@ -100,7 +100,7 @@ pub(crate) async fn test(shell: &Shell) -> Result<(), Failure> {
                 _ => true,
             },
         };
-        if !holds {
+        if !passed {
             shell.fail();
         }
     }
@@ -113,14 +113,14 @@ pub(crate) async fn checksum(shell: &Shell) -> Result<(), Failure> {
         if shell.should_stop() {
             break;
         }
-        shell.report_error(checksum_of(shell, &path).await);
+        shell.report_error(print_checksum(shell, &path).await);
     }
     Ok(())
 }
 
-async fn checksum_of(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+async fn print_checksum(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     if path.is_dir() {
-        return Err(Failure::is_directory(&path.shown));
+        return Err(Failure::is_directory(&path.display_path));
     }
     let checksum = path.checksum().await?;
     if shell.console.json {
@@ -134,9 +134,12 @@ async fn checksum_of(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     let checksum = checksum.map_or_else(|| "NONE".into(), |it| it.to_string());
     if shell.args.has("v") {
         let block = path.require()?.block_size;
-        shell.line(format!("{}\t{checksum}\tBlockSize={block}", path.shown));
+        shell.line(format!(
+            "{}\t{checksum}\tBlockSize={block}",
+            path.display_path
+        ));
     } else {
-        shell.line(format!("{}\t{checksum}", path.shown));
+        shell.line(format!("{}\t{checksum}", path.display_path));
     }
     Ok(())
 }
@@ -164,7 +167,7 @@ mod tests {
             under_construction: false,
             locations: None,
         };
-        let text = |format| formatted(format, "f", &status);
+        let text = |format| format_status(format, "f", &status);
         assert_eq!(text(DEFAULT_FORMAT), "2026-11-21 00:04:05");
         assert_eq!(
             text("%F %a %A %u:%g %b %r %o %n"),
@@ -178,6 +181,6 @@ mod tests {
             is_dir: true,
             ..status
         };
-        assert_eq!(formatted("%F", "d", &directory), "directory");
+        assert_eq!(format_status("%F", "d", &directory), "directory");
     }
 }

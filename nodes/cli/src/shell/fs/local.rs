@@ -21,12 +21,12 @@ const BLOCK_SIZE: u64 = 32 << 20;
 
 /// Caches user and group names, since each lookup may query a directory service.
 #[derive(Default)]
-struct Names {
+struct NameCache {
     users: BTreeMap<u32, String>,
     groups: BTreeMap<u32, String>,
 }
 
-impl Names {
+impl NameCache {
     fn status(&mut self, name: String, metadata: &Metadata) -> FileStatus {
         // Like `ls`, show the numeric ID of an account that has no name.
         let owner = self.users.entry(metadata.uid()).or_insert_with_key(|id| {
@@ -75,11 +75,11 @@ fn metadata(path: &Path) -> io::Result<Metadata> {
 
 pub(super) fn status(path: &Path) -> io::Result<FileStatus> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    Ok(Names::default().status(name.into_owned(), &metadata(path)?))
+    Ok(NameCache::default().status(name.into_owned(), &metadata(path)?))
 }
 
 pub(super) fn list(directory: &PathData) -> io::Result<Listing> {
-    let (mut listing, mut names) = (Listing::default(), Names::default());
+    let (mut listing, mut names) = (Listing::default(), NameCache::default());
     for entry in std::fs::read_dir(&directory.path)? {
         let entry = entry?;
         let name = match entry.file_name().into_string() {
@@ -140,7 +140,8 @@ pub(crate) fn gid(name: &str) -> io::Result<Option<u32>> {
 }
 
 pub(super) fn set_owner(path: &Path, owner: Option<&str>, group: Option<&str>) -> io::Result<()> {
-    let invalid = |what, name| io::Error::other(format!("invalid {what}: '{name}'"));
+    let invalid =
+        |account_type, name| io::Error::other(format!("invalid {account_type}: '{name}'"));
     let owner = owner.map(|name| uid(name)?.ok_or_else(|| invalid("user", name)));
     let group = group.map(|name| gid(name)?.ok_or_else(|| invalid("group", name)));
     chown(path, owner.transpose()?, group.transpose()?)
@@ -157,19 +158,19 @@ pub(super) fn set_times(
     Ok(utimensat(AT_FDCWD, path, &accessed, &modified, follow)?)
 }
 
-pub(super) fn is_accessible(path: &Path, wanted: AccessFlags) -> io::Result<bool> {
-    match access(path, wanted) {
+pub(super) fn is_accessible(path: &Path, flags: AccessFlags) -> io::Result<bool> {
+    match access(path, flags) {
         Ok(()) => Ok(true),
         Err(Errno::EACCES | Errno::EPERM | Errno::EROFS | Errno::ENOENT) => Ok(false),
         Err(errno) => Err(errno.into()),
     }
 }
 
-/// Summarizes the tree at `top`. Symbolic links inside it are counted as files and are not
+/// Summarizes the tree at `root`. Symbolic links inside it are counted as files and are not
 /// followed.
-pub(super) fn summary(top: &Path) -> io::Result<ContentSummary> {
+pub(super) fn summary(root: &Path) -> io::Result<ContentSummary> {
     let (mut directories, mut files, mut length) = (0, 0, 0);
-    let mut pending = vec![(top.to_owned(), metadata(top)?)];
+    let mut pending = vec![(root.to_owned(), metadata(root)?)];
     while let Some((path, metadata)) = pending.pop() {
         if metadata.is_dir() {
             directories += 1;

@@ -17,17 +17,17 @@ const READ_AHEAD: usize = 4;
 /// Number of buffers to keep for reuse, because fresh memory incurs page faults.
 const POOL_SIZE: usize = 64;
 
-static BUFFERS: LazyLock<Arc<Buffers>> = LazyLock::new(Arc::default);
+static BUFFERS: LazyLock<Arc<BufferPool>> = LazyLock::new(Arc::default);
 
 /// A pool of idle buffers, each [`PIECE_BYTES`] long.
 #[derive(Default)]
-struct Buffers(Mutex<Vec<Vec<u8>>>);
+struct BufferPool(Mutex<Vec<Vec<u8>>>);
 
 /// A filled buffer, which returns to the pool when it is dropped.
 struct Piece {
     data: Vec<u8>,
     length: usize,
-    pool: Arc<Buffers>,
+    pool: Arc<BufferPool>,
 }
 
 impl AsRef<[u8]> for Piece {
@@ -38,21 +38,21 @@ impl AsRef<[u8]> for Piece {
 
 impl Drop for Piece {
     fn drop(&mut self) {
-        let mut kept = self.pool.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.len() < POOL_SIZE {
-            kept.push(std::mem::take(&mut self.data));
+        let mut pooled = self.pool.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if pooled.len() < POOL_SIZE {
+            pooled.push(std::mem::take(&mut self.data));
         }
     }
 }
 
 /// Reads the next piece, which is shorter than [`PIECE_BYTES`] only at the end of the file.
 fn next_piece(file: &mut impl Read) -> io::Result<Bytes> {
-    let kept = {
-        let mut kept = BUFFERS.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.pop()
+    let pooled = {
+        let mut pooled = BUFFERS.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pooled.pop()
     };
     let mut piece = Piece {
-        data: kept.unwrap_or_else(|| vec![0; PIECE_BYTES]),
+        data: pooled.unwrap_or_else(|| vec![0; PIECE_BYTES]),
         length: 0,
         pool: Arc::clone(&BUFFERS),
     };

@@ -36,30 +36,30 @@ impl FileSystems {
         }
     }
 
-    /// Resolves `written` as a literal path, without looking up its status.
-    pub(crate) fn resolve(&self, written: &str) -> Result<PathData, Failure> {
-        if written.is_empty() {
+    /// Resolves `argument` as a literal path, without looking up its status.
+    pub(crate) fn resolve(&self, argument: &str) -> Result<PathData, Failure> {
+        if argument.is_empty() {
             return Err(Failure::empty_path());
         }
         let default = self.default.as_deref();
-        let has_scheme = uri::path_start(written) > 0;
-        if uri::is_local(written) || !has_scheme && default.is_some_and(uri::is_local) {
-            let path = uri::local_path_of(written).map_err(Failure::Usage)?;
-            return PathData::local(written, path);
+        let has_scheme = uri::path_start(argument) > 0;
+        if uri::is_local(argument) || !has_scheme && default.is_some_and(uri::is_local) {
+            let path = uri::local_path_of(argument).map_err(Failure::Usage)?;
+            return PathData::local(argument, path);
         }
-        let named = uri::nameservice_of(written, &self.config.cluster);
-        let client = self.connect(named.as_ref().unwrap_or(&self.config.cluster))?;
+        let nameservice_config = uri::nameservice_of(argument, &self.config.cluster);
+        let client = self.connect(nameservice_config.as_ref().unwrap_or(&self.config.cluster))?;
         let cluster = &client.config.cluster;
-        let path = absolute(written, &home_of(&client.user), cluster)?;
-        let mut spellings = std::iter::once(written).chain(default);
-        let uri = match spellings.find(|it| uri::has_authority(it) && !uri::is_local(it)) {
-            Some(spelled) => spelled[..uri::path_start(spelled)].into(),
+        let path = absolute(argument, &home_of(&client.user), cluster)?;
+        let mut candidates = std::iter::once(argument).chain(default);
+        let uri = match candidates.find(|it| uri::has_authority(it) && !uri::is_local(it)) {
+            Some(candidate) => candidate[..uri::path_start(candidate)].into(),
             None => uri::default_fs(cluster)
                 .expect("a connected cluster has a NameNode")
                 .into(),
         };
         let fs = FileSystem::Cluster { uri, client };
-        Ok(PathData::new(fs, written, path))
+        Ok(PathData::new(fs, argument, path))
     }
 
     fn connect(&self, cluster: &Cluster) -> Result<Arc<Client>, Failure> {

@@ -16,14 +16,18 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 impl PathData {
-    /// Creates a local path that is displayed as `shown`.
-    pub(crate) fn local(shown: &str, path: &str) -> Result<Self, Failure> {
+    /// Creates a local path that is displayed as `display_path`.
+    pub(crate) fn local(display_path: &str, path: &str) -> Result<Self, Failure> {
         let base = match path.chars().next() {
             None => return Err(Failure::empty_path()),
             Some('/') => String::new(),
             Some(_) => FileSystem::Local.working_directory()?,
         };
-        Ok(Self::new(FileSystem::Local, shown, normalize(&base, path)))
+        Ok(Self::new(
+            FileSystem::Local,
+            display_path,
+            normalize(&base, path),
+        ))
     }
 
     /// Runs a blocking operation on this local path.
@@ -33,14 +37,21 @@ impl PathData {
     ) -> Result<T, Failure> {
         debug_assert!(self.fs.is_local());
         let path = self.path.clone();
-        let done = tokio::task::spawn_blocking(move || operation(Path::new(&path))).await;
-        done.map_err(io::Error::other).flatten().at(&self.shown)
+        let result = tokio::task::spawn_blocking(move || operation(Path::new(&path))).await;
+        result
+            .map_err(io::Error::other)
+            .flatten()
+            .at(&self.display_path)
     }
 
     /// Returns this path with a freshly fetched status.
     pub(crate) async fn refresh(self) -> Result<Self, Failure> {
         let found = match self.fs.client() {
-            Some(client) => client.dfs.try_file_status(&self.path).await.at(&self.shown),
+            Some(client) => client
+                .dfs
+                .try_file_status(&self.path)
+                .await
+                .at(&self.display_path),
             None => self.on_disk(local::status).await.map(Some),
         };
         let status = match found {
@@ -69,10 +80,10 @@ impl PathData {
             let directory = self.clone();
             return self.on_disk(move |_| local::list(&directory)).await;
         };
-        let statuses = client.dfs.list(&self.path).await.at(&self.shown)?;
-        if let Some(bad) = statuses.iter().find(|status| !is_name(&status.name)) {
+        let statuses = client.dfs.list(&self.path).await.at(&self.display_path)?;
+        if let Some(bad) = statuses.iter().find(|status| !is_valid_name(&status.name)) {
             let problem = format!("the NameNode returned an invalid name: {:?}", bad.name);
-            return Err(Failure::path(&self.shown, &problem));
+            return Err(Failure::path(&self.display_path, &problem));
         }
         let entry = |status| self.entry(status, Kind::Regular);
         Ok(Listing {
@@ -87,7 +98,7 @@ impl PathData {
             Some(client) => {
                 let permission = 0o777 & !client.config.client.umask.0;
                 let created = client.dfs.mkdirs(&self.path, permission, parents).await;
-                created.at(&self.shown).map(drop)
+                created.at(&self.display_path).map(drop)
             }
             None if parents => self.on_disk(|path| std::fs::create_dir_all(path)).await,
             None => self.on_disk(|path| std::fs::create_dir(path)).await,
@@ -108,8 +119,8 @@ impl PathData {
             ..session::create_options(&client.config, 0o666 & !client.config.client.umask.0)
         };
         let created = client.dfs.create(&self.path, &options).await;
-        let mut file = created.at(&self.shown)?;
-        let closed = file.close().await.at(&self.shown);
+        let mut file = created.at(&self.display_path)?;
+        let closed = file.close().await.at(&self.display_path);
         if closed.is_err() {
             client.discard(file).await;
         }
@@ -120,7 +131,7 @@ impl PathData {
     pub(crate) async fn delete(&self, recursive: bool) -> Result<(), Failure> {
         if self.path == "/" {
             let problem = "Cannot remove the root directory";
-            return Err(Failure::path(&self.shown, problem));
+            return Err(Failure::path(&self.display_path, problem));
         }
         let Some(client) = self.fs.client() else {
             return self
@@ -128,10 +139,10 @@ impl PathData {
                 .await;
         };
         let deleted = client.dfs.delete(&self.path, recursive).await;
-        if deleted.at(&self.shown)? {
+        if deleted.at(&self.display_path)? {
             Ok(())
         } else {
-            Err(Failure::not_found(&self.shown))
+            Err(Failure::not_found(&self.display_path))
         }
     }
 
@@ -139,12 +150,12 @@ impl PathData {
     pub(crate) async fn rename(&self, target: &Self) -> Result<(), Failure> {
         if self.fs != target.fs {
             let problem = "Does not match target filesystem";
-            return Err(Failure::path(&self.shown, problem));
+            return Err(Failure::path(&self.display_path, problem));
         }
         let renamed = match self.fs.client() {
             Some(client) => {
                 let renamed = client.dfs.rename(&self.path, &target.path, false).await;
-                renamed.at(&self.shown)
+                renamed.at(&self.display_path)
             }
             None => {
                 let to = target.path.clone();
@@ -153,7 +164,7 @@ impl PathData {
             }
         };
         renamed.map_err(|failure| match failure {
-            Failure::Exists(_) => Failure::exists(&target.shown),
+            Failure::Exists(_) => Failure::exists(&target.display_path),
             other => other,
         })
     }
@@ -165,8 +176,8 @@ impl PathData {
                 .on_disk(|path| std::fs::set_permissions(path, mode))
                 .await;
         };
-        let set = client.dfs.set_permission(&self.path, bits).await;
-        set.at(&self.shown)
+        let result = client.dfs.set_permission(&self.path, bits).await;
+        result.at(&self.display_path)
     }
 
     /// Sets the owner and group. `None` leaves a value unchanged.
@@ -181,8 +192,8 @@ impl PathData {
                 .on_disk(move |path| local::set_owner(path, owner.as_deref(), group.as_deref()))
                 .await;
         };
-        let set = client.dfs.set_owner(&self.path, owner, group).await;
-        set.at(&self.shown)
+        let result = client.dfs.set_owner(&self.path, owner, group).await;
+        result.at(&self.display_path)
     }
 
     /// Sets the timestamps, in milliseconds since the Unix epoch. `None` leaves a value unchanged.
@@ -196,8 +207,8 @@ impl PathData {
                 .on_disk(move |path| local::set_times(path, modified_ms, accessed_ms))
                 .await;
         };
-        let set = client.dfs.set_times(&self.path, modified_ms, accessed_ms);
-        set.await.at(&self.shown)
+        let result = client.dfs.set_times(&self.path, modified_ms, accessed_ms);
+        result.await.at(&self.display_path)
     }
 
     /// Truncates this file. Returns `false` if its last block is still being recovered.
@@ -207,8 +218,8 @@ impl PathData {
                 move |path: &Path| File::options().write(true).open(path)?.set_len(length);
             return self.on_disk(set_length).await.map(|()| true);
         };
-        let done = client.dfs.truncate(&self.path, length).await;
-        done.at(&self.shown)
+        let result = client.dfs.truncate(&self.path, length).await;
+        result.at(&self.display_path)
     }
 
     /// Returns whether the user has read access to this path, or write access if `write` is set.
@@ -227,14 +238,18 @@ impl PathData {
         match client.dfs.check_access(&self.path, access).await {
             Err(error) if error.is_not_found() => Ok(false),
             Err(error) if error.class() == Some(FaultClass::AccessDenied) => Ok(false),
-            checked => checked.at(&self.shown).map(|()| true),
+            checked => checked.at(&self.display_path).map(|()| true),
         }
     }
 
     /// Returns the counts and sizes of this path and everything under it.
     pub(crate) async fn summary(&self) -> Result<ContentSummary, Failure> {
         match self.fs.client() {
-            Some(client) => client.dfs.content_summary(&self.path).await.at(&self.shown),
+            Some(client) => client
+                .dfs
+                .content_summary(&self.path)
+                .await
+                .at(&self.display_path),
             None => self.on_disk(local::summary).await,
         }
     }
@@ -242,7 +257,7 @@ impl PathData {
     /// Returns the capacity and usage of the file system that holds this path.
     pub(crate) async fn capacity(&self) -> Result<FsStats, Failure> {
         match self.fs.client() {
-            Some(client) => client.dfs.fs_stats().await.at(&self.shown),
+            Some(client) => client.dfs.fs_stats().await.at(&self.display_path),
             None => self.on_disk(local::capacity).await,
         }
     }
@@ -253,7 +268,7 @@ impl PathData {
             return Ok(None);
         };
         let checksum = client.dfs.file_checksum(&self.path).await;
-        checksum.at(&self.shown).map(Some)
+        checksum.at(&self.display_path).map(Some)
     }
 
     /// Returns whether both paths refer to the same file, including through local links.
@@ -272,7 +287,7 @@ impl PathData {
 
 /// Returns whether a name from the NameNode is a single path component. Such names become part of
 /// local paths, so they must not escape their directory.
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && !name.contains(['/', '\0'])
 }
 
@@ -282,9 +297,9 @@ mod tests {
 
     #[test]
     fn names_that_escape_their_directory_are_rejected() {
-        assert!(is_name("a") && is_name("..a") && is_name("a b"));
+        assert!(is_valid_name("a") && is_valid_name("..a") && is_valid_name("a b"));
         for bad in ["", ".", "..", "a/b", "/a", "a\0"] {
-            assert!(!is_name(bad), "{bad:?}");
+            assert!(!is_valid_name(bad), "{bad:?}");
         }
     }
 }

@@ -13,7 +13,7 @@ use hadal_config::config::Cluster;
 pub(crate) struct PathData {
     pub(crate) fs: FileSystem,
     /// The path to show in output, based on what the user wrote.
-    pub(crate) shown: String,
+    pub(crate) display_path: String,
     /// The absolute, normalized path.
     pub(crate) path: String,
     /// The file's status, or `None` if the path does not exist or has not been looked up.
@@ -36,10 +36,10 @@ pub(crate) enum Kind {
 
 impl PathData {
     /// Creates a path without looking up its status.
-    pub(crate) fn new(fs: FileSystem, shown: &str, path: String) -> Self {
+    pub(crate) fn new(fs: FileSystem, display_path: &str, path: String) -> Self {
         Self {
             fs,
-            shown: shown.to_owned(),
+            display_path: display_path.to_owned(),
             path,
             status: None,
             kind: Kind::Regular,
@@ -50,7 +50,7 @@ impl PathData {
     pub(crate) fn child(&self, name: &str) -> Self {
         Self::new(
             self.fs.clone(),
-            &join_shown(&self.shown, name),
+            &join_display_path(&self.display_path, name),
             join(&self.path, name),
         )
     }
@@ -68,8 +68,8 @@ impl PathData {
     /// Returns the parent directory, displayed as a URI, or `None` for the root.
     pub(crate) fn parent(&self) -> Option<Self> {
         let path = parent_of(&self.path)?;
-        let shown = format!("{}{path}", self.fs.prefix());
-        Some(Self::new(self.fs.clone(), &shown, path.to_owned()))
+        let display_path = format!("{}{path}", self.fs.prefix());
+        Some(Self::new(self.fs.clone(), &display_path, path.to_owned()))
     }
 
     /// The full URI.
@@ -77,20 +77,20 @@ impl PathData {
         format!("{}{}", self.fs.prefix(), self.path)
     }
 
-    /// Sets the display path of a path that matched the argument `written`. As in FsShell, the
+    /// Sets the display path of a path that matched the argument `argument`. As in FsShell, the
     /// display path is normalized but keeps the form of the argument: a URI, an absolute path or a
     /// relative path.
-    pub(crate) fn matched_by(self, written: &str) -> Result<Self, Failure> {
-        let prefix = &written[..uri::path_start(written)];
-        let shown = if prefix.ends_with(':') {
+    pub(crate) fn matched_by(self, argument: &str) -> Result<Self, Failure> {
+        let prefix = &argument[..uri::path_start(argument)];
+        let display_path = if prefix.ends_with(':') {
             format!("{prefix}//{}", self.path)
-        } else if !prefix.is_empty() || written.starts_with('/') {
+        } else if !prefix.is_empty() || argument.starts_with('/') {
             format!("{prefix}{}", self.path)
         } else {
             relative(&self.fs.working_directory()?, &self.path)
         };
         Ok(Self {
-            shown,
+            display_path,
             kind: Kind::Regular,
             ..self
         })
@@ -113,14 +113,17 @@ impl PathData {
 
     /// Returns whether the path was written in a form that can only refer to a directory.
     pub(crate) fn represents_directory(&self) -> bool {
-        matches!(name_of(&self.shown), "" | "." | "..")
+        matches!(name_of(&self.display_path), "" | "." | "..")
     }
 
     /// Builds FsShell's error for a path that cannot be created because its parent is missing. The
     /// error includes the full URI, because the missing parent is often the user's home directory.
     pub(crate) fn parent_missing(&self) -> Failure {
-        let (message, qualified) = (Failure::not_found(&self.shown).message(), self.qualified());
-        if qualified == self.shown {
+        let (message, qualified) = (
+            Failure::not_found(&self.display_path).message(),
+            self.qualified(),
+        );
+        if qualified == self.display_path {
             Failure::Message(message)
         } else {
             Failure::Message(format!("{message}: `{qualified}'"))
@@ -131,38 +134,38 @@ impl PathData {
     pub(crate) fn require(&self) -> Result<&FileStatus, Failure> {
         self.status
             .as_ref()
-            .ok_or_else(|| Failure::not_found(&self.shown))
+            .ok_or_else(|| Failure::not_found(&self.display_path))
     }
 }
 
-fn join_shown(shown: &str, name: &str) -> String {
-    match shown {
+fn join_display_path(display_path: &str, name: &str) -> String {
+    match display_path {
         "." => name.to_owned(),
-        _ if shown.ends_with('/') => format!("{shown}{name}"),
-        _ => format!("{shown}/{name}"),
+        _ if display_path.ends_with('/') => format!("{display_path}{name}"),
+        _ => format!("{display_path}/{name}"),
     }
 }
 
-/// Resolves `written` to an absolute path in `cluster`. Relative paths are resolved against `home`.
+/// Resolves `argument` to an absolute path in `cluster`. Relative paths are resolved against `home`.
 /// A URI must refer to `cluster`.
-pub(crate) fn absolute(written: &str, home: &str, cluster: &Cluster) -> Result<String, Failure> {
-    if written.is_empty() {
+pub(crate) fn absolute(argument: &str, home: &str, cluster: &Cluster) -> Result<String, Failure> {
+    if argument.is_empty() {
         return Err(Failure::empty_path());
     }
-    let path = uri::path_of(written, cluster).map_err(Failure::Message)?;
+    let path = uri::path_of(argument, cluster).map_err(Failure::Message)?;
     Ok(normalize(home, path))
 }
 
 /// Returns the relative path from `base` to `path`. Both must be normalized.
 fn relative(base: &str, path: &str) -> String {
     let [base, path] = [base, path].map(|it| it.split('/').filter(|name| !name.is_empty()));
-    let shared = base
+    let common_len = base
         .clone()
         .zip(path.clone())
         .take_while(|(a, b)| a == b)
         .count();
-    let up = base.skip(shared).map(|_| "..");
-    let names: Vec<&str> = up.chain(path.skip(shared)).collect();
+    let up = base.skip(common_len).map(|_| "..");
+    let names: Vec<&str> = up.chain(path.skip(common_len)).collect();
     if names.is_empty() {
         ".".into()
     } else {
@@ -192,7 +195,7 @@ mod tests {
 
     #[test]
     fn paths_are_normalized_like_hadoop() {
-        for (written, path) in [
+        for (argument, path) in [
             ("/", "/"),
             ("//", "/"),
             ("/a//b/", "/a/b"),
@@ -207,8 +210,8 @@ mod tests {
             ("hdfs:/a", "/a"),
             ("a:b", "/user/u/a:b"),
         ] {
-            let found = absolute(written, "/user/u", &lake()).unwrap();
-            assert_eq!(found, path, "{written}");
+            let found = absolute(argument, "/user/u", &lake()).unwrap();
+            assert_eq!(found, path, "{argument}");
         }
         assert!(absolute("", "/user/u", &lake()).is_err());
         assert!(absolute("hdfs://sea.invalid/a", "/user/u", &lake()).is_err());
@@ -216,7 +219,7 @@ mod tests {
 
     #[test]
     fn children_keep_the_form_of_their_parent() {
-        for (parent, shown, path) in [
+        for (parent, display_path, path) in [
             (".", "x", "/user/u/x"),
             ("a", "a/x", "/user/u/a/x"),
             ("/", "/x", "/x"),
@@ -227,8 +230,8 @@ mod tests {
             let parent_data = PathData::new(FileSystem::Local, parent, absolute);
             let child = parent_data.child("x");
             assert_eq!(
-                (child.shown.as_str(), child.path.as_str()),
-                (shown, path),
+                (child.display_path.as_str(), child.path.as_str()),
+                (display_path, path),
                 "{parent}"
             );
         }
@@ -236,13 +239,13 @@ mod tests {
 
     #[test]
     fn relative_paths_start_at_the_working_directory() {
-        for (path, shown) in [
+        for (path, display_path) in [
             ("/user/u", "."),
             ("/user/u/a", "a"),
             ("/user/uv", "../uv"),
             ("/", "../.."),
         ] {
-            assert_eq!(relative("/user/u", path), shown);
+            assert_eq!(relative("/user/u", path), display_path);
         }
     }
 }

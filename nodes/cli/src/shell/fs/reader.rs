@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 
 /// An open file, or standard input.
 pub(crate) struct Reader {
-    shown: String,
+    display_path: String,
     source: Source,
     /// Offset of the next byte.
     pub(crate) position: u64,
@@ -29,11 +29,11 @@ impl Reader {
     /// Opens a file. Its status must already have been looked up.
     pub(crate) async fn open(path: &PathData) -> Result<Self, Failure> {
         if path.is_dir() {
-            return Err(Failure::is_directory(&path.shown));
+            return Err(Failure::is_directory(&path.display_path));
         }
         let (length, inode, source) = match path.fs.client() {
             Some(client) => {
-                let file = Box::new(client.dfs.open(&path.path).await.at(&path.shown)?);
+                let file = Box::new(client.dfs.open(&path.path).await.at(&path.display_path)?);
                 let dfs = client.dfs.clone();
                 (file.length(), file.inode(), Source::Cluster(dfs, file))
             }
@@ -43,7 +43,7 @@ impl Reader {
             }
         };
         Ok(Self {
-            shown: path.shown.clone(),
+            display_path: path.display_path.clone(),
             source,
             position: 0,
             length,
@@ -53,7 +53,7 @@ impl Reader {
 
     pub(crate) fn standard_input() -> Self {
         Self {
-            shown: "-".into(),
+            display_path: "-".into(),
             source: Source::Local(LocalReader::standard_input()),
             position: 0,
             length: 0,
@@ -69,7 +69,7 @@ impl Reader {
             Source::Cluster(_, file) => file.seek(position),
             // A pipe cannot seek, even to offset 0.
             Source::Local(_) if position == 0 => {}
-            Source::Local(file) => file.seek(position).at(&self.shown)?,
+            Source::Local(file) => file.seek(position).at(&self.display_path)?,
         }
         Ok(())
     }
@@ -77,8 +77,8 @@ impl Reader {
     /// Returns the next bytes, or `None` at the end of the file.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         let bytes = match &mut self.source {
-            Source::Cluster(_, file) => file.read_chunk().await.at(&self.shown)?,
-            Source::Local(file) => file.next().await.at(&self.shown)?,
+            Source::Cluster(_, file) => file.read_chunk().await.at(&self.display_path)?,
+            Source::Local(file) => file.next().await.at(&self.display_path)?,
         };
         self.position += bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
         Ok(bytes)
@@ -89,11 +89,14 @@ impl Reader {
     pub(crate) async fn resume(&mut self) -> Result<(), Failure> {
         match &mut self.source {
             Source::Cluster(dfs, file) => {
-                **file = dfs.open(&inode_path(file.inode())).await.at(&self.shown)?;
+                **file = dfs
+                    .open(&inode_path(file.inode()))
+                    .await
+                    .at(&self.display_path)?;
                 file.seek(self.position);
                 Ok(())
             }
-            Source::Local(file) => file.seek(self.position).at(&self.shown),
+            Source::Local(file) => file.seek(self.position).at(&self.display_path),
         }
     }
 }

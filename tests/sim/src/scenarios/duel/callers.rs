@@ -24,7 +24,7 @@ const WRITE_PAUSE_MS: u64 = 80;
 /// The maximum delay between a caller's reads.
 const READ_PAUSE_MS: u64 = 12;
 /// The number of entries per listing page.
-const PAGE: u32 = 1000;
+const PAGE_SIZE: u32 = 1000;
 
 /// A caller that either only writes or only reads.
 pub(super) struct Caller {
@@ -196,7 +196,7 @@ impl Caller {
         let request = Request::GetListing {
             path: "/".into(),
             start_after: after.to_owned(),
-            limit: PAGE,
+            limit: PAGE_SIZE,
             locations: false,
         };
         let pending_call = self.call(&client, request);

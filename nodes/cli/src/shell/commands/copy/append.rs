@@ -18,7 +18,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     };
     let target = shell.expand_one(last).await?;
     if target.is_dir() {
-        return Err(Failure::is_directory(&target.shown));
+        return Err(Failure::is_directory(&target.display_path));
     }
     // Open every source before touching the target.
     let mut readers = Vec::new();
@@ -43,13 +43,13 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     append(shell, readers, &target).await
 }
 
-async fn open(written: &str, target: &PathData) -> Result<Reader, Failure> {
-    let source = local_argument(written).await?;
+async fn open(argument: &str, target: &PathData) -> Result<Reader, Failure> {
+    let source = local_argument(argument).await?;
     // Appending a file to itself would never finish, because it would grow as it is read.
     if source.is_same(target) {
         return Err(Failure::between(
-            &source.shown,
-            &target.shown,
+            &source.display_path,
+            &target.display_path,
             "are identical",
         ));
     }
@@ -63,7 +63,7 @@ async fn append(shell: &Shell, readers: Vec<Reader>, target: &PathData) -> Resul
                 new_block: shell.args.has("n"),
             };
             let opened = client.dfs.append(&target.path, &options).await;
-            Output::Cluster(Box::new(opened.at(&target.shown)?))
+            Output::Cluster(Box::new(opened.at(&target.display_path)?))
         }
         None => {
             let path = target.path.clone();
@@ -73,7 +73,7 @@ async fn append(shell: &Shell, readers: Vec<Reader>, target: &PathData) -> Resul
     let appended = shell.interrupt.unless_stopped(async {
         for mut reader in readers {
             while let Some(bytes) = reader.next().await? {
-                output.write(bytes, &target.shown).await?;
+                output.write(bytes, &target.display_path).await?;
             }
         }
         Ok(())
@@ -81,8 +81,8 @@ async fn append(shell: &Shell, readers: Vec<Reader>, target: &PathData) -> Resul
     let appended = appended.await;
     // On failure, keep the data appended so far, as Hadoop does, but still close the file.
     let closed = match output {
-        Output::Cluster(mut stream) => stream.close().await.at(&target.shown),
-        Output::Local(writer) => writer.finish().await.at(&target.shown).map(drop),
+        Output::Cluster(mut stream) => stream.close().await.at(&target.display_path),
+        Output::Local(writer) => writer.finish().await.at(&target.display_path).map(drop),
     };
     appended.and(closed)
 }

@@ -22,7 +22,7 @@ pub(super) enum LocalTarget {
     /// Write a new file under a temporary name, and rename it once it is complete.
     Staged {
         /// The temporary path.
-        partial: PathBuf,
+        temp_path: PathBuf,
         /// The final path.
         to: PathBuf,
         /// Metadata of the file being replaced, if there is one.
@@ -33,22 +33,22 @@ pub(super) enum LocalTarget {
 }
 
 impl LocalTarget {
-    /// Chooses how to write the file at `path`. Error messages refer to the file as `shown`. An
+    /// Chooses how to write the file at `path`. Error messages refer to the file as `display_path`. An
     /// existing file is replaced only if `overwrite` is set.
-    pub(super) fn new(path: &Path, shown: &str, overwrite: bool) -> Result<Self, Failure> {
-        let failed = |error| Failure::local(shown, &error);
+    pub(super) fn new(path: &Path, display_path: &str, overwrite: bool) -> Result<Self, Failure> {
+        let failed = |error| Failure::local(display_path, &error);
         let existing = match std::fs::metadata(path) {
             Ok(metadata) => Some(metadata),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(failed(error)),
         };
         match &existing {
-            Some(_) if !overwrite => return Err(Failure::exists(shown)),
-            Some(metadata) if metadata.is_dir() => return Err(Failure::is_directory(shown)),
+            Some(_) if !overwrite => return Err(Failure::exists(display_path)),
+            Some(metadata) if metadata.is_dir() => return Err(Failure::is_directory(display_path)),
             Some(metadata) if !metadata.is_file() => return Ok(Self::InPlace(path.to_owned())),
             Some(_) => {}
             None if path.is_symlink() => {
-                return Err(Failure::path(shown, "Is a broken symbolic link"));
+                return Err(Failure::path(display_path, "Is a broken symbolic link"));
             }
             None => {}
         }
@@ -58,9 +58,9 @@ impl LocalTarget {
             None => path.to_owned(),
         };
         let Some(name) = to.file_name() else {
-            return Err(Failure::is_directory(shown));
+            return Err(Failure::is_directory(display_path));
         };
-        let partial = to.with_file_name(temporary_name(&name.to_string_lossy()));
+        let temp_path = to.with_file_name(temporary_name(&name.to_string_lossy()));
         let directory = match to.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent,
             _ => Path::new("."),
@@ -72,7 +72,7 @@ impl LocalTarget {
             return Ok(Self::InPlace(to));
         }
         Ok(Self::Staged {
-            partial,
+            temp_path,
             to,
             replaced: existing,
         })
@@ -82,8 +82,8 @@ impl LocalTarget {
     /// exists until [`LocalTarget::finish`] is called.
     pub(super) fn writer(&self) -> io::Result<LocalWriter> {
         Ok(match self {
-            Self::Staged { partial, .. } => {
-                let file = File::create_new(partial)?;
+            Self::Staged { temp_path, .. } => {
+                let file = File::create_new(temp_path)?;
                 LocalWriter::new(|| Ok(file))
             }
             Self::InPlace(path) => {
@@ -97,22 +97,22 @@ impl LocalTarget {
     /// attributes and renames it. On failure, removes it.
     pub(super) async fn finish(
         self,
-        shown: &str,
+        display_path: &str,
         outcome: Result<File, Failure>,
         apply_attributes: impl FnOnce(&File) -> io::Result<()> + Send + 'static,
     ) -> Result<(), Failure> {
         let finished = spawn_blocking(move || {
-            let named = outcome.map(|written| self.complete(&written, apply_attributes));
-            if let (Self::Staged { partial, .. }, Err(_) | Ok(Err(_))) = (&self, &named) {
+            let result = outcome.map(|written| self.complete(&written, apply_attributes));
+            if let (Self::Staged { temp_path, .. }, Err(_) | Ok(Err(_))) = (&self, &result) {
                 // Ignore a cleanup failure, because the original error matters more.
-                drop(std::fs::remove_file(partial));
+                drop(std::fs::remove_file(temp_path));
             }
-            named
+            result
         });
         let finished = finished
             .await
             .map_err(|error| Failure::Message(error.to_string()))?;
-        finished?.at(shown)
+        finished?.at(display_path)
     }
 
     fn complete(
@@ -121,7 +121,7 @@ impl LocalTarget {
         apply_attributes: impl FnOnce(&File) -> io::Result<()>,
     ) -> io::Result<()> {
         let Self::Staged {
-            partial,
+            temp_path,
             to,
             replaced,
         } = self
@@ -135,20 +135,21 @@ impl LocalTarget {
         };
         let Some(replaced) = replaced else {
             apply_attributes(written)?;
-            return rename_new(partial, to);
+            return rename_new(temp_path, to);
         };
-        let own = written.metadata()?;
-        let same_owner = (own.uid(), own.gid()) == (replaced.uid(), replaced.gid());
+        let new_metadata = written.metadata()?;
+        let same_owner =
+            (new_metadata.uid(), new_metadata.gid()) == (replaced.uid(), replaced.gid());
         if !same_owner && fchown(written, Some(replaced.uid()), Some(replaced.gid())).is_err() {
             // Only root can change a file's owner, so copy the data into the existing file instead.
             let mut in_place = OpenOptions::new().write(true).truncate(true).open(to)?;
-            io::copy(&mut File::open(partial)?, &mut in_place)?;
+            io::copy(&mut File::open(temp_path)?, &mut in_place)?;
             apply_attributes(&in_place)?;
-            return std::fs::remove_file(partial);
+            return std::fs::remove_file(temp_path);
         }
         written.set_permissions(replaced.permissions())?;
         apply_attributes(written)?;
-        std::fs::rename(partial, to)
+        std::fs::rename(temp_path, to)
     }
 }
 
@@ -227,11 +228,11 @@ mod tests {
             LocalTarget::new(&path, "file", false),
         );
         fill(one.unwrap(), b"one").await.unwrap();
-        let refused = fill(other.unwrap(), b"two").await.unwrap_err();
+        let error = fill(other.unwrap(), b"two").await.unwrap_err();
         assert!(
-            refused.message().ends_with("File exists"),
+            error.message().ends_with("File exists"),
             "{}",
-            refused.message()
+            error.message()
         );
         assert_eq!(std::fs::read(&path).unwrap(), b"one");
         assert_eq!(names(dir.path()), ["same"]);

@@ -12,15 +12,15 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of pieces per batch, which is the limit for a single `writev`.
 const BATCH_PIECES: usize = 1024;
 /// Maximum number of batches queued for the disk.
-const BATCHES: usize = 4;
+const MAX_QUEUED_BATCHES: usize = 4;
 
 /// Opens the file for writing. This may block, for example until a pipe has a reader.
-type Open = Box<dyn FnOnce() -> io::Result<File> + Send>;
+type OpenFn = Box<dyn FnOnce() -> io::Result<File> + Send>;
 
 /// A file being written.
 pub(super) struct LocalWriter {
     /// The function that opens the file. It is consumed by the first write to disk.
-    open: Option<Open>,
+    open: Option<OpenFn>,
     batch: Vec<Bytes>,
     batch_bytes: usize,
     thread: Option<Thread>,
@@ -51,7 +51,7 @@ impl LocalWriter {
         }
         let batch = self.take_batch();
         let thread = self.thread.get_or_insert_with(|| {
-            let (batches, mut queue) = mpsc::channel::<Vec<Bytes>>(BATCHES);
+            let (batches, mut queue) = mpsc::channel::<Vec<Bytes>>(MAX_QUEUED_BATCHES);
             let open = self.open.take().expect("the file is opened only once");
             let outcome = spawn_blocking(move || {
                 let mut file = open()?;
@@ -65,7 +65,7 @@ impl LocalWriter {
         if thread.batches.send(batch).await.is_err() {
             let thread = self.thread.take().expect("the thread was started above");
             thread.outcome.await.map_err(io::Error::other)??;
-            return Err(ended_early());
+            return Err(thread_exited_error());
         }
         Ok(())
     }
@@ -76,7 +76,7 @@ impl LocalWriter {
         let outcome = match self.thread.take() {
             // The file is small, so write it in one go.
             None => {
-                let open = self.open.take().ok_or_else(ended_early)?;
+                let open = self.open.take().ok_or_else(thread_exited_error)?;
                 spawn_blocking(move || {
                     let mut file = open()?;
                     write_all(&mut file, batch)?;
@@ -100,7 +100,7 @@ impl LocalWriter {
     }
 }
 
-fn ended_early() -> io::Error {
+fn thread_exited_error() -> io::Error {
     io::Error::other("the writer thread exited unexpectedly")
 }
 

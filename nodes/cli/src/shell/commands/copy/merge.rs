@@ -17,7 +17,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
         .expect("at least two arguments are required");
     let target = local_argument(last).await?;
     if target.is_dir() {
-        return Err(Failure::is_directory(&target.shown));
+        return Err(Failure::is_directory(&target.display_path));
     }
     let mut files = Vec::new();
     for source in shell.existing(sources).await {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Interval between redraws.
-const REDRAW: Duration = Duration::from_millis(100);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tracks the bytes copied so far. Clones share one bar. There is no bar without a terminal.
 #[derive(Clone)]
@@ -18,7 +18,7 @@ pub(super) struct Progress(Option<Arc<Bar>>);
 struct Bar {
     bar: ProgressBar,
     files: AtomicU64,
-    found: AtomicU64,
+    total_files: AtomicU64,
 }
 
 impl Drop for Bar {
@@ -33,24 +33,24 @@ impl Progress {
             return Self(None);
         }
         let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
-        let form = if console.color {
+        let template = if console.color {
             "{bar:30.cyan/blue} {bytes}/{total_bytes} {binary_bytes_per_sec} {msg} {elapsed}, {eta} left"
         } else {
             "{bar:30} {bytes}/{total_bytes} {binary_bytes_per_sec} {msg} {elapsed}, {eta} left"
         };
-        bar.set_style(ProgressStyle::with_template(form).expect("the template is valid"));
-        bar.enable_steady_tick(REDRAW);
+        bar.set_style(ProgressStyle::with_template(template).expect("the template is valid"));
+        bar.enable_steady_tick(REDRAW_INTERVAL);
         Self(Some(Arc::new(Bar {
             bar,
             files: AtomicU64::new(0),
-            found: AtomicU64::new(0),
+            total_files: AtomicU64::new(0),
         })))
     }
 
     /// Adds a file of `bytes` bytes to the total.
     pub(super) fn expect(&self, bytes: u64) {
         if let Some(bar) = &self.0 {
-            bar.found.fetch_add(1, Ordering::Relaxed);
+            bar.total_files.fetch_add(1, Ordering::Relaxed);
             bar.bar.inc_length(bytes);
         }
     }
@@ -66,8 +66,8 @@ impl Progress {
     pub(super) fn file_done(&self) {
         if let Some(bar) = &self.0 {
             let done = bar.files.fetch_add(1, Ordering::Relaxed) + 1;
-            let found = bar.found.load(Ordering::Relaxed);
-            bar.bar.set_message(format!("{done}/{found} files"));
+            let total_files = bar.total_files.load(Ordering::Relaxed);
+            bar.bar.set_message(format!("{done}/{total_files} files"));
         }
     }
 

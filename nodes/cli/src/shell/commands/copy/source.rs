@@ -7,15 +7,15 @@ use percent_encoding::percent_decode_str;
 
 /// Resolves a `<localsrc>` or `<localdst>` argument, which is either a literal path or a `file:`
 /// URI. As in FsShell, a URI is percent-decoded, and messages show only its path.
-pub(super) async fn local_argument(written: &str) -> Result<PathData, Failure> {
-    let path = if uri::is_local(written) {
-        let encoded = uri::local_path_of(written).map_err(Failure::Usage)?;
+pub(super) async fn local_argument(argument: &str) -> Result<PathData, Failure> {
+    let path = if uri::is_local(argument) {
+        let encoded = uri::local_path_of(argument).map_err(Failure::Usage)?;
         let decoded = percent_decode_str(encoded).decode_utf8();
-        decoded.map_err(|_| Failure::not_utf8(written))?
-    } else if uri::is_cluster(written) {
-        return Err(Failure::path(written, "not a local path"));
+        decoded.map_err(|_| Failure::not_utf8(argument))?
+    } else if uri::is_cluster(argument) {
+        return Err(Failure::path(argument, "not a local path"));
     } else {
-        written.into()
+        argument.into()
     };
     PathData::local(&path, &path)?.refresh().await
 }

@@ -48,9 +48,9 @@ impl Preserve {
         permission: true,
     };
 
-    /// Returns the attributes that `-p` preserves if `given` is true, and none otherwise.
-    pub(super) fn all_if(given: bool) -> Self {
-        if given { Self::ALL } else { Self::default() }
+    /// Returns the attributes that `-p` preserves if `enabled` is true, and none otherwise.
+    pub(super) fn all_if(enabled: bool) -> Self {
+        if enabled { Self::ALL } else { Self::default() }
     }
 
     /// Parses the letters in `cp -p[topax]`.
@@ -119,7 +119,7 @@ impl Attributes {
         }
         if target.fs.is_local() {
             let applied = File::open(&target.path).and_then(|file| self.apply_local(&file));
-            return applied.at(&target.shown);
+            return applied.at(&target.display_path);
         }
         if let Some((modified_ms, accessed_ms)) = self.times {
             target
@@ -163,10 +163,10 @@ pub(super) enum Output {
 }
 
 impl Output {
-    pub(super) async fn write(&mut self, bytes: Bytes, shown: &str) -> Result<(), Failure> {
+    pub(super) async fn write(&mut self, bytes: Bytes, display_path: &str) -> Result<(), Failure> {
         match self {
-            Self::Cluster(stream) => stream.write_bytes(bytes).await.at(shown),
-            Self::Local(writer) => writer.write(bytes).await.at(shown),
+            Self::Cluster(stream) => stream.write_bytes(bytes).await.at(display_path),
+            Self::Local(writer) => writer.write(bytes).await.at(display_path),
         }
     }
 }
@@ -214,14 +214,21 @@ impl<'a> TargetFile<'a> {
                 let path = temporary.unwrap_or_else(|| target.path.clone());
                 // Do not let a signal interrupt this call, or it could leave an untracked file
                 // behind.
-                let created = client.dfs.create(&path, &options).await.at(&target.shown);
+                let created = client
+                    .dfs
+                    .create(&path, &options)
+                    .await
+                    .at(&target.display_path);
                 let stream = created.map_err(|failure| failure.renamed(&path, &target.path))?;
                 (Output::Cluster(Box::new(stream)), Staging::Cluster(path))
             }
             None => {
-                let local =
-                    LocalTarget::new(Path::new(&target.path), &target.shown, flags.overwrite)?;
-                let writer = local.writer().at(&target.shown)?;
+                let local = LocalTarget::new(
+                    Path::new(&target.path),
+                    &target.display_path,
+                    flags.overwrite,
+                )?;
+                let writer = local.writer().at(&target.display_path)?;
                 (Output::Local(writer), Staging::Local(Box::new(local)))
             }
         };
@@ -237,7 +244,7 @@ impl<'a> TargetFile<'a> {
     }
 
     pub(super) async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
-        self.output.write(bytes, &self.target.shown).await
+        self.output.write(bytes, &self.target.display_path).await
     }
 
     /// Completes the file if `outcome`, the result of writing its contents, is `Ok`. Otherwise,
@@ -248,7 +255,7 @@ impl<'a> TargetFile<'a> {
             (Output::Cluster(mut stream), Staging::Cluster(path), Some(client)) => {
                 let completed = async {
                     outcome?;
-                    let closing = async { stream.close().await.at(&target.shown) };
+                    let closing = async { stream.close().await.at(&target.display_path) };
                     interrupt.unless_stopped(closing).await?;
                     // Refer to the file by inode, in case its path changes in the meantime.
                     let file = PathData {
@@ -259,7 +266,7 @@ impl<'a> TargetFile<'a> {
                     let applied = self.attributes.apply(&file).await;
                     if path != target.path {
                         let renamed = client.dfs.rename(&file.path, &target.path, self.overwrite);
-                        renamed.await.at(&target.shown)?;
+                        renamed.await.at(&target.display_path)?;
                     }
                     Ok(applied)
                 };
@@ -273,12 +280,12 @@ impl<'a> TargetFile<'a> {
             (Output::Local(writer), Staging::Local(local), None) => {
                 let flushing = async {
                     outcome?;
-                    writer.finish().await.at(&target.shown)
+                    writer.finish().await.at(&target.display_path)
                 };
                 let written = interrupt.unless_stopped(flushing).await;
                 let attributes = self.attributes.clone();
                 let apply = move |file: &File| attributes.apply_local(file);
-                local.finish(&target.shown, written, apply).await
+                local.finish(&target.display_path, written, apply).await
             }
             _ => unreachable!("output and staging were created on the target's file system"),
         }
@@ -299,15 +306,15 @@ mod tests {
 
     #[test]
     fn preserve_letters_match_hdfs() {
-        let kept = Attributes {
+        let attributes = Attributes {
             permission: Some(0o600),
             owner: Some("me".into()),
             group: Some("us".into()),
             times: Some((1, 2)),
         };
-        let of = |letters: &str| kept.clone().only(Preserve::parse(letters).unwrap());
-        assert_eq!(of("top"), kept);
-        assert_eq!(kept.clone().only(Preserve::ALL), kept);
+        let of = |letters: &str| attributes.clone().only(Preserve::parse(letters).unwrap());
+        assert_eq!(of("top"), attributes);
+        assert_eq!(attributes.clone().only(Preserve::ALL), attributes);
         assert_eq!(
             of("t"),
             Attributes {
@@ -321,8 +328,8 @@ mod tests {
         );
         assert_eq!((of("p").permission, of("p").times), (Some(0o600), None));
         for letters in ["a", "topx"] {
-            let refused = Preserve::parse(letters).unwrap_err().message();
-            assert!(refused.contains("UnsupportedOperation"), "{refused}");
+            let error = Preserve::parse(letters).unwrap_err().message();
+            assert!(error.contains("UnsupportedOperation"), "{error}");
         }
         assert!(matches!(Preserve::parse("q"), Err(Failure::Usage(_))));
     }

@@ -11,8 +11,8 @@ const SUFFIX: &str = "._COPYING_";
 pub(super) fn temporary_name(name: &str) -> String {
     let random = getrandom::u64().expect("the operating system provides random numbers");
     let random = format!(".{random:016x}{SUFFIX}");
-    let kept = name.floor_char_boundary(NAME_LEN_MAX - 1 - random.len());
-    format!(".{}{random}", &name[..kept])
+    let prefix_len = name.floor_char_boundary(NAME_LEN_MAX - 1 - random.len());
+    format!(".{}{random}", &name[..prefix_len])
 }
 
 #[cfg(test)]

@@ -19,15 +19,15 @@ use std::sync::Arc;
 /// thread pool and deadlock.
 const LOCAL_COPIES_MAX: usize = session::BLOCKING_THREADS_MAX / 4;
 
-/// Runs `-put` or `-copyFromLocal`, or `-moveFromLocal` if `moves` is set.
-pub(crate) async fn put(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> {
+/// Runs `-put` or `-copyFromLocal`, or `-moveFromLocal` if `is_move` is set.
+pub(crate) async fn put(shell: &Arc<Shell>, is_move: bool) -> Result<(), Failure> {
     let (arguments, last) = split_destination(shell);
     let flags = CopyFlags {
         direct: shell.args.has("d"),
         one_replica: shell.args.has("l"),
         ..common_flags(shell)
     };
-    let copier = Copier::new(shell, flags, moves)?;
+    let copier = Copier::new(shell, flags, is_move)?;
     let destination = shell.expand_one(last).await?;
     if arguments == ["-"] {
         check_destination(&destination, 1, flags.overwrite).await?;
@@ -47,18 +47,18 @@ pub(crate) async fn put(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> 
     copier.run(sources, &destination).await
 }
 
-/// Runs `-get` or `-copyToLocal`, or `-moveToLocal` if `moves` is set.
-pub(crate) async fn get(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> {
+/// Runs `-get` or `-copyToLocal`, or `-moveToLocal` if `is_move` is set.
+pub(crate) async fn get(shell: &Arc<Shell>, is_move: bool) -> Result<(), Failure> {
     let (arguments, last) = split_destination(shell);
     if shell.args.has("crc") {
         shell.remark("-crc does not write checksum files: the copy is verified against the cluster's checksums instead");
     }
     match last {
-        "-" if moves => return Err(Failure::path("-", "Cannot move to standard output")),
+        "-" if is_move => return Err(Failure::path("-", "Cannot move to standard output")),
         "-" => return read::print_all(shell, arguments, false).await,
         _ => {}
     }
-    let copier = Copier::new(shell, common_flags(shell), moves)?;
+    let copier = Copier::new(shell, common_flags(shell), is_move)?;
     let destination = local_argument(last).await?;
     let sources = shell.expand_all(arguments).await;
     copier.run(sources, &destination).await
@@ -109,17 +109,17 @@ struct Copier {
     shell: Arc<Shell>,
     flags: CopyFlags,
     /// Whether to remove each source once its copy is complete.
-    moves: bool,
+    is_move: bool,
     threads: usize,
     progress: Progress,
 }
 
 impl Copier {
-    fn new(shell: &Arc<Shell>, flags: CopyFlags, moves: bool) -> Result<Arc<Self>, Failure> {
+    fn new(shell: &Arc<Shell>, flags: CopyFlags, is_move: bool) -> Result<Arc<Self>, Failure> {
         Ok(Arc::new(Self {
             shell: Arc::clone(shell),
             flags,
-            moves,
+            is_move,
             threads: shell.threads()?,
             progress: Progress::new(&shell.console),
         }))
@@ -185,15 +185,17 @@ impl Copier {
         let source = &transfer.source;
         if source.is_link() && source.is_below(source) {
             let problem = "symbolic link points to one of its parent directories";
-            return Err(Failure::path(&source.shown, problem));
+            return Err(Failure::path(&source.display_path, problem));
         }
         check_not_into_itself(source, &transfer.target)?;
         let entries = self.shell.children(source).await?;
         let target = self.look_up_target(transfer).await?;
         match &target.status {
-            Some(status) if !status.is_dir => return Err(Failure::not_directory(&target.shown)),
+            Some(status) if !status.is_dir => {
+                return Err(Failure::not_directory(&target.display_path));
+            }
             // As with `mv`, a move does not merge trees.
-            Some(_) if self.moves => return Err(Failure::exists(&target.shown)),
+            Some(_) if self.is_move => return Err(Failure::exists(&target.display_path)),
             Some(_) => {}
             None => target.mkdir(false).await?,
         }
@@ -208,7 +210,7 @@ impl Copier {
     async fn leave(&self, directory: &Transfer) -> Result<(), Failure> {
         let attributes = self.preserved(&directory.source)?;
         attributes.apply(&directory.target).await?;
-        if self.moves {
+        if self.is_move {
             directory.source.pinned()?.delete(false).await?;
         }
         Ok(())
@@ -240,22 +242,22 @@ impl Copier {
         // named on the command line is still read to the end.
         if matches!(source.kind, Kind::Special | Kind::Link { to_special: true }) {
             let problem = "neither a file nor a directory";
-            return Err(Failure::path(&source.shown, problem));
+            return Err(Failure::path(&source.display_path, problem));
         }
         let target = self.look_up_target(transfer).await?;
         self.check_replaceable(&target)?;
         // Writing in place would destroy the source before it is read.
         if (self.flags.direct || target.fs.is_local()) && source.is_same(&target) {
             return Err(Failure::between(
-                &source.shown,
-                &target.shown,
+                &source.display_path,
+                &target.display_path,
                 "are identical",
             ));
         }
         let attributes = self.preserved(source)?;
         let reader = Reader::open(source).await?;
         self.write(reader, &target, &attributes).await?;
-        if self.moves {
+        if self.is_move {
             remove_copied(source).await?;
         }
         Ok(())
@@ -264,7 +266,7 @@ impl Copier {
     fn check_replaceable(&self, target: &PathData) -> Result<(), Failure> {
         match &target.status {
             Some(status) if status.is_dir || !self.flags.overwrite => {
-                Err(Failure::exists(&target.shown))
+                Err(Failure::exists(&target.display_path))
             }
             _ => Ok(()),
         }
@@ -296,13 +298,13 @@ impl Copier {
 /// Removes a source file after it is copied, unless it has changed since it was listed.
 async fn remove_copied(source: &PathData) -> Result<(), Failure> {
     let current = source.pinned()?.refresh().await?;
-    let (before, now) = (source.require()?, current.require()?);
-    if now.under_construction
-        || (now.inode, now.length, now.modified_ms)
+    let (before, after) = (source.require()?, current.require()?);
+    if after.under_construction
+        || (after.inode, after.length, after.modified_ms)
             != (before.inode, before.length, before.modified_ms)
     {
         let problem = "not removed, because it changed while it was being copied";
-        return Err(Failure::path(&source.shown, problem));
+        return Err(Failure::path(&source.display_path, problem));
     }
     current.delete(false).await
 }
