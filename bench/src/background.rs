@@ -2,7 +2,7 @@
 //! once with the default limit on background disk time and once with no limit.
 
 use crate::cluster::{Cluster, Shape, describe, runtime};
-use crate::load::{closed, split_evenly};
+use crate::load::{run_closed_loop, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::standby::Writers;
@@ -80,13 +80,19 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         let mut cluster = Cluster::open_shape(settings, shape)?;
         let measured = runtime.block_on(measure_all(&mut cluster, settings, files))?;
         for (activity, measured) in measured {
-            for (what, runs) in [
+            for (workload, runs) in [
                 ("small files", &measured.writes),
                 ("mkdirs", &measured.calls),
             ] {
                 let load = format!("{activity}, {limit}");
                 let unit = ("ms", Better::Lower);
-                rows.push(Row::new(format!("p99 of {what}"), load, unit, "", runs)?);
+                rows.push(Row::new(
+                    format!("p99 of {workload}"),
+                    load,
+                    unit,
+                    "",
+                    runs,
+                )?);
             }
         }
         values = cluster.values()?;
@@ -207,13 +213,13 @@ async fn await_replication(
         dfs.set_replication(path, replication).await?;
     }
     let settled = cluster.await_stats(dfs, "waiting for replication to finish", |stats| {
-        let open = [
+        let backlog = [
             stats.under_replicated,
             stats.pending_replication,
             stats.pending_deletion,
             stats.postponed,
         ];
-        open == [0; 4]
+        backlog == [0; 4]
     });
     settled.await.map(drop)
 }
@@ -232,7 +238,7 @@ async fn fill(dfs: &Dfs, paths: Vec<String>) -> Result<()> {
         }
         Ok(file.close().await?)
     };
-    closed(
+    run_closed_loop(
         split_evenly(paths, 4),
         |_| (dfs.clone(), content.clone()),
         write,

@@ -1,10 +1,10 @@
 //! `block-report`: runs the block manager in process, with fake DataNodes that send realistic
 //! reports.
 
-use crate::cpu::own_seconds;
+use crate::cpu::own_cpu_seconds;
 use crate::fake_datanode::{FakeDatanode, Traffic, namespace};
 use crate::report::{BenchmarkResult, Better, Row, Run};
-use crate::settings::{Settings, given_or};
+use crate::settings::{Settings, values_or_default};
 use crate::stats::Latencies;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -25,7 +25,7 @@ const REPORTS: usize = 2;
 /// from the NameNode's state.
 const CHANGES: u64 = 10;
 /// How long the benchmark sends unmeasured digest reports after the full reports. See
-/// `World::settle`.
+/// `Harness::settle`.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 const FIRST_BLOCK: u64 = 1 << 30;
 const STAMP: u64 = 1001;
@@ -36,7 +36,7 @@ const BLOCK_BYTES: u64 = 128 << 20;
 /// # Errors
 /// Fails if the block manager rejects a report or does not account for every reported replica.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
-    let sizes = given_or(&settings.blocks, &BLOCKS);
+    let sizes = values_or_default(&settings.blocks, &BLOCKS);
     let datanodes = settings.datanodes.unwrap_or(DATANODES);
     let reports = settings.reports.unwrap_or(REPORTS);
     ensure!(
@@ -47,36 +47,38 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let mut sent = Vec::new();
     for blocks in sizes {
         let stored: Vec<Block> = (0..*blocks as u64).map(block).collect();
-        let one = FakeDatanode::new(0, &namespace(), stored.clone());
-        let whole: Vec<FakeDatanode> = (0..datanodes).map(|number| one.twin(number)).collect();
-        let mut fakes = whole.clone();
+        let prototype = FakeDatanode::new(0, &namespace(), stored.clone());
+        let originals: Vec<FakeDatanode> = (0..datanodes)
+            .map(|number| prototype.twin(number))
+            .collect();
+        let mut fakes = originals.clone();
         let bytes: usize = fakes[0].encoded_report().iter().map(Bytes::len).sum();
         sent.push(format!("{bytes} for {blocks} blocks"));
         let mut all: [Vec<Run>; 2] = Default::default();
         let mut digests: [Vec<DigestCost>; 3] = Default::default();
         for round in 0..=settings.runs {
-            let mut world = World::new(&stored, &fakes)?;
-            let first = world.digest(&mut fakes[..1])?;
-            let mut world = World::new(&stored, &fakes)?;
-            let fresh = world.reports(&mut fakes, 1)?;
-            let unchanged = world.reports(&mut fakes, reports)?;
-            world.check(&stored)?;
-            world.settle(&mut fakes)?;
-            let same = world.digest(&mut fakes)?;
+            let mut harness = Harness::new(&stored, &fakes)?;
+            let first = harness.digest(&mut fakes[..1])?;
+            let mut harness = Harness::new(&stored, &fakes)?;
+            let fresh = harness.reports(&mut fakes, 1)?;
+            let unchanged = harness.reports(&mut fakes, reports)?;
+            harness.check(&stored)?;
+            harness.settle(&mut fakes)?;
+            let same = harness.digest(&mut fakes)?;
             let step = (*blocks as u64 / CHANGES).max(1);
             for fake in &mut fakes {
                 fake.lose(|block| (block.id.0 - FIRST_BLOCK).is_multiple_of(step));
             }
-            let changed = world.digest(&mut fakes)?;
+            let changed = harness.digest(&mut fakes)?;
             let lost = (0..*blocks as u64).step_by(step as usize);
             for number in lost {
-                let live = world.manager.stored(block(number).id).map(|it| it.live);
+                let live = harness.manager.stored(block(number).id).map(|it| it.live);
                 ensure!(
                     live == Some(0),
                     "block {number} should be lost, but its live replica count is {live:?}"
                 );
             }
-            fakes.clone_from(&whole);
+            fakes.clone_from(&originals);
             if round > 0 {
                 all[0].push(fresh);
                 all[1].push(unchanged);
@@ -156,12 +158,12 @@ fn block(number: u64) -> Block {
 }
 
 /// A standby's block manager, with the image loaded and the DataNodes registered.
-struct World {
+struct Harness {
     manager: BlockManager,
     datanodes: usize,
 }
 
-impl World {
+impl Harness {
     const NOW: Tick = Tick::from_ms(1_000_000);
 
     fn new(blocks: &[Block], datanodes: &[FakeDatanode]) -> Result<Self> {
@@ -176,14 +178,14 @@ impl World {
         manager.applied(TxId(1), next, GenerationStamp(STAMP));
         manager.become_standby(Self::NOW, HaState::Standby);
         manager.start(Self::NOW);
-        let mut world = Self {
+        let mut harness = Self {
             manager,
             datanodes: datanodes.len(),
         };
         for datanode in datanodes {
-            world.send(&datanode.name(), datanode.registration(&namespace()))?;
+            harness.send(&datanode.name(), datanode.registration(&namespace()))?;
         }
-        Ok(world)
+        Ok(harness)
     }
 
     fn send(&mut self, datanode: &str, request: Request) -> Result<Response> {
@@ -222,23 +224,23 @@ impl World {
             })
             .collect();
         let mut latencies = Latencies::default();
-        let (cpu, start) = (own_seconds()?, Instant::now());
+        let (cpu, start) = (own_cpu_seconds()?, Instant::now());
         for calls in calls {
             for (datanode, parts) in calls {
-                let begun = Instant::now();
+                let started = Instant::now();
                 for part in parts {
                     self.send(&datanode, decode(part, FormatVersion::RELEASED)?)?;
                 }
-                latencies.record(begun.elapsed());
+                latencies.record(started.elapsed());
                 while self.manager.poll_event().is_some() {}
             }
         }
         let seconds = start.elapsed().as_secs_f64();
-        let each: usize = datanodes.iter().map(FakeDatanode::replicas).sum();
-        let replicas = (times * each) as f64;
+        let replicas_per_round: usize = datanodes.iter().map(FakeDatanode::replicas).sum();
+        let replicas = (times * replicas_per_round) as f64;
         Ok(Run {
             value: replicas / seconds,
-            cpu: Some((own_seconds()? - cpu) / replicas * 1e6),
+            cpu: Some((own_cpu_seconds()? - cpu) / replicas * 1e6),
             latencies: Some(latencies),
         })
     }
@@ -247,8 +249,8 @@ impl World {
     /// reports. The allocator defers this work until a later allocation, which would skew the
     /// measurement: we have seen the release take ten times as long as a digest report.
     fn settle(&mut self, datanodes: &mut [FakeDatanode]) -> Result<()> {
-        let begun = Instant::now();
-        while begun.elapsed() < SETTLE_TIME {
+        let started = Instant::now();
+        while started.elapsed() < SETTLE_TIME {
             std::thread::sleep(SETTLE_TIME / 10);
             self.digest(datanodes)?;
         }
@@ -258,21 +260,21 @@ impl World {
     /// Sends a digest report from each DataNode.
     fn digest(&mut self, datanodes: &mut [FakeDatanode]) -> Result<DigestCost> {
         let (mut latencies, mut traffic) = (Latencies::default(), Traffic::default());
-        let cpu = own_seconds()?;
+        let cpu = own_cpu_seconds()?;
         for datanode in &mut *datanodes {
             let name = datanode.name();
-            let begun = Instant::now();
+            let started = Instant::now();
             traffic.add(datanode.digest_report(|bytes| {
                 self.send(&name, decode(bytes, FormatVersion::RELEASED)?)
             })?);
-            latencies.record(begun.elapsed());
+            latencies.record(started.elapsed());
             while self.manager.poll_event().is_some() {}
         }
         Ok(DigestCost {
             latencies,
             traffic,
             storages: datanodes.len(),
-            cpu: own_seconds()? - cpu,
+            cpu: own_cpu_seconds()? - cpu,
         })
     }
 }
@@ -313,10 +315,10 @@ mod tests {
     fn check_detects_unreported_block() {
         let stored: Vec<Block> = (0..100).map(block).collect();
         let mut fakes = vec![FakeDatanode::new(0, &namespace(), stored.clone())];
-        let mut world = World::new(&stored, &fakes).unwrap();
-        assert!(world.check(&stored).is_err());
-        world.reports(&mut fakes, 1).unwrap();
-        world.check(&stored).unwrap();
-        assert!(world.check(&[block(u64::from(u32::MAX))]).is_err());
+        let mut harness = Harness::new(&stored, &fakes).unwrap();
+        assert!(harness.check(&stored).is_err());
+        harness.reports(&mut fakes, 1).unwrap();
+        harness.check(&stored).unwrap();
+        assert!(harness.check(&[block(u64::from(u32::MAX))]).is_err());
     }
 }

@@ -6,7 +6,7 @@ mod processors;
 
 pub use processors::use_all_processors;
 
-use crate::cpu::{own_seconds, process_seconds};
+use crate::cpu::{own_cpu_seconds, process_seconds};
 use crate::settings::Settings;
 use anyhow::{Context, Result, bail, ensure};
 use hadal_client::Dfs;
@@ -194,12 +194,12 @@ impl Cluster {
         Ok(output)
     }
 
-    fn up(&self, more: &[&str]) -> Result<()> {
+    fn up(&self, extra_args: &[&str]) -> Result<()> {
         let (namenodes, datanodes) = (self.shape.namenodes, self.shape.datanodes);
         let (namenodes, datanodes) = (namenodes.to_string(), datanodes.to_string());
         let mut arguments = vec!["dev", "--detach", "--port-base", &self.port_base];
         arguments.extend(["--namenodes", &namenodes, "--datanodes", &datanodes]);
-        arguments.extend(more);
+        arguments.extend(extra_args);
         self.hadal(&arguments).map(|_| ())
     }
 
@@ -275,7 +275,7 @@ impl Cluster {
             .with_context(|| format!("cannot run {}", self.binary.display()))
     }
 
-    /// Polls the statistics of a single-NameNode cluster until `wanted` returns true.
+    /// Polls the statistics of a single-NameNode cluster until `condition` returns true.
     ///
     /// # Errors
     /// Times out after ten minutes. The timeout is long because re-replicating a large DataNode
@@ -283,16 +283,16 @@ impl Cluster {
     pub async fn await_stats(
         &self,
         dfs: &Dfs,
-        what: &str,
-        wanted: impl Fn(&NamenodeStats) -> bool,
+        description: &str,
+        condition: impl Fn(&NamenodeStats) -> bool,
     ) -> Result<NamenodeStats> {
-        let until = Instant::now() + STATS_TIMEOUT;
+        let deadline = Instant::now() + STATS_TIMEOUT;
         loop {
             // The NameNode may still be starting.
             let stats = self.namenode_stats(dfs, NAMENODE).await;
             match stats {
-                Ok(stats) if wanted(&stats) => return Ok(stats),
-                stats => ensure!(Instant::now() < until, "{what}: {stats:?}"),
+                Ok(stats) if condition(&stats) => return Ok(stats),
+                stats => ensure!(Instant::now() < deadline, "{description}: {stats:?}"),
             }
             tokio::time::sleep(STATS_POLL_INTERVAL).await;
         }
@@ -303,7 +303,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the cluster status cannot be queried.
     pub fn namenode_states(&self) -> Result<Vec<(String, String)>> {
-        let processes = self.processes_now()?.into_iter();
+        let processes = self.query_processes()?.into_iter();
         let namenodes = processes.filter(|process| process.id.starts_with("nn"));
         Ok(namenodes
             .map(|process| (process.id, process.state))
@@ -315,7 +315,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the daemon is not running.
     pub fn pid(&self, id: &str) -> Result<nix::unistd::Pid> {
-        let processes = self.processes_now()?;
+        let processes = self.query_processes()?;
         let process = processes.iter().find(|process| process.id == id);
         let pid = process.and_then(|process| process.pid);
         pid.map(nix::unistd::Pid::from_raw)
@@ -445,17 +445,17 @@ impl Cluster {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let states = tokio::task::block_in_place(|| self.namenode_states())?;
-            let id_of = |wanted: &str| {
-                let found = states.iter().find(|(_, state)| state == wanted);
+            let id_of = |condition: &str| {
+                let found = states.iter().find(|(_, state)| state == condition);
                 found.map(|(id, _)| id.clone())
             };
             if let (Some(active), Some(standby)) = (id_of("active"), id_of("standby")) {
-                let writes = self.namenode_stats(dfs, &active).await;
-                let follows = self.namenode_stats(dfs, &standby).await;
-                if let (Ok(writes), Ok(follows)) = (writes, follows)
-                    && follows.last_applied >= writes.committed
-                    && !writes.safe_mode
-                    && !follows.safe_mode
+                let active_stats = self.namenode_stats(dfs, &active).await;
+                let standby_stats = self.namenode_stats(dfs, &standby).await;
+                if let (Ok(active_stats), Ok(standby_stats)) = (active_stats, standby_stats)
+                    && standby_stats.last_applied >= active_stats.committed
+                    && !active_stats.safe_mode
+                    && !standby_stats.safe_mode
                 {
                     return Ok((active, standby));
                 }
@@ -467,7 +467,7 @@ impl Cluster {
         }
     }
 
-    fn processes_now(&self) -> Result<Vec<Process>> {
+    fn query_processes(&self) -> Result<Vec<Process>> {
         let output = self.hadal(&["dev", "status", "--json"])?;
         let status: Status = serde_json::from_slice(&output.stdout)
             .context("cannot parse the output of `hadal dev status --json'")?;
@@ -475,7 +475,7 @@ impl Cluster {
     }
 
     fn status(&self) -> Result<Vec<(String, i32)>> {
-        let running = self.processes_now()?.into_iter().map(|process| {
+        let running = self.query_processes()?.into_iter().map(|process| {
             let pid = process
                 .pid
                 .with_context(|| format!("{} is not running", process.id))?;
@@ -489,7 +489,7 @@ impl Cluster {
     /// # Errors
     /// Fails if a daemon has exited.
     pub fn cpu_seconds(&self) -> Result<f64> {
-        let mut seconds = own_seconds()?;
+        let mut seconds = own_cpu_seconds()?;
         for (id, pid) in &self.processes {
             seconds += process_seconds(*pid).with_context(|| format!("{id} exited under load"))?;
         }
@@ -609,13 +609,13 @@ pub fn binary() -> Result<PathBuf> {
     Ok(sibling)
 }
 
-/// Returns the base port to use. If none is `given`, searches for a port range whose first ten
+/// Returns the base port to use. If none is `requested`, searches for a port range whose first ten
 /// ports are free.
 ///
 /// # Errors
 /// Fails if no range is free.
-pub fn free_ports(given: Option<u16>) -> Result<u16> {
-    if let Some(base) = given {
+pub fn free_ports(requested: Option<u16>) -> Result<u16> {
+    if let Some(base) = requested {
         return Ok(base);
     }
     let bases = (0..PORT_TRIES).map(|number| PORT_BASE + number * PORTS);

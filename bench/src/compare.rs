@@ -20,11 +20,11 @@ impl Pair<'_> {
     #[must_use]
     pub fn gain(&self) -> Option<f64> {
         let (first, second) = (self.first?, self.second?);
-        let (over, under) = match second.better {
+        let (numerator, denominator) = match second.better {
             Better::Higher => (second.median, first.median),
             Better::Lower => (first.median, second.median),
         };
-        (under != 0.0).then(|| over / under)
+        (denominator != 0.0).then(|| numerator / denominator)
     }
 }
 
@@ -39,18 +39,18 @@ pub fn pairs<'a>(first: &'a Document, second: &'a Document) -> Vec<Pair<'a>> {
     };
     let mut pairs: Vec<Pair<'a>> = left
         .iter()
-        .map(|mine| Pair {
-            benchmark: mine.0,
-            first: Some(mine.1),
+        .map(|left_row| Pair {
+            benchmark: left_row.0,
+            first: Some(left_row.1),
             second: right
                 .iter()
-                .find(|theirs| same(mine, theirs))
+                .find(|right_row| same(left_row, right_row))
                 .map(|(_, row)| *row),
         })
         .collect();
     let only_right = right
         .iter()
-        .filter(|theirs| !left.iter().any(|mine| same(mine, theirs)));
+        .filter(|right_row| !left.iter().any(|left_row| same(left_row, right_row)));
     pairs.extend(only_right.map(|(benchmark, row)| Pair {
         benchmark,
         first: None,
@@ -89,7 +89,8 @@ pub fn table(first: &Document, second: &Document) -> String {
         let Some(row) = pair.first.or(pair.second) else {
             continue;
         };
-        let shown = |row: Option<&Row>| row.map_or_else(|| "-".into(), |row| number(row.median));
+        let format_median =
+            |row: Option<&Row>| row.map_or_else(|| "-".into(), |row| number(row.median));
         let ratio = |take: fn(&Row) -> Option<f64>| {
             let (first, second) = (pair.first.and_then(take), pair.second.and_then(take));
             match (first, second) {
@@ -102,8 +103,8 @@ pub fn table(first: &Document, second: &Document) -> String {
             row.figure.clone(),
             row.load.clone(),
             row.unit.clone(),
-            shown(pair.first),
-            shown(pair.second),
+            format_median(pair.first),
+            format_median(pair.second),
             pair.gain()
                 .map_or_else(String::new, |gain| format!("{gain:.2}")),
             ratio(|row| row.latency.as_ref().map(|latency| latency.p99_us)),
@@ -139,8 +140,8 @@ mod tests {
         ]);
         let gains: Vec<_> = pairs(&a, &b).iter().map(Pair::gain).collect();
         assert_eq!(gains, [Some(4.0), Some(2.0)]);
-        let back: Vec<_> = pairs(&b, &a).iter().map(Pair::gain).collect();
-        assert_eq!(back, [Some(0.5), Some(0.25)]);
+        let reverse_gains: Vec<_> = pairs(&b, &a).iter().map(Pair::gain).collect();
+        assert_eq!(reverse_gains, [Some(0.5), Some(0.25)]);
     }
 
     #[test]

@@ -16,7 +16,7 @@
 use crate::cluster::{Cluster, PORTS, Shape, one_worker, runtime, use_all_processors};
 use crate::cpu::ThreadTimes;
 use crate::large_namespace::LargeNamespace;
-use crate::load::{Measured, closed, split_evenly};
+use crate::load::{Measured, run_closed_loop, split_evenly};
 use crate::namespace::{Operation, Paths, load, prepare};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
@@ -195,7 +195,7 @@ impl Samples {
     fn benchmark(&self) -> Result<BenchmarkResult> {
         let (mut rows, mut notes) = (Vec::new(), Vec::new());
         for (&(work, clients, shards), samples) in &self.0 {
-            let (samples, with_one) = (&samples[1..], &self.0[&(work, clients, 1)][1..]);
+            let (samples, single_shard) = (&samples[1..], &self.0[&(work, clients, 1)][1..]);
             let (name, unit) = work.name_and_unit();
             let run = |sample: &Sample| Run {
                 value: sample.rate,
@@ -212,7 +212,7 @@ impl Samples {
                 &runs,
             )?);
             let times = |of: fn(&Sample) -> f64| {
-                let pairs = samples.iter().zip(with_one);
+                let pairs = samples.iter().zip(single_shard);
                 let ratios: Vec<f64> = pairs.map(|(it, one)| of(it) / of(one)).collect();
                 median(&ratios).context("no runs were measured")
             };
@@ -386,8 +386,9 @@ async fn blocks(clients: &[Dfs], round: usize) -> Result<[Job; 2]> {
         amount: (passes.len() * FILES * FILE_BYTES) as f64 / GIB,
         parts: passes,
     };
-    let writes = closed(paths.clone(), client.clone(), write).boxed_local();
-    let reads = (0..READ_PASSES).map(|_| closed(paths.clone(), client.clone(), read).boxed_local());
+    let writes = run_closed_loop(paths.clone(), client.clone(), write).boxed_local();
+    let reads = (0..READ_PASSES)
+        .map(|_| run_closed_loop(paths.clone(), client.clone(), read).boxed_local());
     Ok([
         job(Work::Write, [writes].into()),
         job(Work::Read, reads.collect()),

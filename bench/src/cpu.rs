@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 ///
 /// # Errors
 /// Returns any error from the kernel.
-pub fn own_seconds() -> Result<f64> {
+pub fn own_cpu_seconds() -> Result<f64> {
     let usage = getrusage(UsageWho::RUSAGE_SELF)?;
     let us = usage.user_time().num_microseconds() + usage.system_time().num_microseconds();
     Ok(us as f64 / 1e6)
@@ -74,11 +74,14 @@ impl ThreadTimes {
             ) else {
                 continue;
             };
-            let ran = stat.split(' ').next().and_then(|ran| ran.parse().ok());
-            let ran: u64 =
-                ran.with_context(|| format!("cannot parse schedstat in {}", task.display()))?;
+            let cpu_time = stat
+                .split(' ')
+                .next()
+                .and_then(|cpu_time| cpu_time.parse().ok());
+            let cpu_time: u64 = cpu_time
+                .with_context(|| format!("cannot parse schedstat in {}", task.display()))?;
             let id = task.file_name().unwrap_or_default().to_string_lossy();
-            times.insert(format!("{} {id}", name.trim()), ran as f64 / 1e9);
+            times.insert(format!("{} {id}", name.trim()), cpu_time as f64 / 1e9);
         }
         Ok(Self(times))
     }
@@ -88,15 +91,15 @@ impl ThreadTimes {
     #[must_use]
     pub fn since(&self, before: &Self) -> (String, f64, f64) {
         let mut busiest = (String::new(), 0.0);
-        let mut all = 0.0;
+        let mut total = 0.0;
         for (thread, now) in &self.0 {
-            let ran = now - before.0.get(thread).copied().unwrap_or_default();
-            all += ran;
-            if ran > busiest.1 {
-                busiest = (thread.clone(), ran);
+            let cpu_time = now - before.0.get(thread).copied().unwrap_or_default();
+            total += cpu_time;
+            if cpu_time > busiest.1 {
+                busiest = (thread.clone(), cpu_time);
             }
         }
-        (busiest.0, busiest.1, all)
+        (busiest.0, busiest.1, total)
     }
 }
 
@@ -130,9 +133,9 @@ mod tests {
         let busy = std::thread::Builder::new().name("busy".into());
         let busy = busy.spawn(move || {
             loop {
-                let (name, busiest, all) = ThreadTimes::read(pid).unwrap().since(&before);
+                let (name, busiest, total) = ThreadTimes::read(pid).unwrap().since(&before);
                 if busiest > 0.05 && name.starts_with("busy ") {
-                    return all >= busiest;
+                    return total >= busiest;
                 }
             }
         });
@@ -141,8 +144,8 @@ mod tests {
 
     #[test]
     fn getrusage_and_proc_both_report_own_cpu_time() {
-        let start = own_seconds().unwrap();
-        while own_seconds().unwrap() - start < 0.05 {
+        let start = own_cpu_seconds().unwrap();
+        while own_cpu_seconds().unwrap() - start < 0.05 {
             std::hint::spin_loop();
         }
         let pid = i32::try_from(std::process::id()).unwrap();

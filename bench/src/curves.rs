@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 /// Sizes for the block report and memory benchmarks.
-const MANY: [usize; 3] = [100_000, 1_000_000, 10_000_000];
+const LARGE_SIZES: [usize; 3] = [100_000, 1_000_000, 10_000_000];
 /// Sizes for the image and restart benchmarks.
 const FILES: [usize; 3] = [100_000, 1_000_000, 5_000_000];
 const CALLERS: [usize; 4] = [1, 16, 64, 256];
@@ -34,7 +34,7 @@ pub fn measure(part: Part, settings: &Settings) -> Result<Vec<BenchmarkResult>> 
     let scaled = |sizes: &[usize]| -> Vec<usize> {
         match settings.files {
             None => sizes.to_vec(),
-            Some(most) => [100, 10, 1].map(|part| (most / part).max(1)).to_vec(),
+            Some(max_files) => [100, 10, 1].map(|part| (max_files / part).max(1)).to_vec(),
         }
     };
     let sizes = |sizes: &[usize],
@@ -58,12 +58,12 @@ pub fn measure(part: Part, settings: &Settings) -> Result<Vec<BenchmarkResult>> 
         return Ok(vec![namespace::run(&settings)?]);
     }
     let mut blocks = settings.clone();
-    blocks.blocks = scaled(&MANY);
+    blocks.blocks = scaled(&LARGE_SIZES);
     Ok(vec![
         block_report::run(&blocks)?,
         sizes(&FILES, image::run)?,
         sizes(&FILES, restart::run)?,
-        sizes(&MANY, memory::run)?,
+        sizes(&LARGE_SIZES, memory::run)?,
     ])
 }
 
@@ -214,7 +214,7 @@ pub fn save(document: &Document, out: &Path, model: &Path) -> Result<()> {
         document.command,
         document.environment.line()
     );
-    if busy(document) {
+    if machine_was_busy(document) {
         page.push_str("\n**The machine was busy with other work. CPU times and byte counts are accurate, but rates and elapsed times are off by an unknown factor.**\n");
     }
     for curve in &CURVES {
@@ -250,7 +250,7 @@ pub fn save(document: &Document, out: &Path, model: &Path) -> Result<()> {
 }
 
 /// Returns whether the initial load average indicates that something else was running.
-fn busy(document: &Document) -> bool {
+fn machine_was_busy(document: &Document) -> bool {
     let load = document.environment.load_average.split(' ').next();
     load.and_then(|load| load.parse::<f64>().ok())
         .is_some_and(|load| load > 0.2)
@@ -264,10 +264,10 @@ fn with_figures(text: &str, figures: &str) -> Option<String> {
 }
 
 /// The cluster size to which the model extrapolates.
-const AT_BLOCKS: f64 = 1e9;
-const AT_REPLICAS: f64 = 3e9;
-const AT_DATANODES: f64 = 5_000.0;
-const AT_STORAGES: f64 = 50_000.0;
+const TARGET_BLOCKS: f64 = 1e9;
+const TARGET_REPLICAS: f64 = 3e9;
+const TARGET_DATANODES: f64 = 5_000.0;
+const TARGET_STORAGES: f64 = 50_000.0;
 /// The interval between a storage's reports, in seconds.
 const REPORT_PERIOD: f64 = 6.0 * 3_600.0;
 
@@ -287,11 +287,11 @@ fn figures(document: &Document) -> String {
         "Measured on: {}.\n\n| Cost | Measured per unit, at size | Extrapolated to 1 B single-block files, 3 B replicas, 5,000 DataNodes with 10 storages each |\n|---|---|---|\n",
         document.environment.line()
     );
-    let mut row = |what: &str, unit: Option<(f64, &str, &Row)>, total: &dyn Fn(f64) -> String| {
+    let mut row = |label: &str, unit: Option<(f64, &str, &Row)>, total: &dyn Fn(f64) -> String| {
         if let Some((value, unit, row)) = unit {
             let at = size_of(row).unwrap_or(0.0);
             table.push_str(&format!(
-                "| {what} | {} {unit}, at {} | {} |\n",
+                "| {label} | {} {unit}, at {} | {} |\n",
                 number(value),
                 number(at),
                 total(value)
@@ -310,7 +310,7 @@ fn figures(document: &Document) -> String {
     row(
         "NameNode memory, resident",
         median("memory", "resident", "B/file"),
-        &|it| gib(it * AT_BLOCKS),
+        &|it| gib(it * TARGET_BLOCKS),
     );
     row(
         "image with locations",
@@ -318,33 +318,33 @@ fn figures(document: &Document) -> String {
         &|it| {
             format!(
                 "{}; {} s to read at 2 GB/s",
-                gib(it * AT_BLOCKS),
-                number(it * AT_BLOCKS / 2e9)
+                gib(it * TARGET_BLOCKS),
+                number(it * TARGET_BLOCKS / 2e9)
             )
         },
     );
     row("image load", cpu("image", "load", 1e3, "ns/inode"), &|it| {
-        seconds(it * AT_BLOCKS / 1e9)
+        seconds(it * TARGET_BLOCKS / 1e9)
     });
     row("image save", cpu("image", "save", 1e3, "ns/inode"), &|it| {
-        seconds(it * AT_BLOCKS / 1e9)
+        seconds(it * TARGET_BLOCKS / 1e9)
     });
     let confirm = largest("restart", "start to all reported, digests").and_then(|row| {
-        let begun = largest("restart", "image to started")?.median;
+        let startup_seconds = largest("restart", "image to started")?.median;
         let replicas = size_of(row)? * 3.0;
         Some((
-            (row.median - begun).max(0.0) / replicas * 1e9,
+            (row.median - startup_seconds).max(0.0) / replicas * 1e9,
             "ns/replica",
             row,
         ))
     });
     row("restart: digests confirm locations", confirm, &|it| {
-        seconds(it * AT_REPLICAS / 1e9)
+        seconds(it * TARGET_REPLICAS / 1e9)
     });
     row(
         "restart: digest traffic",
         median("restart", "bytes per storage, digests", "B/storage"),
-        &|it| format!("{} MB", number(it * AT_STORAGES / 1e6)),
+        &|it| format!("{} MB", number(it * TARGET_STORAGES / 1e6)),
     );
     row(
         "restart with full reports instead",
@@ -352,8 +352,8 @@ fn figures(document: &Document) -> String {
         &|it| {
             format!(
                 "{}, {} GB",
-                seconds(it * AT_REPLICAS / 1e9),
-                number(24.0 * AT_REPLICAS / 1e9)
+                seconds(it * TARGET_REPLICAS / 1e9),
+                number(24.0 * TARGET_REPLICAS / 1e9)
             )
         },
     );
@@ -366,7 +366,7 @@ fn figures(document: &Document) -> String {
             "ms/storage",
         ),
         &|it| {
-            let share = it / 1e3 * AT_STORAGES / REPORT_PERIOD;
+            let share = it / 1e3 * TARGET_STORAGES / REPORT_PERIOD;
             format!("{} % of one core", number(share * 100.0))
         },
     );
@@ -379,8 +379,8 @@ fn figures(document: &Document) -> String {
             "ns/replica",
         ),
         &|it| {
-            let share = it / 1e9 * AT_REPLICAS / REPORT_PERIOD;
-            let rate = 24.0 * AT_REPLICAS / REPORT_PERIOD / 1e6;
+            let share = it / 1e9 * TARGET_REPLICAS / REPORT_PERIOD;
+            let rate = 24.0 * TARGET_REPLICAS / REPORT_PERIOD / 1e6;
             format!(
                 "{} % of one core, {} MB/s",
                 number(share * 100.0),
@@ -391,12 +391,12 @@ fn figures(document: &Document) -> String {
     row(
         "one DataNode dies",
         median("restart", "bytes per storage, digests", "B/storage")
-            .map(|(_, _, row)| (AT_REPLICAS / AT_DATANODES, "replicas to copy", row)),
+            .map(|(_, _, row)| (TARGET_REPLICAS / TARGET_DATANODES, "replicas to copy", row)),
         &|it| {
             format!(
                 "{} transfers, spread over {} sources",
                 number(it),
-                number(AT_DATANODES - 1.0)
+                number(TARGET_DATANODES - 1.0)
             )
         },
     );

@@ -1,7 +1,7 @@
 //! `disk`: the performance of the storage device when accessed through a shard. This is the upper
 //! bound for all durable operations.
 
-use crate::cpu::own_seconds;
+use crate::cpu::own_cpu_seconds;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::Latencies;
@@ -134,7 +134,7 @@ async fn bulk_rows(
     for direction in [Direction::Write, Direction::Read] {
         let mut measured = Vec::new();
         for round in 0..=runs {
-            let (cpu, start) = (own_seconds()?, Instant::now());
+            let (cpu, start) = (own_cpu_seconds()?, Instant::now());
             bulk(disk, &file, direction, bytes, in_flight).await?;
             if direction == Direction::Write {
                 file.sync_data().await?;
@@ -143,7 +143,7 @@ async fn bulk_rows(
             let run = Run {
                 value: bytes as f64 / seconds / 1e9,
                 latencies: None,
-                cpu: Some((own_seconds()? - cpu) / (bytes as f64 / GIB)),
+                cpu: Some((own_cpu_seconds()? - cpu) / (bytes as f64 / GIB)),
             };
             // The first round is a warm-up, which also allocates the file's blocks.
             if round > 0 {
@@ -212,11 +212,11 @@ async fn append_row(disk: &ShardDisk, path: &Path, records: usize, runs: usize) 
     zero_fill(disk, &file, (APPENDS * batch_bytes) as u64).await?;
     let mut measured = Vec::new();
     for round in 0..=runs {
-        let cpu = own_seconds()?;
+        let cpu = own_cpu_seconds()?;
         let latencies = append(disk, &file, records, batch_bytes).await?;
         let run = Run {
             value: latencies.at_us(0.5),
-            cpu: Some((own_seconds()? - cpu) / APPENDS as f64 * 1e3),
+            cpu: Some((own_cpu_seconds()? - cpu) / APPENDS as f64 * 1e3),
             latencies: Some(latencies),
         };
         if round > 0 {

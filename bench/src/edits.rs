@@ -2,11 +2,11 @@
 //! device.
 
 use crate::cluster::{binary, free_ports};
-use crate::cpu::{own_seconds, process_seconds};
+use crate::cpu::{own_cpu_seconds, process_seconds};
 use crate::disk;
 use crate::journal_driver::JournalDriver;
 use crate::report::{BenchmarkResult, Better, Row, Run};
-use crate::settings::{Settings, given_or};
+use crate::settings::{Settings, values_or_default};
 use crate::stats::Latencies;
 use anyhow::{Context, Result, ensure};
 use hadal_config::Config;
@@ -90,7 +90,7 @@ impl Journalnodes {
 
     /// Returns the CPU seconds used so far by the JournalNodes and this process.
     fn cpu_seconds(&self) -> Result<f64> {
-        let mut seconds = own_seconds()?;
+        let mut seconds = own_cpu_seconds()?;
         for (name, _, child) in &self.0 {
             let pid = i32::try_from(child.id())?;
             seconds += process_seconds(pid).with_context(|| format!("{name} exited under load"))?;
@@ -104,7 +104,7 @@ impl Journalnodes {
 /// # Errors
 /// Fails if the JournalNodes do not start or the quorum is lost.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
-    let callers = given_or(&settings.threads, &CALLERS);
+    let callers = values_or_default(&settings.threads, &CALLERS);
     ensure!(
         !callers.contains(&0),
         "--threads 0: at least one caller is needed"

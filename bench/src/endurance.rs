@@ -70,7 +70,7 @@ async fn measure(cluster: &Cluster, settings: &Settings) -> Result<[Vec<Run>; 2]
     let file = move |dfs, path| use_file(dfs, path, content.clone());
     let mut measured: [Vec<Run>; 2] = Default::default();
     for run in 1..=settings.runs {
-        let begun = Instant::now();
+        let started = Instant::now();
         let loads = [
             Writers::start_with(
                 cluster,
@@ -91,7 +91,7 @@ async fn measure(cluster: &Cluster, settings: &Settings) -> Result<[Vec<Run>; 2]
         for (load, runs) in loads.into_iter().zip(&mut measured) {
             let latencies = load.end().await?;
             runs.push(Run {
-                value: latencies.count() as f64 / begun.elapsed().as_secs_f64(),
+                value: latencies.count() as f64 / started.elapsed().as_secs_f64(),
                 latencies: Some(latencies),
                 cpu: None,
             });

@@ -51,11 +51,11 @@ impl Environment {
     #[must_use]
     pub fn read(dir: &Path) -> Self {
         let text = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-        let after = |text: &str, key: &str| {
+        let field_value = |text: &str, key: &str| {
             let line = text.lines().find(|line| line.starts_with(key))?;
             Some(line.split_once(':')?.1.trim().to_owned())
         };
-        let memory_kib = after(&text("/proc/meminfo"), "MemTotal")
+        let memory_kib = field_value(&text("/proc/meminfo"), "MemTotal")
             .and_then(|value| value.split(' ').next()?.parse::<u64>().ok());
         let uname = nix::sys::utsname::uname();
         Self {
@@ -65,7 +65,7 @@ impl Environment {
                 |name| name.release().to_string_lossy().into_owned(),
             ),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
-            processor: after(&text("/proc/cpuinfo"), "model name").unwrap_or_default(),
+            processor: field_value(&text("/proc/cpuinfo"), "model name").unwrap_or_default(),
             memory_mib: memory_kib.unwrap_or(0) / 1024,
             filesystem: filesystem(&text("/proc/self/mounts"), dir),
             load_average: text("/proc/loadavg")
@@ -80,7 +80,7 @@ impl Environment {
             optimized: !cfg!(debug_assertions),
             libraries: LIBRARIES
                 .iter()
-                .filter_map(|name| Some(((*name).to_owned(), locked(LOCK, name)?)))
+                .filter_map(|name| Some(((*name).to_owned(), locked_version(LOCK, name)?)))
                 .collect(),
         }
     }
@@ -129,7 +129,7 @@ fn filesystem(mounts: &str, dir: &Path) -> String {
 }
 
 /// Looks up a package's version in a lock file.
-fn locked(lock: &str, package: &str) -> Option<String> {
+fn locked_version(lock: &str, package: &str) -> Option<String> {
     let name = format!("name = \"{package}\"");
     let mut lines = lock.lines().skip_while(|line| *line != name).skip(1);
     let version = lines.next()?.strip_prefix("version = \"")?;
@@ -163,12 +163,12 @@ mod tests {
     #[test]
     fn versions_come_from_the_lock_file() {
         let lock = "[[package]]\nname = \"quinn-udp\"\nversion = \"0.5.1\"\n\n[[package]]\nname = \"quinn\"\nversion = \"0.11.9\"\n";
-        assert_eq!(locked(lock, "quinn").as_deref(), Some("0.11.9"));
-        assert_eq!(locked(lock, "absent"), None);
+        assert_eq!(locked_version(lock, "quinn").as_deref(), Some("0.11.9"));
+        assert_eq!(locked_version(lock, "absent"), None);
     }
 
     #[test]
-    fn this_machine_is_described() {
+    fn environment_describes_this_machine() {
         let environment = Environment::read(Path::new("/"));
         assert!(environment.cores > 0 && environment.memory_mib > 0);
         assert!(environment.line().contains(&environment.kernel));

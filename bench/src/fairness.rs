@@ -3,8 +3,8 @@
 
 use crate::cluster::{Cluster, Shape, runtime};
 use crate::fake_datanode::FakeDatanode;
-use crate::load::{closed, split_evenly};
-use crate::namespace::until_removed;
+use crate::load::{run_closed_loop, split_evenly};
+use crate::namespace::wait_until_removed;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::standby::Writers;
@@ -80,16 +80,16 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
             admin.mkdirs(path, 0o755, true).await?;
         }
         admin.set_permission(LARGE, 0o777).await?;
-        let begun = Instant::now();
+        let started = Instant::now();
         fill(&cluster, directories / (settings.runs + 1), settings.runs).await?;
         eprintln!(
             "hadal-bench: fairness: created {directories} directories in {:.0} s",
-            begun.elapsed().as_secs_f64()
+            started.elapsed().as_secs_f64()
         );
         cluster.settled(&admin).await?;
         let epoch = cluster.namenode_stats(&admin, &active).await?.epoch;
         for run in 0..settings.runs {
-            until_removed(&admin).await?;
+            wait_until_removed(&admin).await?;
             let base = format!("{QUIET}/{run}");
             let wait_one_run = async || {
                 tokio::time::sleep(settings.time).await;
@@ -115,14 +115,15 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         cluster.ensure_active(&admin, &active, epoch).await
     })?;
     let ratio = |contended: &[Run], quiet: &[Run]| {
-        let middle = |runs: &[Run]| median(&runs.iter().map(|run| run.value).collect::<Vec<_>>());
-        Some(middle(contended)? / middle(quiet)?)
+        let median_value =
+            |runs: &[Run]| median(&runs.iter().map(|run| run.value).collect::<Vec<_>>());
+        Some(median_value(contended)? / median_value(quiet)?)
     };
     let row = |figure: &str, load: String, runs: &[Run]| {
         Row::new(figure, load, ("ms", Better::Lower), "", runs)
     };
     let calls = format!("{CALLERS} callers, {rate:.0}/s");
-    let beats = format!("one every {} ms", HEARTBEAT.as_millis());
+    let heartbeat_label = format!("one every {} ms", HEARTBEAT.as_millis());
     let contended_label = |load: &str| format!("{load}, heavy user with {directories} directories");
     Ok(BenchmarkResult {
         name: "fairness".into(),
@@ -147,10 +148,14 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         rows: vec![
             row("p99 of mkdirs, quiet", calls.clone(), &quiet.calls)?,
             row("p99 of mkdirs", contended_label(&calls), &contended.calls)?,
-            row("p99 of heartbeats, quiet", beats.clone(), &quiet.heartbeats)?,
+            row(
+                "p99 of heartbeats, quiet",
+                heartbeat_label.clone(),
+                &quiet.heartbeats,
+            )?,
             row(
                 "p99 of heartbeats",
-                contended_label(&beats),
+                contended_label(&heartbeat_label),
                 &contended.heartbeats,
             )?,
         ],
@@ -203,7 +208,7 @@ async fn fill(cluster: &Cluster, directories: usize, trees: usize) -> Result<()>
         (0..chains).map(move |at| format!("{tree}/{at}{chain}"))
     });
     let clients = cluster.clients(4, false)?;
-    closed(
+    run_closed_loop(
         split_evenly(paths.collect(), FILL_CALLERS),
         |caller| clients[caller % clients.len()].clone(),
         |dfs, path: String| async move {
@@ -332,7 +337,7 @@ impl HeavyUser {
                         match kind {
                             0 => ignore_busy(dfs.content_summary(LARGE).await)?,
                             1 => {
-                                list_one_of(
+                                list_first_existing(
                                     &dfs,
                                     [&format!("{LARGE}/t{run}"), &source, &destination],
                                 )
@@ -372,7 +377,7 @@ impl HeavyUser {
 
 /// Lists the first of `paths` that exists. Any of them may be missing because of concurrent deletes
 /// and renames.
-async fn list_one_of(dfs: &Dfs, paths: [&str; 3]) -> Result<()> {
+async fn list_first_existing(dfs: &Dfs, paths: [&str; 3]) -> Result<()> {
     for path in paths {
         match dfs.list(path).await {
             Err(error) if error.is_not_found() => {}

@@ -241,7 +241,7 @@ impl FakeDatanode {
             },
             Some(DigestRequest::Replicas { leaves }) => DigestRound::Replicas {
                 leaves: leaves.clone(),
-                finalized: self.in_leaves(leaves),
+                finalized: self.entries_in_leaves(leaves),
             },
             Some(DigestRequest::Full) => unreachable!("the caller sends a full report instead"),
         };
@@ -258,14 +258,14 @@ impl FakeDatanode {
         }
     }
 
-    fn in_leaves(&self, leaves: &[u16]) -> Bytes {
+    fn entries_in_leaves(&self, leaves: &[u16]) -> Bytes {
         let mut out = Vec::new();
         for leaf in leaves {
             let (first, last) = digest_leaf_keys(usize::from(*leaf));
-            let from = self.below(first);
+            let from = self.count_below(first);
             let to = last
                 .checked_add(1)
-                .map_or(self.replicas(), |next| self.below(next));
+                .map_or(self.replicas(), |next| self.count_below(next));
             let length = ReportEntries::ENTRY_LEN;
             out.extend_from_slice(&self.entries[from * length..to * length]);
         }
@@ -273,7 +273,7 @@ impl FakeDatanode {
     }
 
     /// Counts the replicas whose key is less than `key`.
-    fn below(&self, key: u64) -> usize {
+    fn count_below(&self, key: u64) -> usize {
         let (mut low, mut high) = (0, self.replicas());
         while low < high {
             let middle = low + (high - low) / 2;
@@ -317,7 +317,7 @@ pub fn namespace() -> NamespaceInfo {
 ///
 /// # Errors
 /// Fails if there are not enough DataNodes.
-pub fn homes(number: u64, datanodes: usize, replication: usize) -> Result<Vec<usize>> {
+pub fn replica_nodes(number: u64, datanodes: usize, replication: usize) -> Result<Vec<usize>> {
     ensure!(
         replication <= datanodes,
         "cannot place {replication} replicas on {datanodes} DataNodes"
@@ -342,15 +342,19 @@ mod tests {
     fn placement_is_distinct_and_uniform() {
         let mut counts = [0usize; 30];
         for number in 0..30_000 {
-            let homes = homes(number, 30, 3).unwrap();
-            assert!(homes[0] != homes[1] && homes[1] != homes[2] && homes[0] != homes[2]);
-            homes.iter().for_each(|home| counts[*home] += 1);
+            let replica_nodes = replica_nodes(number, 30, 3).unwrap();
+            assert!(
+                replica_nodes[0] != replica_nodes[1]
+                    && replica_nodes[1] != replica_nodes[2]
+                    && replica_nodes[0] != replica_nodes[2]
+            );
+            replica_nodes.iter().for_each(|node| counts[*node] += 1);
         }
         assert!(
             counts.iter().all(|count| (2_700..3_300).contains(count)),
             "{counts:?}"
         );
-        assert!(homes(1, 2, 3).is_err());
+        assert!(replica_nodes(1, 2, 3).is_err());
     }
 
     #[test]
@@ -365,6 +369,6 @@ mod tests {
         datanode.lose(|block| block.id.0 % 2 == 0);
         assert_eq!(datanode.replicas(), REPORT_PART_MAX + 4);
         let all: Vec<u16> = (0..hadal_types::DIGEST_LEAVES as u16).collect();
-        assert_eq!(datanode.in_leaves(&all), datanode.entries);
+        assert_eq!(datanode.entries_in_leaves(&all), datanode.entries);
     }
 }

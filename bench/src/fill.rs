@@ -1,7 +1,7 @@
 //! Fills a namespace with empty files as fast as a single client process can.
 
 use crate::cluster::Cluster;
-use crate::load::{closed, split_evenly};
+use crate::load::{run_closed_loop, split_evenly};
 use anyhow::Result;
 use hadal_client::CreateOptions;
 
@@ -23,7 +23,7 @@ pub async fn files(cluster: &Cluster, base: &str, from: usize, to: usize) -> Res
     let clients = cluster.clients(CONNECTIONS, true)?;
     let directories = from / FILES_PER_DIR..=(to - 1) / FILES_PER_DIR;
     let directories: Vec<String> = directories.map(|at| format!("{base}/d{at}")).collect();
-    closed(
+    run_closed_loop(
         split_evenly(directories, CALLERS),
         |caller| clients[caller % CONNECTIONS].clone(),
         |dfs, path: String| async move {
@@ -35,7 +35,7 @@ pub async fn files(cluster: &Cluster, base: &str, from: usize, to: usize) -> Res
     let files: Vec<String> = (from..to)
         .map(|at| format!("{base}/d{}/f{at}", at / FILES_PER_DIR))
         .collect();
-    closed(
+    run_closed_loop(
         split_evenly(files, CALLERS),
         |caller| clients[caller % CONNECTIONS].clone(),
         |dfs, path: String| async move {

@@ -4,7 +4,7 @@
 use crate::cluster::{Cluster, runtime};
 use crate::disk;
 use crate::report::{BenchmarkResult, Better, Row, Run};
-use crate::settings::{Settings, given_or};
+use crate::settings::{Settings, values_or_default};
 use crate::stats::Latencies;
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -40,12 +40,12 @@ impl Flush {
 /// Fails if the cluster does not start or a record cannot be written.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let cluster = Cluster::open(settings)?;
-    let files = given_or(&settings.threads, &FILES);
+    let files = values_or_default(&settings.threads, &FILES);
     let runtime = runtime()?;
     let mut rows = Vec::new();
     for flush in [Flush::Hsync, Flush::Hflush] {
         for files in files {
-            let runs = runtime.block_on(runs_of(&cluster, settings, flush, *files))?;
+            let runs = runtime.block_on(measure_runs(&cluster, settings, flush, *files))?;
             rows.push(Row::new(
                 flush.name(),
                 format!("{files} files, records of {RECORD_BYTES} bytes, replication 3"),
@@ -69,7 +69,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     })
 }
 
-async fn runs_of(
+async fn measure_runs(
     cluster: &Cluster,
     settings: &Settings,
     flush: Flush,
@@ -109,13 +109,13 @@ async fn write(dfs: Dfs, path: String, flush: Flush, time: Duration) -> Result<L
     let mut file = dfs.create(&path, &CreateOptions::default()).await?;
     let (start, mut latencies) = (Instant::now(), Latencies::default());
     while start.elapsed() < time {
-        let began = Instant::now();
+        let started = Instant::now();
         file.write_bytes(record.clone()).await?;
         match flush {
             Flush::Hflush => file.hflush().await?,
             Flush::Hsync => file.hsync().await?,
         }
-        latencies.record(began.elapsed());
+        latencies.record(started.elapsed());
     }
     file.close().await?;
     Ok(latencies)

@@ -14,7 +14,7 @@ use std::path::Path;
 /// Sizes for the block report, image and restart benchmarks.
 const SIZES: [usize; 2] = [1_000_000, 5_000_000];
 /// The number of files for the memory benchmark.
-const IN_MEMORY: usize = 10_000_000;
+const MEMORY_FILES: usize = 10_000_000;
 /// How many times the active NameNode is killed.
 const KILLS: usize = 10;
 
@@ -30,7 +30,7 @@ pub fn measure(settings: &Settings) -> Vec<BenchmarkResult> {
     let callers = with(|it| it.threads = vec![1, 64]);
     let writers = with(|it| it.threads = vec![16]);
     let reports = with(|it| it.blocks = SIZES.to_vec());
-    let memory = with(|it| it.files = Some(IN_MEMORY));
+    let memory = with(|it| it.files = Some(MEMORY_FILES));
     let kills = with(|it| it.runs = it.runs.max(KILLS));
     let loopback = with(|it| it.mtu = Some(0));
     let mut all: Vec<Result<BenchmarkResult>> = vec![
@@ -110,40 +110,40 @@ const fn goal(
 use Better::{Higher, Lower};
 use Statistic::{Best, Cpu, Median, P50, P99, Sum, Worst};
 
-const MANY: &[&str] = &["64 callers"];
-const ONE: &[&str] = &[" 1 callers"];
+const CALLERS_64: &[&str] = &["64 callers"];
+const CALLERS_1: &[&str] = &[" 1 callers"];
 const MILLION: &[&str] = &[" 1000000 "];
-const FIVE: &[&str] = &[" 5000000 "];
-const WIDE: &[&str] = &[];
-const NARROW: &[&str] = &["MTU 1452"];
+const FIVE_MILLION: &[&str] = &[" 5000000 "];
+const ANY_LOAD: &[&str] = &[];
+const MTU_1452: &[&str] = &["MTU 1452"];
 
 #[rustfmt::skip]
 const GOALS: [Goal; 34] = [
-    goal("mkdirs, 64 callers", ("namespace", &["mkdirs"], MANY), Median, (Higher, 110e3, "ops/s")),
-    goal("- p99", ("namespace", &["mkdirs"], MANY), P99, (Lower, 3e3, "us")),
-    goal("create + complete, 64 callers", ("namespace", &["create"], MANY), Median, (Higher, 57e3, "ops/s")),
-    goal("rename, 64 callers", ("namespace", &["rename"], MANY), Median, (Higher, 91e3, "ops/s")),
-    goal("delete, 64 callers", ("namespace", &["delete"], MANY), Median, (Higher, 113e3, "ops/s")),
-    goal("getFileInfo, 64 callers", ("namespace", &["fileStatus"], MANY), Median, (Higher, 300e3, "ops/s")),
-    goal("mkdirs, one caller: p50", ("namespace", &["mkdirs"], ONE), P50, (Lower, 450.0, "us")),
-    goal("edits to the quorum, best row", ("edits", &["edits to the quorum"], WIDE), Best, (Higher, 600e3, "txn/s")),
+    goal("mkdirs, 64 callers", ("namespace", &["mkdirs"], CALLERS_64), Median, (Higher, 110e3, "ops/s")),
+    goal("- p99", ("namespace", &["mkdirs"], CALLERS_64), P99, (Lower, 3e3, "us")),
+    goal("create + complete, 64 callers", ("namespace", &["create"], CALLERS_64), Median, (Higher, 57e3, "ops/s")),
+    goal("rename, 64 callers", ("namespace", &["rename"], CALLERS_64), Median, (Higher, 91e3, "ops/s")),
+    goal("delete, 64 callers", ("namespace", &["delete"], CALLERS_64), Median, (Higher, 113e3, "ops/s")),
+    goal("getFileInfo, 64 callers", ("namespace", &["fileStatus"], CALLERS_64), Median, (Higher, 300e3, "ops/s")),
+    goal("mkdirs, one caller: p50", ("namespace", &["mkdirs"], CALLERS_1), P50, (Lower, 450.0, "us")),
+    goal("edits to the quorum, best row", ("edits", &["edits to the quorum"], ANY_LOAD), Best, (Higher, 600e3, "txn/s")),
     goal("full block report, first, 1 M", ("block-report", &["full report, first"], MILLION), Median, (Higher, 30e6, "replicas/s")),
-    goal("full block report, first, 5 M", ("block-report", &["full report, first"], FIVE), Median, (Higher, 30e6, "replicas/s")),
+    goal("full block report, first, 5 M", ("block-report", &["full report, first"], FIVE_MILLION), Median, (Higher, 30e6, "replicas/s")),
     goal("report, nothing changed, 1 M", ("block-report", &["digest report, nothing changed"], MILLION), Median, (Lower, 1.0, "ms/storage")),
-    goal("report, nothing changed, 5 M", ("block-report", &["digest report, nothing changed"], FIVE), Median, (Lower, 1.0, "ms/storage")),
-    goal("- bytes", ("block-report", &["digest report, nothing changed: bytes"], FIVE), Median, (Lower, 1024.0, "B/storage")),
+    goal("report, nothing changed, 5 M", ("block-report", &["digest report, nothing changed"], FIVE_MILLION), Median, (Lower, 1.0, "ms/storage")),
+    goal("- bytes", ("block-report", &["digest report, nothing changed: bytes"], FIVE_MILLION), Median, (Lower, 1024.0, "B/storage")),
     goal("write x3, loopback", ("pipeline", &["write"], &["MiB, rep"]), Median, (Higher, 720.0, "MB/s")),
     goal("- CPU time", ("pipeline", &["write"], &["MiB, rep"]), Cpu, (Lower, 2.4, "CPU-s/GiB")),
-    goal("write x3, MTU 1452", ("pipeline", &["write"], NARROW), Median, (Higher, 340.0, "MB/s")),
-    goal("- CPU time", ("pipeline", &["write"], NARROW), Cpu, (Lower, 5.7, "CPU-s/GiB")),
+    goal("write x3, MTU 1452", ("pipeline", &["write"], MTU_1452), Median, (Higher, 340.0, "MB/s")),
+    goal("- CPU time", ("pipeline", &["write"], MTU_1452), Cpu, (Lower, 5.7, "CPU-s/GiB")),
     goal("read, over loopback", ("pipeline", &["read, remote"], &["MiB, one"]), Median, (Higher, 2500.0, "MB/s")),
     goal("- CPU time", ("pipeline", &["read, remote"], &["MiB, one"]), Cpu, (Lower, 0.8, "CPU-s/GiB")),
     goal("read, same host, cached", ("pipeline", &["read, same host, cached"], &["MiB, one"]), Median, (Higher, 6000.0, "MB/s")),
     goal("read, same host, cold", ("pipeline", &["read, same host, cold"], &["MiB, one"]), Median, (Higher, 2000.0, "MB/s")),
     goal("small files, 16 callers", ("small-files", &["create + write + close"], &["16 callers"]), Median, (Higher, 2400.0, "files/s")),
     goal("image load, 1 M files", ("image", &["load"], MILLION), Median, (Higher, 5e6, "inodes/s")),
-    goal("image load, 5 M files", ("image", &["load"], FIVE), Median, (Higher, 5e6, "inodes/s")),
-    goal("image size", ("image", &["image size"], FIVE), Median, (Lower, 60.0, "B/file")),
+    goal("image load, 5 M files", ("image", &["load"], FIVE_MILLION), Median, (Higher, 5e6, "inodes/s")),
+    goal("image size", ("image", &["image size"], FIVE_MILLION), Median, (Lower, 60.0, "B/file")),
     goal("memory per file, counted", ("memory", &["tree", "block map"], &[]), Sum, (Lower, 110.0, "B/file")),
     goal("memory per file, resident", ("memory", &["resident"], &[]), Median, (Lower, 110.0, "B/file")),
     goal("failover, killed: p50", ("failover", &["kill: first write"], &[]), Median, (Lower, 1000.0, "ms")),
@@ -151,8 +151,8 @@ const GOALS: [Goal; 34] = [
     goal("planned failover, 16 callers: gap", ("failover", &["planned: gap"], &[]), Median, (Lower, 100.0, "ms")),
     goal("- worst", ("failover", &["planned: gap"], &[]), Worst, (Lower, 100.0, "ms")),
     goal("start to serving, 1 M, digests", ("restart", &["start to serving, digests"], MILLION), Median, (Lower, 1.0, "s")),
-    goal("start to serving, 5 M, digests", ("restart", &["start to serving, digests"], FIVE), Median, (Lower, 2.0, "s")),
-    goal("- bytes of reports, digests", ("restart", &["bytes of reports, digests"], FIVE), Median, (Lower, 30_720.0, "B")),
+    goal("start to serving, 5 M, digests", ("restart", &["start to serving, digests"], FIVE_MILLION), Median, (Lower, 2.0, "s")),
+    goal("- bytes of reports, digests", ("restart", &["bytes of reports, digests"], FIVE_MILLION), Median, (Lower, 30_720.0, "B")),
 ];
 
 impl Goal {
@@ -184,7 +184,7 @@ impl Goal {
     }
 
     /// Returns the fraction of the goal achieved. A value of 1 or more means that the goal is met.
-    fn reached(&self, value: f64) -> f64 {
+    fn achieved(&self, value: f64) -> f64 {
         match self.better {
             Better::Higher => value / self.goal,
             Better::Lower => self.goal / value,
@@ -217,9 +217,9 @@ pub fn table(document: &Document) -> String {
             format!("{sign} {}", number(goal.goal)),
             value.map_or_else(|| "not measured".to_owned(), number),
             value.map_or_else(String::new, |value| {
-                let reached = goal.reached(value);
-                let met = if reached >= 1.0 { "met" } else { "missed" };
-                format!("{met}, {reached:.2}")
+                let achieved = goal.achieved(value);
+                let met = if achieved >= 1.0 { "met" } else { "missed" };
+                format!("{met}, {achieved:.2}")
             }),
         ]);
     }
@@ -264,10 +264,10 @@ mod tests {
         let measured = document(vec![row("mkdirs", &[50e3, 55e3, 60e3], Better::Higher)]);
         let mkdirs = &GOALS[0];
         assert_eq!(mkdirs.value(&measured), Some(55e3));
-        assert_eq!(mkdirs.reached(55e3), 0.5);
+        assert_eq!(mkdirs.achieved(55e3), 0.5);
         let p99 = &GOALS[1];
         assert_eq!(p99.take, Statistic::P99);
-        assert!((p99.reached(1500.0) - 2.0).abs() < 1e-9);
+        assert!((p99.achieved(1500.0) - 2.0).abs() < 1e-9);
         let text = table(&measured);
         assert!(text.contains("missed, 0.50"), "{text}");
         assert!(text.contains("not measured"), "{text}");
@@ -279,7 +279,7 @@ mod tests {
     fn load_patterns_match_whole_numbers() {
         let mut one = row("mkdirs", &[1.0, 2.0, 3.0], Better::Higher);
         one.load = "61 callers, 1 connections".into();
-        let goal = GOALS.iter().find(|goal| goal.load == ONE).unwrap();
+        let goal = GOALS.iter().find(|goal| goal.load == CALLERS_1).unwrap();
         assert_eq!(goal.value(&document(vec![one.clone()])), None);
         one.load = "1 callers, 1 connections".into();
         assert!(goal.value(&document(vec![one])).is_some());

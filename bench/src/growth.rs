@@ -19,11 +19,12 @@ pub type Series = (String, Vec<(f64, f64)>);
 #[must_use]
 pub fn draw(title: &str, size: &str, figure: &str, series: &[Series]) -> svg::Document {
     let points = || series.iter().flat_map(|(_, points)| points.iter().copied());
-    let least = points().map(|(x, _)| x).fold(f64::MAX, f64::min).max(1.0);
-    let most = points().map(|(x, _)| x).fold(least * 1.01, f64::max);
+    let min_size = points().map(|(x, _)| x).fold(f64::MAX, f64::min).max(1.0);
+    let max_size = points().map(|(x, _)| x).fold(min_size * 1.01, f64::max);
     let top = points().map(|(_, y)| y).fold(f64::MIN_POSITIVE, f64::max) * 1.1;
-    let x_of =
-        |x: f64| LEFT + (WIDTH - LEFT - RIGHT) * (x.max(1.0) / least).ln() / (most / least).ln();
+    let x_of = |x: f64| {
+        LEFT + (WIDTH - LEFT - RIGHT) * (x.max(1.0) / min_size).ln() / (max_size / min_size).ln()
+    };
     let y_of = |y: f64| HEIGHT - BOTTOM - (HEIGHT - TOP - BOTTOM) * (y / top);
     let mut chart = svg::Document::new()
         .set(
@@ -59,8 +60,8 @@ pub fn draw(title: &str, size: &str, figure: &str, series: &[Series]) -> svg::Do
                 &number(x),
             ));
     }
-    for (at, (name, points)) in series.iter().enumerate() {
-        let color = COLORS[at % COLORS.len()];
+    for (index, (name, points)) in series.iter().enumerate() {
+        let color = COLORS[index % COLORS.len()];
         let path: Vec<String> = points
             .iter()
             .map(|(x, y)| format!("{:.1},{:.1}", x_of(*x), y_of(*y)))
@@ -81,7 +82,7 @@ pub fn draw(title: &str, size: &str, figure: &str, series: &[Series]) -> svg::Do
                 .add(dot)
                 .add(text(x_of(*x), y_of(*y) - 7.0, 10.0, "middle", &number(*y)));
         }
-        let y = HEIGHT + LEGEND * at as f64;
+        let y = HEIGHT + LEGEND * index as f64;
         chart = chart
             .add(line((LEFT, y), (LEFT + 24.0, y), color))
             .add(text(LEFT + 30.0, y + 4.0, 12.0, "start", name));
@@ -121,12 +122,12 @@ mod tests {
             ),
             ("<digest>".to_owned(), vec![(1e5, 0.1), (1e7, 0.1)]),
         ];
-        let drawn = draw("cost", "blocks", "ns per replica", &series).to_string();
-        assert_eq!(drawn.matches("<circle").count(), 5);
-        assert_eq!(drawn.matches("<polyline").count(), 2);
+        let rendered = draw("cost", "blocks", "ns per replica", &series).to_string();
+        assert_eq!(rendered.matches("<circle").count(), 5);
+        assert_eq!(rendered.matches("<polyline").count(), 2);
         assert!(
-            drawn.contains("&lt;digest&gt;") && !drawn.contains("NaN"),
-            "{drawn}"
+            rendered.contains("&lt;digest&gt;") && !rendered.contains("NaN"),
+            "{rendered}"
         );
         assert!(!draw("nothing", "", "", &[]).to_string().contains("NaN"));
     }

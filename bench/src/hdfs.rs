@@ -113,7 +113,11 @@ fn run_section(
     mut programs: [Program; 2],
     rounds: usize,
 ) -> Result<Vec<Comparison>> {
-    let mut rows: Vec<_> = section.workloads.iter().map(Comparison::of).collect();
+    let mut rows: Vec<_> = section
+        .workloads
+        .iter()
+        .map(Comparison::for_workload)
+        .collect();
     for round in 0..WARM_UP_ROUNDS + rounds {
         for (workload, row) in section.workloads.iter().zip(&mut rows) {
             for turn in [round % 2, 1 - round % 2] {

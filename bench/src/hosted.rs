@@ -81,7 +81,7 @@ impl<'a> HostedCluster<'a> {
 /// Generates a host's configuration. As with HDFS, a second NameNode is configured but never
 /// started.
 fn settings(hosts: &Hosts, dir: &Path, host: Host) -> String {
-    let members = |kind, on: &[Host], port| {
+    let members = |kind, member_hosts: &[Host], port| {
         let member = |host: &Host| {
             format!(
                 "{{ id = '{kind}{}', address = '{}:{port}' }}",
@@ -89,7 +89,11 @@ fn settings(hosts: &Hosts, dir: &Path, host: Host) -> String {
                 host.ip()
             )
         };
-        on.iter().map(member).collect::<Vec<_>>().join(", ")
+        member_hosts
+            .iter()
+            .map(member)
+            .collect::<Vec<_>>()
+            .join(", ")
     };
     let (namenodes, journalnodes) = (
         members("nn", &Host::SERVERS[..2], 8020),

@@ -65,7 +65,7 @@ impl Hosts {
                 .tempdir_in("/run")?,
         };
         let ip = |line: String| finish(Command::new("ip").args(line.split(' '))).map(drop);
-        let (switch, own_name) = (Host::SWITCH.namespace(), nix::sys::utsname::uname()?);
+        let (switch, system_info) = (Host::SWITCH.namespace(), nix::sys::utsname::uname()?);
         ip(format!("netns add {switch}"))?;
         ip(format!(
             "-n {switch} link add switch mtu {mtu} up type bridge"
@@ -84,7 +84,7 @@ impl Hosts {
             let mut names = String::from("127.0.0.1 localhost\n");
             for other in Host::all() {
                 let alias = if other == host {
-                    own_name.nodename().to_string_lossy()
+                    system_info.nodename().to_string_lossy()
                 } else {
                     "".into()
                 };
@@ -175,23 +175,26 @@ pub(crate) fn finish(command: &mut Command) -> Result<String> {
     let output = command
         .output()
         .with_context(|| format!("cannot run {}", command.get_program().display()))?;
-    let printed = String::from_utf8_lossy(&output.stdout);
+    let stdout_text = String::from_utf8_lossy(&output.stdout);
     ensure!(
         output.status.success(),
-        "{command:?} failed: {printed}{}",
+        "{command:?} failed: {stdout_text}{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    Ok(printed.into_owned())
+    Ok(stdout_text.into_owned())
 }
 
-/// Reruns a command until it succeeds and prints `wanted`.
-pub(crate) fn retry(command: &mut Command, wanted: &str) -> Result<()> {
+/// Reruns a command until it succeeds and prints `expected_output`.
+pub(crate) fn retry(command: &mut Command, expected_output: &str) -> Result<()> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
         match finish(command) {
-            Ok(printed) if printed.contains(wanted) => return Ok(()),
+            Ok(stdout_text) if stdout_text.contains(expected_output) => return Ok(()),
             outcome if Instant::now() > deadline => {
-                bail!("{command:?} did not print `{wanted}': {}", outcome?)
+                bail!(
+                    "{command:?} did not print `{expected_output}': {}",
+                    outcome?
+                )
             }
             _ => std::thread::sleep(RETRY_PAUSE),
         }

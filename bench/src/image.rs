@@ -1,6 +1,6 @@
 //! `image`: saves the namespace as an image and loads it back, in process.
 
-use crate::cpu::own_seconds;
+use crate::cpu::own_cpu_seconds;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Result, ensure};
@@ -37,7 +37,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     );
     let mut rows = Vec::new();
     for files in sizes {
-        rows.extend(rows_of(files, settings.runs)?);
+        rows.extend(measure_rows(files, settings.runs)?);
     }
     Ok(BenchmarkResult {
         name: "image".into(),
@@ -49,19 +49,19 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     })
 }
 
-fn rows_of(files: usize, runs: usize) -> Result<Vec<Row>> {
+fn measure_rows(files: usize, runs: usize) -> Result<Vec<Row>> {
     let namesystem = build(files);
     let memory = namesystem.memory_estimate();
     let inodes = memory.inodes as f64;
     let (mut saves, mut loads, mut bytes) = (Vec::new(), Vec::new(), 0);
     for round in 0..=runs {
-        let (cpu, start) = (own_seconds()?, Instant::now());
+        let (cpu, start) = (own_cpu_seconds()?, Instant::now());
         let image = save(&namesystem)?;
-        let save = run_of(inodes, start, cpu)?;
+        let save = finish_run(inodes, start, cpu)?;
         bytes = image.iter().map(|(_, chunk)| chunk.len()).sum::<usize>();
-        let (cpu, start) = (own_seconds()?, Instant::now());
+        let (cpu, start) = (own_cpu_seconds()?, Instant::now());
         let loaded = load(&image, BlockConfig::default())?;
-        let load = run_of(inodes, start, cpu)?;
+        let load = finish_run(inodes, start, cpu)?;
         let found = loaded.memory_estimate();
         ensure!(
             (found.inodes, found.blocks) == (memory.inodes, memory.blocks),
@@ -105,11 +105,11 @@ fn rows_of(files: usize, runs: usize) -> Result<Vec<Row>> {
     ])
 }
 
-fn run_of(inodes: f64, start: Instant, cpu: f64) -> Result<Run> {
+fn finish_run(inodes: f64, start: Instant, cpu: f64) -> Result<Run> {
     Ok(Run {
         value: inodes / start.elapsed().as_secs_f64(),
         latencies: None,
-        cpu: Some((own_seconds()? - cpu) / inodes * 1e6),
+        cpu: Some((own_cpu_seconds()? - cpu) / inodes * 1e6),
     })
 }
 

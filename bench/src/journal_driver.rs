@@ -131,15 +131,15 @@ impl JournalDriver {
     }
 
     /// Calls the writer and then processes all of its outputs.
-    fn with_writer<T>(self: &Rc<Self>, act: impl FnOnce(&mut Writer, &Self) -> T) -> T {
-        let done = act(&mut self.writer.borrow_mut(), self);
+    fn with_writer<T>(self: &Rc<Self>, action: impl FnOnce(&mut Writer, &Self) -> T) -> T {
+        let result = action(&mut self.writer.borrow_mut(), self);
         loop {
             let output = self.writer.borrow_mut().poll_output();
             let Some(output) = output else { break };
             self.handle_output(output);
         }
         self.wake.notify();
-        done
+        result
     }
 
     fn handle_output(self: &Rc<Self>, output: Output) {
@@ -278,11 +278,11 @@ async fn connect(net: &QuicNet, name: &str, address: SocketAddr) -> Result<Link>
 async fn drive_timers(driver: Rc<JournalDriver>) {
     loop {
         let mark = driver.wake.mark();
-        let at = driver.writer.borrow().poll_timeout();
-        match at {
+        let deadline = driver.writer.borrow().poll_timeout();
+        match deadline {
             None => driver.wake.changed(mark).await,
-            Some(at) => {
-                let timer = driver.clock.sleep_until(at);
+            Some(deadline) => {
+                let timer = driver.clock.sleep_until(deadline);
                 tokio::select! {
                     () = timer => driver.with_writer(|writer, driver| writer.handle_timeout(driver.clock.now())),
                     () = driver.wake.changed(mark) => {}

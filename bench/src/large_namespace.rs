@@ -1,7 +1,7 @@
 //! Sets up a NameNode with a large image, along with diskless DataNodes that report its blocks.
 
 use crate::cluster::Cluster;
-use crate::fake_datanode::{FakeDatanode, homes};
+use crate::fake_datanode::{FakeDatanode, replica_nodes};
 use crate::image::{block_of, build, save};
 use crate::restart::REPLICATION;
 use anyhow::{Context, Result, ensure};
@@ -47,12 +47,12 @@ impl LargeNamespace {
         cluster.restart_daemon(NAMENODE)?;
         let mut blocks = vec![Vec::new(); datanodes];
         for number in 0..files as u64 {
-            for home in homes(number, datanodes, REPLICATION)? {
-                blocks[home].push(block_of(number));
+            for node in replica_nodes(number, datanodes, REPLICATION)? {
+                blocks[node].push(block_of(number));
             }
         }
         let datanodes = blocks.into_iter().enumerate();
-        let datanodes = datanodes.map(|(at, blocks)| FakeDatanode::new(at, &info, blocks));
+        let datanodes = datanodes.map(|(index, blocks)| FakeDatanode::new(index, &info, blocks));
         Ok(Self {
             datanodes: datanodes.collect(),
             info,

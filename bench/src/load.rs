@@ -14,9 +14,9 @@ use tokio::task::JoinSet;
 #[must_use]
 pub fn distribution(operations: usize, callers: usize) -> Vec<usize> {
     assert!(callers > 0, "a load needs at least one caller");
-    let (each, rest) = (operations / callers, operations % callers);
+    let (per_caller, remainder) = (operations / callers, operations % callers);
     (0..callers)
-        .map(|caller| each + usize::from(caller < rest))
+        .map(|caller| per_caller + usize::from(caller < remainder))
         .collect()
 }
 
@@ -56,7 +56,7 @@ impl Measured {
 ///
 /// # Errors
 /// Aborts the whole load and returns the error as soon as an operation fails.
-pub async fn closed<T, C, F>(
+pub async fn run_closed_loop<T, C, F>(
     inputs: Vec<Vec<T>>,
     context: impl Fn(usize) -> C,
     operation: impl Fn(C, T) -> F + Clone + Send + Sync + 'static,
@@ -114,9 +114,10 @@ mod tests {
                 let counts = distribution(operations, callers);
                 assert_eq!(counts.len(), callers);
                 assert_eq!(counts.iter().sum::<usize>(), operations);
-                let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
+                let (smallest, largest) =
+                    (counts.iter().min().unwrap(), counts.iter().max().unwrap());
                 assert!(
-                    most - least <= 1,
+                    largest - smallest <= 1,
                     "uneven split of {operations} operations across {callers} callers: {counts:?}"
                 );
             }
@@ -135,7 +136,7 @@ mod tests {
         for callers in [1, 3, 64] {
             let executed = Arc::new(Mutex::new(vec![Vec::new(); callers]));
             let inputs = split_evenly((0..200).collect(), callers);
-            let measured = closed(
+            let measured = run_closed_loop(
                 inputs.clone(),
                 |caller| (caller, Arc::clone(&executed)),
                 |(caller, executed), input: i32| async move {
@@ -153,7 +154,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_operation_fails_the_load() {
-        let failed = closed(
+        let failed = run_closed_loop(
             split_evenly((0..10).collect(), 3),
             |_| (),
             |(), input: i32| async move {

@@ -388,7 +388,7 @@ fn run_curves(options: &Options, command: String) -> Result<ExitCode> {
     let mut code = ExitCode::SUCCESS;
     if !options.core_only {
         match curves::measure(curves::Part::Cluster, &settings) {
-            Ok(more) => benchmarks.extend(more),
+            Ok(cluster_results) => benchmarks.extend(cluster_results),
             Err(error) => {
                 eprintln!("hadal-bench: {error:#}");
                 code = ExitCode::from(FAILED);

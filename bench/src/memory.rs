@@ -1,7 +1,7 @@
 //! `memory`: how much memory the NameNode core needs per file, where each file has one block and
 //! three replicas.
 
-use crate::fake_datanode::{FakeDatanode, homes};
+use crate::fake_datanode::{FakeDatanode, replica_nodes};
 use crate::image::{NOW, block_of, build, save};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::restart::{DATANODES, REPLICATION, call};
@@ -127,9 +127,9 @@ pub fn grown(files: usize) -> Result<Namesystem> {
     for (sequence, from) in (1..).zip((0..files as u64).step_by(BATCH as usize)) {
         let mut changes = vec![Vec::new(); DATANODES];
         for number in from..(from + BATCH).min(files as u64) {
-            for home in homes(number, DATANODES, REPLICATION)? {
-                changes[home].push(ReplicaChange {
-                    storage: fakes[home].storage(),
+            for node in replica_nodes(number, DATANODES, REPLICATION)? {
+                changes[node].push(ReplicaChange {
+                    storage: fakes[node].storage(),
                     block: block_of(number),
                     kind: ChangeKind::Received,
                     delete_hint: DatanodeUuid(0),
@@ -158,7 +158,7 @@ pub fn grown(files: usize) -> Result<Namesystem> {
 ///
 /// # Errors
 /// Propagates errors from the core.
-pub fn reloaded(namesystem: Namesystem, files: usize) -> Result<Namesystem> {
+pub fn reload_from_image(namesystem: Namesystem, files: usize) -> Result<Namesystem> {
     let mut image = save(&namesystem)?;
     let mut source = LocationSource::new(namesystem.view(), &namesystem);
     while let Some(chunk) = source.next_chunk(&namesystem) {
@@ -176,7 +176,7 @@ pub fn reloaded(namesystem: Namesystem, files: usize) -> Result<Namesystem> {
     for number in 0..DATANODES {
         let mut blocks_on_node: Vec<Block> = Vec::new();
         for file in 0..files as u64 {
-            if homes(file, DATANODES, REPLICATION)?.contains(&number) {
+            if replica_nodes(file, DATANODES, REPLICATION)?.contains(&number) {
                 blocks_on_node.push(block_of(file));
             }
         }
@@ -210,7 +210,10 @@ fn check(namesystem: &Namesystem, files: usize) -> Result<()> {
             "{block} has {live:?} of {REPLICATION} locations"
         );
     }
-    let left = namesystem.blocks().unconfirmed();
-    ensure!(left == 0, "{left} locations are unconfirmed");
+    let unconfirmed_count = namesystem.blocks().unconfirmed();
+    ensure!(
+        unconfirmed_count == 0,
+        "{unconfirmed_count} locations are unconfirmed"
+    );
     Ok(())
 }

@@ -2,9 +2,9 @@
 //! Hadoop's NNThroughputBenchmark.
 
 use crate::cluster::{Cluster, one_worker};
-use crate::load::{Measured, closed, split_evenly};
+use crate::load::{Measured, run_closed_loop, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run};
-use crate::settings::{Settings, given_or};
+use crate::settings::{Settings, values_or_default};
 use anyhow::{Context, Result, bail, ensure};
 use hadal_client::{CreateOptions, Dfs};
 use std::time::Duration;
@@ -133,10 +133,10 @@ impl Paths {
             Operation::Delete if renamed => "moved",
             _ => "file",
         };
-        let to = |path: &String| path.replace("/file", "/moved");
+        let destination = |path: &String| path.replace("/file", "/moved");
         self.names(name_prefix)
             .map(|path| match operation {
-                Operation::Rename => (path.clone(), to(&path)),
+                Operation::Rename => (path.clone(), destination(&path)),
                 _ => (path, String::new()),
             })
             .collect()
@@ -150,10 +150,10 @@ impl Paths {
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let operations = operations(settings)?;
     let cluster = Cluster::open(settings)?;
-    let threads = given_or(&settings.threads, &THREADS);
+    let threads = values_or_default(&settings.threads, &THREADS);
     let mut rows = Vec::new();
     for threads in threads {
-        rows.extend(rows_of(&cluster, settings, *threads, &operations)?);
+        rows.extend(measure_rows(&cluster, settings, *threads, &operations)?);
     }
     let user = if settings.non_super_user {
         "an unprivileged user, with permission checks"
@@ -175,15 +175,15 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
 }
 
 fn operations(settings: &Settings) -> Result<Vec<Operation>> {
-    let wanted: Result<Vec<Operation>> = settings
+    let requested: Result<Vec<Operation>> = settings
         .operations
         .iter()
         .map(|name| Operation::parse(name))
         .collect();
-    let wanted = wanted?;
+    let requested = requested?;
     if settings.use_existing
-        && (wanted.is_empty()
-            || wanted
+        && (requested.is_empty()
+            || requested
                 .iter()
                 .any(|op| *op != Operation::Open && *op != Operation::FileStatus))
     {
@@ -193,7 +193,7 @@ fn operations(settings: &Settings) -> Result<Vec<Operation>> {
     }
     let all = Operation::ALL.into_iter();
     Ok(all
-        .filter(|operation| wanted.is_empty() || wanted.contains(operation))
+        .filter(|operation| requested.is_empty() || requested.contains(operation))
         .collect())
 }
 
@@ -203,7 +203,7 @@ fn files_per_run(settings: &Settings, threads: usize) -> usize {
         .unwrap_or_else(|| FILES.min(threads * FILES_PER_THREAD))
 }
 
-fn rows_of(
+fn measure_rows(
     cluster: &Cluster,
     settings: &Settings,
     threads: usize,
@@ -272,21 +272,21 @@ fn rows_of(
 /// next run.
 async fn remove(admin: &Dfs, paths: &Paths) -> Result<()> {
     if admin.delete(&paths.base, true).await? {
-        until_removed(admin).await?;
+        wait_until_removed(admin).await?;
     }
     Ok(())
 }
 
 /// Waits until the inode count stops falling. The NameNode replies to a delete first, and then
 /// removes the tree incrementally.
-pub(crate) async fn until_removed(dfs: &Dfs) -> Result<()> {
+pub(crate) async fn wait_until_removed(dfs: &Dfs) -> Result<()> {
     let mut last = u64::MAX;
     loop {
-        let left = dfs.fs_stats().await?.inodes;
-        if left >= last {
+        let remaining = dfs.fs_stats().await?.inodes;
+        if remaining >= last {
             return Ok(());
         }
-        last = left;
+        last = remaining;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -326,26 +326,32 @@ pub(crate) async fn load(
     clients: &[Dfs],
 ) -> Result<Measured> {
     let client = |caller: usize| clients[caller % clients.len()].clone();
-    closed(inputs, client, move |dfs: Dfs, (path, to)| async move {
-        match operation {
-            Operation::Mkdirs => ensure!(
-                dfs.mkdirs(&path, 0o755, false).await?,
-                "{path} was not created"
-            ),
-            Operation::Create => {
-                let options = CreateOptions {
-                    create_parent: false,
-                    ..CreateOptions::default()
-                };
-                dfs.create(&path, &options).await?.close().await?;
+    run_closed_loop(
+        inputs,
+        client,
+        move |dfs: Dfs, (path, destination)| async move {
+            match operation {
+                Operation::Mkdirs => ensure!(
+                    dfs.mkdirs(&path, 0o755, false).await?,
+                    "{path} was not created"
+                ),
+                Operation::Create => {
+                    let options = CreateOptions {
+                        create_parent: false,
+                        ..CreateOptions::default()
+                    };
+                    dfs.create(&path, &options).await?.close().await?;
+                }
+                Operation::Open => drop(dfs.locations(&path, 0, u64::MAX).await?),
+                Operation::FileStatus => drop(dfs.file_status(&path).await?),
+                Operation::Rename => dfs.rename(&path, &destination, false).await?,
+                Operation::Delete => {
+                    ensure!(dfs.delete(&path, false).await?, "{path} does not exist")
+                }
             }
-            Operation::Open => drop(dfs.locations(&path, 0, u64::MAX).await?),
-            Operation::FileStatus => drop(dfs.file_status(&path).await?),
-            Operation::Rename => dfs.rename(&path, &to, false).await?,
-            Operation::Delete => ensure!(dfs.delete(&path, false).await?, "{path} does not exist"),
-        }
-        Ok(())
-    })
+            Ok(())
+        },
+    )
     .await
 }
 
@@ -380,7 +386,7 @@ mod tests {
         let moved: Vec<String> = paths
             .inputs(Operation::Rename, false)
             .into_iter()
-            .map(|(_, to)| to)
+            .map(|(_, destination)| destination)
             .collect();
         let deleted = |renamed| {
             paths

@@ -77,7 +77,7 @@ fn cpu_time(settings: &Settings, baseline: Option<&Path>, dir: &Path) -> Result<
                 )?);
             }
         }
-        for (at, work) in ["write", "read"].into_iter().enumerate() {
+        for (index, work) in ["write", "read"].into_iter().enumerate() {
             let load = format!("MTU {mtu}");
             for ((label, _), runs) in programs.iter().zip(&runs) {
                 rows.push(Row::new(
@@ -85,13 +85,13 @@ fn cpu_time(settings: &Settings, baseline: Option<&Path>, dir: &Path) -> Result<
                     &load,
                     ("MB/s", Better::Higher),
                     "GiB",
-                    &runs[at],
+                    &runs[index],
                 )?);
             }
             let run = Run {
-                value: floors[at],
+                value: floors[index],
                 latencies: None,
-                cpu: Some(floors[at]),
+                cpu: Some(floors[index]),
             };
             rows.push(Row::new(
                 format!("{work}, floor"),

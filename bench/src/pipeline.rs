@@ -25,7 +25,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let bytes = settings.bytes.unwrap_or(FILE_BYTES);
     ensure!(bytes > 0, "--bytes 0: there is nothing to measure");
     let cluster = Cluster::open(settings)?;
-    let runs = runtime()?.block_on(runs_of(&cluster, settings.runs, bytes))?;
+    let runs = runtime()?.block_on(measure_runs(&cluster, settings.runs, bytes))?;
     let values = cluster.values()?;
     drop(cluster);
     let mut size = format!("one file of {} MiB", bytes >> 20);
@@ -80,7 +80,7 @@ struct Runs {
     cached: Vec<Run>,
 }
 
-async fn runs_of(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
+async fn measure_runs(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
     let dfs = cluster.clients(1, true)?.remove(0);
     let local_reader = cluster.local_reader()?;
     let mut all = Runs::default();
@@ -118,10 +118,10 @@ async fn runs_of(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
         file.seek(0);
         read(&mut file).await?;
         let cached = run(start, cpu)?;
-        let short = file.short_circuit_bytes();
+        let local_bytes = file.short_circuit_bytes();
         ensure!(
-            short == 3 * count,
-            "{path}: only {short} of {} bytes came from short-circuit reads",
+            local_bytes == 3 * count,
+            "{path}: only {local_bytes} of {} bytes came from short-circuit reads",
             3 * count
         );
         dfs.delete(&path, false).await?;
@@ -146,12 +146,12 @@ async fn write(dfs: &Dfs, path: &str, bytes: u64) -> Result<()> {
         ..CreateOptions::default()
     };
     let mut file = dfs.create(path, &options).await?;
-    let mut left = bytes;
-    while left > 0 {
-        let part = left.min(CHUNK_BYTES);
+    let mut remaining = bytes;
+    while remaining > 0 {
+        let part = remaining.min(CHUNK_BYTES);
         file.write_bytes(chunk.slice(..usize::try_from(part)?))
             .await?;
-        left -= part;
+        remaining -= part;
     }
     Ok(file.close().await?)
 }

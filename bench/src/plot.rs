@@ -23,19 +23,19 @@ pub fn draw(document: &Document) -> svg::Document {
         y += HEAD;
         for row in &benchmark.rows {
             let same_unit = benchmark.rows.iter().filter(|other| other.unit == row.unit);
-            let most = same_unit.map(largest).fold(f64::MIN_POSITIVE, f64::max);
-            let at = |value: f64| LABEL + BARS * (value / most).clamp(0.0, 1.0);
+            let max_value = same_unit.map(largest).fold(f64::MIN_POSITIVE, f64::max);
+            let x_position = |value: f64| LABEL + BARS * (value / max_value).clamp(0.0, 1.0);
             let low = row.runs.iter().copied().fold(row.median, f64::min);
             let label = format!("{}, {}", row.figure, row.load);
             let bar = Rectangle::new()
                 .set("x", LABEL)
                 .set("y", y + 3.0)
-                .set("width", at(row.median) - LABEL)
+                .set("width", x_position(row.median) - LABEL)
                 .set("height", ROW - 6.0)
                 .set("fill", "#4a7ba6");
             let range = Line::new()
-                .set("x1", at(low))
-                .set("x2", at(largest(row)))
+                .set("x1", x_position(low))
+                .set("x2", x_position(largest(row)))
                 .set("y1", y + ROW / 2.0)
                 .set("y2", y + ROW / 2.0)
                 .set("stroke", "#1c2f40")
@@ -46,7 +46,7 @@ pub fn draw(document: &Document) -> svg::Document {
                 .add(text(10.0, y + 15.0, 12.0, &label))
                 .add(bar)
                 .add(range)
-                .add(text(at(largest(row)) + 8.0, y + 15.0, 12.0, &value));
+                .add(text(x_position(largest(row)) + 8.0, y + 15.0, 12.0, &value));
             y += ROW;
         }
         y += HEAD / 2.0;
@@ -89,9 +89,9 @@ mod tests {
             row("mkdirs <&>", &[1.0, 2.0, 3.0], Better::Higher),
             row("rename", &[30.0, 30.0, 30.0], Better::Higher),
         ];
-        let drawn = draw(&document(rows)).to_string();
-        assert_eq!(drawn.matches("<rect").count(), 2);
-        assert!(drawn.contains("mkdirs &lt;&amp;&gt;"), "{drawn}");
-        assert!(drawn.contains("rename"));
+        let rendered = draw(&document(rows)).to_string();
+        assert_eq!(rendered.matches("<rect").count(), 2);
+        assert!(rendered.contains("mkdirs &lt;&amp;&gt;"), "{rendered}");
+        assert!(rendered.contains("rename"));
     }
 }

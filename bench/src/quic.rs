@@ -1,7 +1,7 @@
 //! `quic`: transport performance on loopback, with the client and server on one shard each. This is
 //! the upper bound for everything that crosses the network.
 
-use crate::cpu::own_seconds;
+use crate::cpu::own_cpu_seconds;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::Latencies;
@@ -68,7 +68,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
             Ok(rows)
         })?);
     }
-    if let Some(note) = buffers()? {
+    if let Some(note) = buffer_size_note()? {
         notes.push(note);
     }
     Ok(BenchmarkResult {
@@ -79,7 +79,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
 }
 
 /// Returns a note for the table if the kernel granted smaller socket buffers than requested.
-fn buffers() -> Result<Option<String>> {
+fn buffer_size_note() -> Result<Option<String>> {
     let bound = udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES)?;
     Ok((!bound.has_buffers_of(udp::BUFFER_BYTES)).then(|| {
         format!(
@@ -131,7 +131,7 @@ where
             SystemTime::now(),
         )?)
     };
-    let (listening, dialing) = (
+    let (server_identity, client_identity) = (
         identity(Role::Datanode, "dn1")?,
         identity(Role::Namenode, "nn1")?,
     );
@@ -144,7 +144,13 @@ where
     let (address, server_options) = (server.local_addr()?, options.clone());
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let server = Shard::spawn(ShardOptions::new("bench-server"), move |_| async move {
-        let net = QuicNet::new(server, udp::runtime(), &listening, &server_options, true)?;
+        let net = QuicNet::new(
+            server,
+            udp::runtime(),
+            &server_identity,
+            &server_options,
+            true,
+        )?;
         tokio::task::spawn_local(async move {
             while let Some(conn) = net.accept().await {
                 tokio::task::spawn_local(serve(conn, Arc::clone(&received)));
@@ -154,7 +160,7 @@ where
         anyhow::Ok(())
     })?;
     let outcome = run_on_this_thread(ShardOptions::new("bench-client"), |_| async move {
-        let net = QuicNet::new(client, udp::runtime(), &dialing, &options, false)?;
+        let net = QuicNet::new(client, udp::runtime(), &client_identity, &options, false)?;
         let conn = net
             .connect(address, &Expect::node(Role::Datanode, "dn1"))
             .await?;
@@ -217,7 +223,7 @@ pub(crate) async fn send_for(
 async fn stream_row(conn: &QuicConn, mtu: u16, time: Duration, runs: usize) -> Result<Row> {
     let mut measured = Vec::new();
     for round in 0..=runs {
-        let (cpu, start) = (own_seconds()?, Instant::now());
+        let (cpu, start) = (own_cpu_seconds()?, Instant::now());
         let (mut sender, mut acks) = send_for(conn, time).await?;
         sender.finish();
         // The receiver closes its acknowledgment stream once it has read everything.
@@ -226,7 +232,7 @@ async fn stream_row(conn: &QuicConn, mtu: u16, time: Duration, runs: usize) -> R
         let run = Run {
             value: bytes / start.elapsed().as_secs_f64() / 1e9,
             latencies: None,
-            cpu: Some((own_seconds()? - cpu) / (bytes / GIB)),
+            cpu: Some((own_cpu_seconds()? - cpu) / (bytes / GIB)),
         };
         if round > 0 {
             measured.push(run);
@@ -248,7 +254,7 @@ async fn call_row(
     let request = Bytes::from(vec![7; MESSAGE_BYTES]);
     let mut measured = Vec::new();
     for round in 0..=runs {
-        let (cpu, start) = (own_seconds()?, Instant::now());
+        let (cpu, start) = (own_cpu_seconds()?, Instant::now());
         let callers = try_join_all((0..outstanding).map(|_| async {
             let mut latencies = Latencies::default();
             // Always make at least one call. On a busy machine, time may run out before this caller
@@ -270,7 +276,7 @@ async fn call_row(
         let calls = latencies.count() as f64;
         let run = Run {
             value: calls / start.elapsed().as_secs_f64(),
-            cpu: Some((own_seconds()? - cpu) / calls * 1e6),
+            cpu: Some((own_cpu_seconds()? - cpu) / calls * 1e6),
             latencies: Some(latencies),
         };
         if round > 0 {

@@ -3,7 +3,7 @@
 
 use crate::cluster::{Cluster, Shape, describe, runtime};
 use crate::disk;
-use crate::load::{closed, split_evenly};
+use crate::load::{run_closed_loop, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result, ensure};
@@ -36,7 +36,7 @@ const ROOT: &str = "/bench/recovery";
 
 /// Lifts the re-replication throttles so that recovery can use the whole machine. As in HDFS, the
 /// default rates are tuned for thousands of DataNodes that are also serving clients.
-const FAST: &[(&str, &str)] = &[
+const UNTHROTTLED: &[(&str, &str)] = &[
     ("HADAL_NAMENODE__REPLICATION_INTERVAL", "50ms"),
     ("HADAL_NAMENODE__REPLICATION_WORK_MULTIPLIER", "1000"),
     ("HADAL_NAMENODE__MAX_TRANSFERS", "32"),
@@ -59,35 +59,48 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let large = (usize::try_from(total.div_ceil(large))?, large);
     let shape = Shape {
         datanodes: DATANODES,
-        set: FAST,
+        set: UNTHROTTLED,
         ..Shape::default()
     };
     let mut rows = Vec::new();
     let mut values = String::new();
     for (figure, (files, bytes)) in [("small blocks", small), ("large blocks", large)] {
         let cluster = Cluster::open_shape(settings, shape)?;
-        let lost = runtime.block_on(losses(&cluster, settings.runs, files, bytes))?;
+        let recovery_runs =
+            runtime.block_on(measure_failures(&cluster, settings.runs, files, bytes))?;
         let load = format!(
             "{files} blocks of {} KiB, {REPLICATION} replicas on {DATANODES} DataNodes, one DataNode and its disk lost",
             bytes >> 10
         );
-        let row = |what: &str, unit: (&str, Better), runs: &[Run]| {
+        let row = |label: &str, unit: (&str, Better), runs: &[Run]| {
             Row::new(
-                format!("{figure}: {what}"),
+                format!("{figure}: {label}"),
                 load.clone(),
                 unit,
                 "loss",
                 runs,
             )
         };
-        rows.push(row("re-replication", ("s", Better::Lower), &lost.seconds)?);
-        rows.push(row("copies", ("blocks/s", Better::Higher), &lost.blocks)?);
-        rows.push(row("bytes", ("MB/s", Better::Higher), &lost.bytes)?);
+        rows.push(row(
+            "re-replication",
+            ("s", Better::Lower),
+            &recovery_runs.seconds,
+        )?);
+        rows.push(row(
+            "copies",
+            ("blocks/s", Better::Higher),
+            &recovery_runs.blocks,
+        )?);
+        rows.push(row(
+            "bytes",
+            ("MB/s", Better::Higher),
+            &recovery_runs.bytes,
+        )?);
         values = cluster.values()?;
     }
     rows.extend(runtime.block_on(write_with_dead_datanode(settings))?);
     rows.extend(disk::limit(settings)?);
-    let set = describe(FAST);
+    let set = describe(UNTHROTTLED);
     Ok(BenchmarkResult {
         name: "recovery".into(),
         notes: vec![
@@ -108,8 +121,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
 /// Returns the block size for the file that is written while a DataNode is dead. It is chosen so
 /// that this file is no larger than all the large files combined.
 fn block_bytes(settings: &Settings) -> u64 {
-    let most = settings.bytes.unwrap_or(LARGE_TOTAL) / BLOCKS;
-    (most >> 20 << 20).clamp(1 << 20, BLOCK_BYTES)
+    let max_block_bytes = settings.bytes.unwrap_or(LARGE_TOTAL) / BLOCKS;
+    (max_block_bytes >> 20 << 20).clamp(1 << 20, BLOCK_BYTES)
 }
 
 #[derive(Default)]
@@ -129,7 +142,12 @@ fn figure(value: f64) -> Run {
 /// Fills the cluster once, and then kills one DataNode at a time and wipes its disk. Each DataNode
 /// rejoins empty before the next is killed, so the shared device never holds more than one full set
 /// of replicas.
-async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Result<RecoveryRuns> {
+async fn measure_failures(
+    cluster: &Cluster,
+    runs: usize,
+    files: usize,
+    bytes: u64,
+) -> Result<RecoveryRuns> {
     let dfs = cluster.clients(1, true)?.remove(0);
     let start = Instant::now();
     fill(&dfs, files, bytes).await?;
@@ -138,7 +156,7 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
         bytes >> 10,
         start.elapsed().as_secs_f64()
     ));
-    let mut lost = RecoveryRuns::default();
+    let mut recovery_runs = RecoveryRuns::default();
     for round in 0..=runs {
         let all = u64::from(DATANODES);
         cluster
@@ -158,7 +176,7 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
         // Remove the dead DataNode's files in the background, so that the measurement does not wait
         // for the removal.
         let disk = cluster.data(&victim);
-        let emptied = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(disk));
+        let wipe_task = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(disk));
         let dead = cluster
             .await_stats(
                 &dfs,
@@ -180,24 +198,25 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
             bytes >> 10
         ));
         if round > 0 {
-            lost.seconds.push(figure(seconds));
-            lost.blocks.push(figure(blocks / seconds));
-            lost.bytes
+            recovery_runs.seconds.push(figure(seconds));
+            recovery_runs.blocks.push(figure(blocks / seconds));
+            recovery_runs
+                .bytes
                 .push(figure(blocks * bytes as f64 / seconds / 1e6));
         }
-        emptied.await??;
+        wipe_task.await??;
         tokio::task::block_in_place(|| {
             cluster.accept_new_disk(&victim)?;
             cluster.restart_daemon(&victim)
         })?;
     }
-    Ok(lost)
+    Ok(recovery_runs)
 }
 
 /// Prints a result as soon as it is measured, because large runs take many minutes. The result for
 /// the first simulated failure is only a warm-up.
-fn print_progress(what: &str) {
-    eprintln!("hadal-bench: recovery: {what}");
+fn print_progress(label: &str) {
+    eprintln!("hadal-bench: recovery: {label}");
 }
 
 async fn fill(dfs: &Dfs, files: usize, bytes: u64) -> Result<()> {
@@ -211,15 +230,15 @@ async fn fill(dfs: &Dfs, files: usize, bytes: u64) -> Result<()> {
             ..CreateOptions::default()
         };
         let mut file = dfs.create(&path, &options).await?;
-        let mut left = usize::try_from(bytes)?;
-        while left > 0 {
-            let part = left.min(content.len());
+        let mut remaining = usize::try_from(bytes)?;
+        while remaining > 0 {
+            let part = remaining.min(content.len());
             file.write_bytes(content.slice(..part)).await?;
-            left -= part;
+            remaining -= part;
         }
         Ok(file.close().await?)
     };
-    closed(split_evenly(paths.collect(), CALLERS), context, write).await?;
+    run_closed_loop(split_evenly(paths.collect(), CALLERS), context, write).await?;
     Ok(())
 }
 
@@ -272,8 +291,8 @@ async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
         BLOCKS,
         bytes >> 20
     );
-    let row = |what: &str, unit: &str, runs: &[Run]| {
-        Row::new(what, load.clone(), (unit, Better::Higher), "GiB", runs)
+    let row = |label: &str, unit: &str, runs: &[Run]| {
+        Row::new(label, load.clone(), (unit, Better::Higher), "GiB", runs)
     };
     Ok(vec![
         row("write, one of five dead", "MB/s", &one_dead)?,
@@ -318,6 +337,6 @@ async fn write(
         file.write_bytes(chunk.clone()).await?;
     }
     file.close().await?;
-    let counted = (chunks - first) * CHUNK as u64;
-    Ok(counted as f64 / start.elapsed().as_secs_f64() / 1e6)
+    let measured_bytes = (chunks - first) * CHUNK as u64;
+    Ok(measured_bytes as f64 / start.elapsed().as_secs_f64() / 1e6)
 }

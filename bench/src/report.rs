@@ -77,7 +77,8 @@ impl Row {
     ) -> Result<Self> {
         let figure = figure.into();
         let values: Vec<f64> = runs.iter().map(|run| run.value).collect();
-        let middle = median(&values).with_context(|| format!("{figure}: no runs were measured"))?;
+        let median_value =
+            median(&values).with_context(|| format!("{figure}: no runs were measured"))?;
         let mut latencies = Latencies::default();
         for run in runs.iter().filter_map(|run| run.latencies.as_ref()) {
             latencies.merge(run);
@@ -88,7 +89,7 @@ impl Row {
             load: load.into(),
             unit: unit.into(),
             better,
-            median: middle,
+            median: median_value,
             runs: values,
             latency: latencies.quantiles(),
             cpu: median(&cpu).map(|seconds| CpuCost {
@@ -297,7 +298,7 @@ pub(crate) mod tests {
 
     #[test]
     fn numbers_keep_significant_digits() {
-        let shown: Vec<String> = [
+        let formatted: Vec<String> = [
             0.0,
             0.021,
             0.5,
@@ -311,7 +312,7 @@ pub(crate) mod tests {
         .map(number)
         .collect();
         assert_eq!(
-            shown,
+            formatted,
             [
                 "0.00", "0.0210", "0.50", "12.3", "843", "9300", "110.0 k", "2.00 M"
             ]
@@ -324,7 +325,7 @@ pub(crate) mod tests {
             .benchmarks
             .remove(0);
         let text = result.table();
-        for wanted in [
+        for expected in [
             "namespace",
             "mkdirs",
             "64 callers",
@@ -332,7 +333,7 @@ pub(crate) mod tests {
             "a note",
             "2.00 / 1000 ops",
         ] {
-            assert!(text.contains(wanted), "{wanted} is not in\n{text}");
+            assert!(text.contains(expected), "{expected} is not in\n{text}");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! `restart`: how long the NameNode core takes to load its image and start serving requests.
 //! DataNodes either confirm the image's block locations with digests or send full reports.
 
-use crate::cpu::own_seconds;
-use crate::fake_datanode::{FakeDatanode, Traffic, homes};
+use crate::cpu::own_cpu_seconds;
+use crate::fake_datanode::{FakeDatanode, Traffic, replica_nodes};
 use crate::image::{NOW, WALL_MS, block_of, build, load, save};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
@@ -46,7 +46,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     );
     let mut rows = Vec::new();
     for files in sizes {
-        rows.extend(rows_of(files, datanodes, settings.runs)?);
+        rows.extend(measure_rows(files, datanodes, settings.runs)?);
     }
     Ok(BenchmarkResult {
         name: "restart".into(),
@@ -67,8 +67,8 @@ struct Restart {
     traffic: Traffic,
 }
 
-fn rows_of(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>> {
-    let (image, sides, mut datanodes) = prepare(files, datanodes)?;
+fn measure_rows(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>> {
+    let (image, location_bytes, mut datanodes) = prepare(files, datanodes)?;
     let mut restarts: [Vec<Restart>; 2] = [Vec::new(), Vec::new()];
     for round in 0..=runs {
         for (mode, all) in [Mode::Digests, Mode::Full].into_iter().zip(&mut restarts) {
@@ -145,7 +145,12 @@ fn rows_of(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>> {
     let per_file = ("B/file", Better::Lower);
     let all: usize = image.iter().map(|(_, chunk)| chunk.len()).sum();
     rows.push(row("image with locations", per_file, "", size(all))?);
-    rows.push(row("locations in the image", per_file, "", size(sides))?);
+    rows.push(row(
+        "locations in the image",
+        per_file,
+        "",
+        size(location_bytes),
+    )?);
     Ok(rows)
 }
 
@@ -159,8 +164,8 @@ fn prepare(files: usize, count: usize) -> Result<(Image, usize, Vec<FakeDatanode
     let info = namesystem.config().info.clone();
     let mut blocks = vec![Vec::new(); count];
     for number in 0..files as u64 {
-        for home in homes(number, count, REPLICATION)? {
-            blocks[home].push(block_of(number));
+        for node in replica_nodes(number, count, REPLICATION)? {
+            blocks[node].push(block_of(number));
         }
     }
     let mut datanodes: Vec<FakeDatanode> = blocks
@@ -184,12 +189,12 @@ fn prepare(files: usize, count: usize) -> Result<(Image, usize, Vec<FakeDatanode
     }
     let mut image = save(&namesystem)?;
     let mut source = LocationSource::new(namesystem.view(), &namesystem);
-    let mut sides = 0;
+    let mut location_bytes = 0;
     while let Some((section, chunk)) = source.next_chunk(&namesystem) {
-        sides += chunk.len();
+        location_bytes += chunk.len();
         image.push((section, chunk));
     }
-    Ok((image, sides, datanodes))
+    Ok((image, location_bytes, datanodes))
 }
 
 pub(crate) fn call(
@@ -226,7 +231,7 @@ fn restart(
     files: usize,
     mode: Mode,
 ) -> Result<Restart> {
-    let (cpu, start) = (own_seconds()?, Instant::now());
+    let (cpu, start) = (own_cpu_seconds()?, Instant::now());
     let blocks = BlockConfig {
         safe_mode_extension_ms: 0,
         digest_reports: mode == Mode::Digests,
@@ -277,7 +282,7 @@ fn restart(
         }
     }
     let reported = start.elapsed().as_secs_f64();
-    let cpu = own_seconds()? - cpu;
+    let cpu = own_cpu_seconds()? - cpu;
     let stats = namesystem.blocks().stats();
     ensure!(
         (stats.safe, stats.complete) == (files as u64, files as u64)

@@ -88,7 +88,7 @@ impl Settings {
 
 /// Returns the values given for an option, or the benchmark's default if there are none.
 #[must_use]
-pub fn given_or<'a, T>(given: &'a [T], default: &'a [T]) -> &'a [T] {
+pub fn values_or_default<'a, T>(given: &'a [T], default: &'a [T]) -> &'a [T] {
     match given {
         [] => default,
         given => given,
@@ -133,14 +133,14 @@ pub fn normalize(argument: String) -> String {
     {
         return argument;
     }
-    let mut long = String::from("--");
+    let mut long_option = String::from("--");
     for c in name.chars() {
         if c.is_ascii_uppercase() {
-            long.push('-');
+            long_option.push('-');
         }
-        long.push(c.to_ascii_lowercase());
+        long_option.push(c.to_ascii_lowercase());
     }
-    long
+    long_option
 }
 
 #[cfg(test)]
@@ -152,8 +152,8 @@ mod tests {
         assert_eq!(parse_bytes("300").unwrap(), 300);
         assert_eq!(parse_bytes("64KiB").unwrap(), 65_536);
         assert_eq!(parse_bytes("2GiB").unwrap(), 2 << 30);
-        for wrong in ["", "GiB", "2 GiB", "2GB", "-1", "99999999999TiB"] {
-            assert!(parse_bytes(wrong).is_err(), "{wrong}");
+        for invalid in ["", "GiB", "2 GiB", "2GB", "-1", "99999999999TiB"] {
+            assert!(parse_bytes(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -163,8 +163,8 @@ mod tests {
         assert_eq!(normalized("-threads"), "--threads");
         assert_eq!(normalized("-keepResults"), "--keep-results");
         assert_eq!(normalized("-nonSuperUser"), "--non-super-user");
-        for same in ["--threads", "-h", "-", "-1", "namespace", "--json"] {
-            assert_eq!(normalized(same), same);
+        for unchanged in ["--threads", "-h", "-", "-1", "namespace", "--json"] {
+            assert_eq!(normalized(unchanged), unchanged);
         }
     }
 }

@@ -1,9 +1,9 @@
 //! `small-files`: creates, writes and closes 64 KiB files, which are made durable on all replicas.
 
 use crate::cluster::{Cluster, runtime};
-use crate::load::{closed, split_evenly};
+use crate::load::{run_closed_loop, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run};
-use crate::settings::{Settings, given_or};
+use crate::settings::{Settings, values_or_default};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
@@ -26,7 +26,7 @@ const ROOT: &str = "/bench/small-files";
 /// Fails if the cluster does not start or a file cannot be written.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let cluster = Cluster::open(settings)?;
-    let threads = given_or(&settings.threads, &THREADS);
+    let threads = values_or_default(&settings.threads, &THREADS);
     let mut rows = Vec::new();
     for threads in threads {
         ensure!(*threads > 0, "--threads 0: at least one caller is needed");
@@ -38,7 +38,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
             .unwrap_or(CONNECTIONS)
             .clamp(1, *threads);
         let load = (*threads, connections, files);
-        let runs = runtime()?.block_on(runs_of(&cluster, settings.runs, load))?;
+        let runs = runtime()?.block_on(measure_runs(&cluster, settings.runs, load))?;
         let load = format!(
             "{threads} callers, {connections} connections, {files} files of {} KiB",
             FILE_BYTES >> 10
@@ -61,7 +61,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     })
 }
 
-async fn runs_of(
+async fn measure_runs(
     cluster: &Cluster,
     runs: usize,
     (threads, connections, files): (usize, usize, usize),
@@ -82,7 +82,7 @@ async fn runs_of(
         );
         let cpu = cluster.cpu_seconds()?;
         let context = |caller: usize| (clients[caller % clients.len()].clone(), content.clone());
-        let load = closed(
+        let load = run_closed_loop(
             inputs,
             context,
             |(dfs, content): (Dfs, Bytes), path| async move {

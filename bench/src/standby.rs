@@ -30,7 +30,7 @@ const LOAD: f64 = 0.5;
 /// The timeout for a checkpoint, from its start until the active NameNode has received the image.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The interval and size of the writes that probe the device's latency.
-const PROBE: Duration = Duration::from_millis(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 const PROBE_BYTES: usize = 4 << 10;
 /// The interval between lag samples.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -40,7 +40,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 const WARM_UP: Duration = Duration::from_millis(500);
 /// How long the load runs before the standby starts its first checkpoint. The standby checks once a
 /// second whether one is needed.
-const UNTIL_IMAGE: Duration = Duration::from_millis(2_500);
+const FIRST_CHECKPOINT_DELAY: Duration = Duration::from_millis(2_500);
 /// Makes the standby checkpoint continuously, and makes the active NameNode accept every image.
 /// With these settings, the active rolls its edit log every 40,000 edits. Rolling more often would
 /// increase its callers' latency.
@@ -65,22 +65,22 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let files = settings.files.unwrap_or(FILES);
     let (runs, time) = (settings.runs, settings.time);
     let mut phases = Phases::new();
-    let (rest, under_load, checkpoint_impact) = runtime.block_on(async {
+    let (idle_lag, under_load, checkpoint_impact) = runtime.block_on(async {
         let admin = cluster.clients(1, true)?.remove(0);
         cluster.settled(&admin).await?;
         phases.ended("cluster");
-        let rest = lags(&cluster, &admin, runs, time, 0).await?;
+        let idle_lag = lags(&cluster, &admin, runs, time, 0).await?;
         let under_load = lags(&cluster, &admin, runs, time, WRITERS).await?;
         phases.ended("lag");
         fill::files(&cluster, &format!("{ROOT}/filled"), 0, files).await?;
         phases.ended("files");
         let checkpoint_impact = checkpoint_impact(&cluster, &admin, settings, &mut phases).await?;
-        anyhow::Ok((rest, under_load, checkpoint_impact))
+        anyhow::Ok((idle_lag, under_load, checkpoint_impact))
     })?;
     let CheckpointImpact {
-        alone,
+        baseline,
         checkpointing,
-        device_alone,
+        device_baseline,
         device_checkpointing,
         images,
         peak,
@@ -97,10 +97,13 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     };
     let limit = |when: &str, runs: &[Run]| {
         let figure = format!("limit: p99 of a synced write, {when}");
-        let load = format!("4 KiB every {} ms alongside the calls", PROBE.as_millis());
+        let load = format!(
+            "4 KiB every {} ms alongside the calls",
+            PROBE_INTERVAL.as_millis()
+        );
         Row::new(figure, load, ("ms", Better::Lower), "", runs)
     };
-    let middle = |runs: &[Run]| {
+    let median_value = |runs: &[Run]| {
         let values: Vec<f64> = runs.iter().map(|run| run.value).collect();
         median(&values).context("no runs were measured")
     };
@@ -120,17 +123,17 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
                  start. The limit rows show concurrent writes to the same device, which all \
                  NameNodes and JournalNodes share here. If the device itself stalls, use a RAM \
                  disk (--dir /dev/shm) to isolate the remaining latency",
-                middle(checkpointing)? / middle(alone)?
+                median_value(checkpointing)? / median_value(baseline)?
             ),
             phases.describe(),
             cluster.values()?,
         ],
         rows: vec![
-            lag("at rest, an edit every 10 ms", &rest)?,
+            lag("at rest, an edit every 10 ms", &idle_lag)?,
             lag(&format!("{WRITERS} callers of mkdirs"), &under_load)?,
-            cost("p99 of mkdirs, no checkpoint", alone)?,
+            cost("p99 of mkdirs, no checkpoint", baseline)?,
             cost("p99 of mkdirs, during checkpoints", checkpointing)?,
-            limit("no checkpoint", device_alone)?,
+            limit("no checkpoint", device_baseline)?,
             limit("during checkpoints", device_checkpointing)?,
         ],
     })
@@ -157,7 +160,7 @@ async fn lags(
         let end = Instant::now() + time;
         let mut number = 0;
         while Instant::now() < end || latencies.count() == 0 {
-            let (wanted, since) = if writers == 0 {
+            let (target_txid, since) = if writers == 0 {
                 // There are no other writers, so the next edit gets the next txid.
                 let before = cluster.namenode_stats(admin, &active).await?.last_applied;
                 number += 1;
@@ -170,9 +173,9 @@ async fn lags(
                 let stats = cluster.namenode_stats(admin, &active).await?;
                 (stats.committed, queried_at)
             };
-            while cluster.namenode_stats(admin, &standby).await?.last_applied < wanted {
+            while cluster.namenode_stats(admin, &standby).await?.last_applied < target_txid {
                 if since.elapsed() > CATCH_UP_TIMEOUT {
-                    bail!("timed out waiting for {standby} to apply edit {wanted}");
+                    bail!("timed out waiting for {standby} to apply edit {target_txid}");
                 }
             }
             latencies.record(since.elapsed());
@@ -195,12 +198,12 @@ fn p99(latencies: Latencies) -> Run {
 /// The impact of checkpoints on the active NameNode's callers.
 struct CheckpointImpact {
     /// The p99 of mkdirs on the active NameNode without checkpoints, for each run.
-    alone: Vec<Run>,
+    baseline: Vec<Run>,
     /// The p99 of mkdirs while the standby is checkpointing, for each run.
     checkpointing: Vec<Run>,
     /// The p99 of the [`Probe`]'s writes to the journal device, in the runs without and with
     /// checkpoints.
-    device_alone: Vec<Run>,
+    device_baseline: Vec<Run>,
     device_checkpointing: Vec<Run>,
     /// The number of images that the active NameNode received across all runs.
     images: u64,
@@ -239,16 +242,16 @@ async fn checkpoint_impact(
     let load = Writers::start(cluster, CALLERS, &base, None)?;
     tokio::time::sleep(WARM_UP).await;
     load.discard_warm_up();
-    let begun = Instant::now();
+    let started = Instant::now();
     tokio::time::sleep(settings.time).await;
-    let elapsed = begun.elapsed().as_secs_f64();
+    let elapsed = started.elapsed().as_secs_f64();
     let peak = load.end().await?.count() as f64 / elapsed;
     phases.ended("peak");
     let rate = settings.rate.unwrap_or(peak * LOAD);
     let mut checkpoint_impact = CheckpointImpact {
-        alone: Vec::new(),
+        baseline: Vec::new(),
         checkpointing: Vec::new(),
-        device_alone: Vec::new(),
+        device_baseline: Vec::new(),
         device_checkpointing: Vec::new(),
         images: 0,
         peak,
@@ -258,10 +261,10 @@ async fn checkpoint_impact(
         if run > 0 {
             reconfigure(&standby, &NO_CHECKPOINTS)?;
         }
-        let alone = format!("{ROOT}/alone-{run}");
-        let one_run = measure_run(cluster, admin, settings, &alone, rate, false).await?;
-        checkpoint_impact.alone.push(one_run.calls);
-        checkpoint_impact.device_alone.push(one_run.device);
+        let baseline = format!("{ROOT}/alone-{run}");
+        let one_run = measure_run(cluster, admin, settings, &baseline, rate, false).await?;
+        checkpoint_impact.baseline.push(one_run.calls);
+        checkpoint_impact.device_baseline.push(one_run.device);
         phases.ended("alone");
         reconfigure(&standby, &FREQUENT_CHECKPOINTS)?;
         let checkpointing = format!("{ROOT}/checkpointing-{run}");
@@ -295,38 +298,38 @@ async fn measure_run(
     let (active, standby) = cluster.settled(admin).await?;
     admin.mkdirs(base, 0o755, true).await?;
     let load = Writers::start(cluster, CALLERS, base, Some(rate))?;
-    tokio::time::sleep(UNTIL_IMAGE).await;
+    tokio::time::sleep(FIRST_CHECKPOINT_DELAY).await;
     load.discard_warm_up();
     let probe = Probe::start(settings)?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let newest = async || {
         let stats = cluster.namenode_stats(admin, &active).await?;
         anyhow::Ok(stats.last_checkpoint)
     };
     let mut last = newest().await?;
-    let mut arrived = 0;
-    while begun.elapsed() < time || (images && arrived == 0) {
+    let mut images_received = 0;
+    while started.elapsed() < time || (images && images_received == 0) {
         ensure!(
-            begun.elapsed() < time + IMAGE_TIMEOUT,
+            started.elapsed() < time + IMAGE_TIMEOUT,
             "timed out waiting for a checkpoint from {standby}"
         );
         tokio::time::sleep(10 * PAUSE).await;
         let now = newest().await?;
-        arrived += u64::from(now > last);
+        images_received += u64::from(now > last);
         last = now;
     }
     ensure!(
-        images || arrived == 0,
+        images || images_received == 0,
         "{standby} created an unexpected checkpoint"
     );
     Ok(RunResult {
         calls: p99(load.end().await?),
         device: p99(probe.end().await?),
-        images: arrived,
+        images: images_received,
     })
 }
 
-/// Measures the latency of the journal device on its own, by writing to it once every [`PROBE`]. A
+/// Measures the latency of the journal device on its own, by writing to it once every [`PROBE_INTERVAL`]. A
 /// write that starts late is timed from its scheduled start.
 struct Probe {
     stop: Arc<AtomicBool>,
@@ -349,14 +352,14 @@ impl Probe {
             while !ended.load(Ordering::Relaxed) {
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
                 let start = match due.elapsed() {
-                    late if late > PROBE => due,
+                    late if late > PROBE_INTERVAL => due,
                     _ => Instant::now(),
                 };
                 file.seek(SeekFrom::Start(0))?;
                 file.write_all(&block)?;
                 file.sync_data()?;
                 latencies.record(start.elapsed());
-                due += PROBE;
+                due += PROBE_INTERVAL;
             }
             Ok(latencies)
         });
@@ -372,32 +375,33 @@ impl Probe {
 /// Records and prints how long each phase of the benchmark takes.
 struct Phases {
     since: Instant,
-    took: Vec<(&'static str, Duration)>,
+    elapsed_time: Vec<(&'static str, Duration)>,
 }
 
 impl Phases {
     fn new() -> Self {
         Self {
             since: Instant::now(),
-            took: Vec::new(),
+            elapsed_time: Vec::new(),
         }
     }
 
     /// Ends the current phase, which began when the previous one ended, and records it as `name`.
     fn ended(&mut self, name: &'static str) {
-        let took = self.since.elapsed();
+        let elapsed_time = self.since.elapsed();
         self.since = Instant::now();
         eprintln!(
             "hadal-bench: standby: {name} took {:.1} s",
-            took.as_secs_f64()
+            elapsed_time.as_secs_f64()
         );
-        self.took.push((name, took));
+        self.elapsed_time.push((name, elapsed_time));
     }
 
     fn describe(&self) -> String {
-        let seconds =
-            |(name, took): &(&str, Duration)| format!("{name} {:.0} s", took.as_secs_f64());
-        let all: Vec<String> = self.took.iter().map(seconds).collect();
+        let seconds = |(name, elapsed_time): &(&str, Duration)| {
+            format!("{name} {:.0} s", elapsed_time.as_secs_f64())
+        };
+        let all: Vec<String> = self.elapsed_time.iter().map(seconds).collect();
         format!("benchmark phases: {}", all.join(", "))
     }
 }
@@ -449,7 +453,7 @@ impl Writers {
                 Arc::clone(&writers.stop),
                 Arc::clone(&writers.discard_warm_up),
             );
-            let own = format!("{base}/c{caller}");
+            let caller_dir = format!("{base}/c{caller}");
             let mut schedule = rate.map(|rate| Schedule::new(rate, callers, caller));
             let operation = operation.clone();
             writers.callers.spawn(async move {
@@ -466,7 +470,7 @@ impl Writers {
                         Some(schedule) => schedule.next().await,
                         None => Instant::now(),
                     };
-                    operation(dfs.clone(), format!("{own}/{number}")).await?;
+                    operation(dfs.clone(), format!("{caller_dir}/{number}")).await?;
                     latencies.record(start.elapsed());
                 }
                 Ok(latencies)

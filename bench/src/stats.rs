@@ -42,10 +42,10 @@ impl Latencies {
         self.0.len()
     }
 
-    /// Returns the latency at quantile `share` (0 to 1), in microseconds.
+    /// Returns the latency at quantile `quantile` (0 to 1), in microseconds.
     #[must_use]
-    pub fn at_us(&self, share: f64) -> f64 {
-        self.0.value_at_quantile(share) as f64 / 1e3
+    pub fn at_us(&self, quantile: f64) -> f64 {
+        self.0.value_at_quantile(quantile) as f64 / 1e3
     }
 
     /// Returns the standard quantiles, or `None` if nothing was recorded.
@@ -128,12 +128,13 @@ mod tests {
         (501..=1000).for_each(|us| b.record(Duration::from_micros(us)));
         a.merge(&b);
         let quantiles = a.quantiles().unwrap();
-        let close =
-            |found: f64, wanted: f64| assert!((found / wanted - 1.0).abs() < 2e-3, "{found}");
-        close(quantiles.p50_us, 500.0);
-        close(quantiles.p99_us, 990.0);
-        close(quantiles.p999_us, 999.0);
-        close(quantiles.max_us, 1000.0);
+        let assert_close = |actual: f64, expected: f64| {
+            assert!((actual / expected - 1.0).abs() < 2e-3, "{actual}")
+        };
+        assert_close(quantiles.p50_us, 500.0);
+        assert_close(quantiles.p99_us, 990.0);
+        assert_close(quantiles.p999_us, 999.0);
+        assert_close(quantiles.max_us, 1000.0);
         assert_eq!(quantiles.samples, 1000);
     }
 

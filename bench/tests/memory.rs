@@ -1,7 +1,7 @@
 //! Measures the NameNode's memory use per file with an instrumented allocator. This is a separate
 //! test binary because a process can have only one global allocator.
 
-use hadal_bench::memory::{grown, reloaded};
+use hadal_bench::memory::{grown, reload_from_image};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use std::alloc::System;
 
@@ -41,7 +41,7 @@ fn bytes_per_file_are_bounded_and_reported_accurately() {
         "the NameNode reports {reported:.1} B/file, but allocated {grown:.1}"
     );
 
-    let namesystem = reloaded(namesystem, FILES).unwrap();
+    let namesystem = reload_from_image(namesystem, FILES).unwrap();
     let loaded = (allocated() - before) / FILES as f64;
     let counted = namesystem.memory_estimate().tree_bytes + namesystem.blocks().map_bytes();
     let reported = counted as f64 / FILES as f64;

@@ -29,16 +29,16 @@ impl Cluster {
     /// missing.
     pub fn isolate(&self, id: &str) -> Result<i32> {
         let processors = Cores.processors();
-        let [own, rest @ ..] = &processors[..] else {
+        let [dedicated, rest @ ..] = &processors[..] else {
             bail!("cannot determine this machine's CPUs");
         };
         ensure!(!rest.is_empty(), "this benchmark needs at least two CPUs");
         let mut isolated = None;
-        for process in self.processes_now()? {
+        for process in self.query_processes()? {
             let Some(pid) = process.pid else { continue };
             if process.id == id {
                 isolated = Some(pid);
-                confine(pid, &[*own])?;
+                confine(pid, &[*dedicated])?;
             } else {
                 confine(pid, rest)?;
             }

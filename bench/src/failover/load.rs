@@ -38,7 +38,7 @@ pub(super) struct Observations {
 
 /// A set of running callers.
 pub(super) struct Load {
-    seen: Arc<Mutex<Observations>>,
+    observations: Arc<Mutex<Observations>>,
     stop: Arc<AtomicBool>,
     callers: JoinSet<()>,
 }
@@ -65,35 +65,40 @@ impl Load {
     pub(super) async fn start(cluster: &Cluster, base: &str) -> Result<Self> {
         let clients = cluster.clients(CALLERS, true)?;
         clients[0].mkdirs(base, 0o755, true).await?;
-        let seen = Arc::new(Mutex::new(Observations::default()));
+        let observations = Arc::new(Mutex::new(Observations::default()));
         let stop = Arc::new(AtomicBool::new(false));
         let mut callers = JoinSet::new();
         for (caller, dfs) in clients.into_iter().enumerate() {
-            let own = format!("{base}/c{caller}");
-            callers.spawn(call(dfs, own, Arc::clone(&seen), Arc::clone(&stop)));
+            let caller_dir = format!("{base}/c{caller}");
+            callers.spawn(call(
+                dfs,
+                caller_dir,
+                Arc::clone(&observations),
+                Arc::clone(&stop),
+            ));
         }
         Ok(Self {
-            seen,
+            observations,
             stop,
             callers,
         })
     }
 
     pub(super) fn reset_longest(&self) {
-        lock(&self.seen).longest = Duration::ZERO;
+        lock(&self.observations).longest = Duration::ZERO;
     }
 
     pub(super) async fn wait_for_write_after(&self, after: Instant) -> Result<()> {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         loop {
-            if first_after(&lock(&self.seen).acknowledged, after).is_ok() {
+            if first_after(&lock(&self.observations).acknowledged, after).is_ok() {
                 return Ok(());
             }
             if Instant::now() > deadline {
                 bail!(
                     "no write was acknowledged within {} s of triggering the failover: {:?}",
                     WRITE_TIMEOUT.as_secs(),
-                    lock(&self.seen).errors.first()
+                    lock(&self.observations).errors.first()
                 );
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -103,14 +108,17 @@ impl Load {
     /// Stops the callers. Returns an error if any of their calls failed.
     pub(super) async fn end(mut self) -> Result<Observations> {
         self.stop.store(true, Ordering::Relaxed);
-        while let Some(ended) = self.callers.join_next().await {
-            ended.context("a caller panicked")?;
+        while let Some(joined) = self.callers.join_next().await {
+            joined.context("a caller panicked")?;
         }
-        let seen = std::mem::take(&mut *lock(&self.seen));
-        if let Some(error) = seen.errors.first() {
-            bail!("{} calls failed; first error: {error}", seen.errors.len());
+        let observations = std::mem::take(&mut *lock(&self.observations));
+        if let Some(error) = observations.errors.first() {
+            bail!(
+                "{} calls failed; first error: {error}",
+                observations.errors.len()
+            );
         }
-        Ok(seen)
+        Ok(observations)
     }
 }
 
@@ -120,11 +128,11 @@ impl Observations {
         let dfs = cluster.clients(1, true)?.remove(0);
         let directories = self.created.iter().map(|path| (path, false));
         let files = self.written.iter().map(|path| (path, true));
-        let mut left = directories.chain(files);
+        let mut remaining = directories.chain(files);
         let mut checks = FuturesUnordered::new();
         loop {
             while checks.len() < CHECKS
-                && let Some((path, is_file)) = left.next()
+                && let Some((path, is_file)) = remaining.next()
             {
                 checks.push(check(&dfs, path, is_file));
             }
@@ -155,23 +163,28 @@ fn content_of(path: &str) -> Vec<u8> {
     path.repeat(100).into_bytes()
 }
 
-fn lock(seen: &Mutex<Observations>) -> MutexGuard<'_, Observations> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(observations: &Mutex<Observations>) -> MutexGuard<'_, Observations> {
+    observations.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs one caller until `stop` is set.
-async fn call(dfs: Dfs, own: String, seen: Arc<Mutex<Observations>>, stop: Arc<AtomicBool>) {
+async fn call(
+    dfs: Dfs,
+    caller_dir: String,
+    observations: Arc<Mutex<Observations>>,
+    stop: Arc<AtomicBool>,
+) {
     let mut number: u64 = 0;
     while !stop.load(Ordering::Relaxed) {
         number += 1;
-        let path = format!("{own}/d{number}");
-        if let Err(error) = directory(&dfs, &path, &seen).await {
-            lock(&seen).errors.push(format!("{path}: {error}"));
+        let path = format!("{caller_dir}/d{number}");
+        if let Err(error) = directory(&dfs, &path, &observations).await {
+            lock(&observations).errors.push(format!("{path}: {error}"));
         }
         if number.is_multiple_of(FILE_EVERY) {
-            let path = format!("{own}/f{number}");
-            if let Err(error) = file(&dfs, &path, &seen).await {
-                lock(&seen).errors.push(format!("{path}: {error}"));
+            let path = format!("{caller_dir}/f{number}");
+            if let Err(error) = file(&dfs, &path, &observations).await {
+                lock(&observations).errors.push(format!("{path}: {error}"));
             }
         }
     }
@@ -179,40 +192,40 @@ async fn call(dfs: Dfs, own: String, seen: Arc<Mutex<Observations>>, stop: Arc<A
 
 /// Awaits a call and records its latency.
 async fn timed<T>(
-    seen: &Mutex<Observations>,
+    observations: &Mutex<Observations>,
     call: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
     let start = Instant::now();
     let outcome = call.await;
-    let mut seen = lock(seen);
-    seen.longest = seen.longest.max(start.elapsed());
+    let mut observations = lock(observations);
+    observations.longest = observations.longest.max(start.elapsed());
     outcome
 }
 
-async fn directory(dfs: &Dfs, path: &str, seen: &Mutex<Observations>) -> Result<()> {
-    timed(seen, dfs.mkdirs(path, 0o755, true)).await?;
+async fn directory(dfs: &Dfs, path: &str, observations: &Mutex<Observations>) -> Result<()> {
+    timed(observations, dfs.mkdirs(path, 0o755, true)).await?;
     {
-        let mut seen = lock(seen);
-        seen.acknowledged.push(Instant::now());
-        seen.created.push(path.to_owned());
+        let mut observations = lock(observations);
+        observations.acknowledged.push(Instant::now());
+        observations.created.push(path.to_owned());
     }
-    let status = timed(seen, dfs.try_file_status(path)).await?;
+    let status = timed(observations, dfs.try_file_status(path)).await?;
     ensure!(status.is_some(), "missing after it was acknowledged");
     Ok(())
 }
 
-async fn file(dfs: &Dfs, path: &str, seen: &Mutex<Observations>) -> Result<()> {
+async fn file(dfs: &Dfs, path: &str, observations: &Mutex<Observations>) -> Result<()> {
     let content = content_of(path);
-    let mut out = timed(seen, dfs.create(path, &CreateOptions::default())).await?;
-    timed(seen, out.write_all(&content)).await?;
-    timed(seen, out.close()).await?;
+    let mut out = timed(observations, dfs.create(path, &CreateOptions::default())).await?;
+    timed(observations, out.write_all(&content)).await?;
+    timed(observations, out.close()).await?;
     {
-        let mut seen = lock(seen);
-        seen.acknowledged.push(Instant::now());
-        seen.written.push(path.to_owned());
+        let mut observations = lock(observations);
+        observations.acknowledged.push(Instant::now());
+        observations.written.push(path.to_owned());
     }
-    let mut input = timed(seen, dfs.open(path)).await?;
-    let read = timed(seen, input.read_to_end()).await?;
+    let mut input = timed(observations, dfs.open(path)).await?;
+    let read = timed(observations, input.read_to_end()).await?;
     ensure!(read == content, "data read differs from what was written");
     Ok(())
 }

@@ -49,15 +49,15 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     report_graceful(&mut result, &graceful, baseline)?;
     if requested > baseline {
         runtime.block_on(fill_namespace(&cluster, baseline, requested))?;
-        let many = run_failovers(Trigger::Kill(requested))?;
-        report_kills(&mut result, &many, requested)?;
+        let killed_large = run_failovers(Trigger::Kill(requested))?;
+        report_kills(&mut result, &killed_large, requested)?;
         let median_first_write = |timings: &Timings| {
             let values: Vec<f64> = timings.first.iter().map(|run| run.value).collect();
             median(&values).context("no runs were measured")
         };
         result.notes.push(format!(
             "kill: with {requested} files, the median time to first write is {:.2} times the median with {baseline} files",
-            median_first_write(&many)? / median_first_write(&killed)?
+            median_first_write(&killed_large)? / median_first_write(&killed)?
         ));
     }
     result.notes.push(
@@ -75,7 +75,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     Ok(result)
 }
 
-fn load_of(files: usize) -> String {
+fn describe_load(files: usize) -> String {
     format!("{CALLERS} callers, {WORK}, {files} files there")
 }
 
@@ -116,7 +116,7 @@ fn report_graceful(result: &mut BenchmarkResult, timings: &Timings, files: usize
 
 fn row(figure: &str, files: usize, runs: &[Run]) -> Result<Row> {
     let unit = ("ms", Better::Lower);
-    Row::new(figure, load_of(files), unit, "failover", runs)
+    Row::new(figure, describe_load(files), unit, "failover", runs)
 }
 
 fn worst(runs: &[Run]) -> f64 {
@@ -190,24 +190,29 @@ async fn run_failover(
     tokio::time::sleep(STEADY).await;
     let pid = tokio::task::block_in_place(|| cluster.pid(&active))?;
     load.reset_longest();
-    let (at, clock) = (Instant::now(), SystemTime::now());
+    let (triggered_at, triggered_wall_time) = (Instant::now(), SystemTime::now());
     match trigger {
         Trigger::Kill(_) => nix::sys::signal::kill(pid, nix::sys::signal::SIGKILL)?,
         Trigger::Graceful(_) => {
             tokio::task::block_in_place(|| cluster.failover(&active, &standby))?
         }
     }
-    load.wait_for_write_after(at + IN_FLIGHT_GRACE).await?;
+    load.wait_for_write_after(triggered_at + IN_FLIGHT_GRACE)
+        .await?;
     tokio::time::sleep(STEADY).await;
     let seen = load.end().await?;
     timings.longest.push(figure(seen.longest));
     match trigger {
         Trigger::Kill(_) => {
-            let first = first_after(&seen.acknowledged, at + IN_FLIGHT_GRACE)? - at;
+            let first =
+                first_after(&seen.acknowledged, triggered_at + IN_FLIGHT_GRACE)? - triggered_at;
             timings.first.push(figure(first));
             let split = Split::read(&cluster.log(&standby)?)?;
             // The two timestamps come from different processes but share the same clock.
-            let until_serving = split.serving.duration_since(clock).unwrap_or_default();
+            let until_serving = split
+                .serving
+                .duration_since(triggered_wall_time)
+                .unwrap_or_default();
             let detect = until_serving.saturating_sub(split.claim + split.catch_up);
             timings.detect.push(figure(detect));
             timings.claim.push(figure(split.claim));
@@ -216,7 +221,7 @@ async fn run_failover(
             timings.then_write.push(figure(then_write));
         }
         Trigger::Graceful(_) => {
-            let gap = longest_gap(&seen.acknowledged, at);
+            let gap = longest_gap(&seen.acknowledged, triggered_at);
             timings.first.push(figure(gap));
         }
     }

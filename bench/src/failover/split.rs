@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 /// The text that the new active NameNode logs when it starts serving. It appears between the
 /// timestamp and the durations.
-const SERVES: &str = "active in epoch ";
+const SERVING_MARKER: &str = "active in epoch ";
 
 /// The phases of a failover, as seen by the new active NameNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,7 +24,7 @@ impl Split {
         let line = log
             .lines()
             .rev()
-            .find(|line| line.contains(SERVES) && line.contains("catch-up "))
+            .find(|line| line.contains(SERVING_MARKER) && line.contains("catch-up "))
             .context("no failover timings found in the new active NameNode's log")?;
         let ms_after = |word: &str| -> Result<Duration> {
             let rest = line
@@ -36,7 +36,8 @@ impl Split {
             Ok(Duration::from_millis(ms))
         };
         Ok(Self {
-            serving: time_of(line).context("the log line does not start with a timestamp")?,
+            serving: parse_timestamp(line)
+                .context("the log line does not start with a timestamp")?,
             claim: ms_after(", claim ")?,
             catch_up: ms_after(", catch-up ")?,
         })
@@ -45,7 +46,7 @@ impl Split {
 
 /// Parses a log line's timestamp, such as `2026-11-21T12:45:16.123456Z`. The line may contain color
 /// codes.
-fn time_of(line: &str) -> Option<SystemTime> {
+fn parse_timestamp(line: &str) -> Option<SystemTime> {
     let end = line.find('Z')?;
     let text = line.get(end.checked_sub(26)?..end)?;
     let number = |from: usize, to: usize| text.get(from..to)?.parse::<u64>().ok();

@@ -29,22 +29,22 @@ pub(super) fn run(settings: &Settings, java: &Java, hosts: &Hosts, hdfs: &System
     let (info, _) = runtime.block_on(cluster.as_datanode("nn1", "dn0"))?;
     let mut namespace =
         LargeNamespace::install(&cluster, info, REPORTS.bytes as usize, REPORTS.threads)?;
-    let mut row = Comparison::of(&REPORTS);
+    let mut row = Comparison::for_workload(&REPORTS);
     for round in 0..WARM_UP_ROUNDS + settings.runs {
-        let theirs = measure(&hdfs.pids(), &hdfs.dir, || program.run(&REPORTS))?;
+        let hdfs_run = measure(&hdfs.pids(), &hdfs.dir, || program.run(&REPORTS))?;
         // Register again in each round, because these DataNodes send no heartbeats while HDFS is
         // being measured.
         let clients = runtime.block_on(namespace.register(&cluster))?;
         let hadal = [cluster.pid("nn1")?.as_raw()];
-        let ours = measure(&hadal, &hdfs.dir, || {
+        let hadal_run = measure(&hadal, &hdfs.dir, || {
             let start = std::time::Instant::now();
             runtime.block_on(namespace.report(&clients, REPORTS.count / REPORTS.threads))?;
             Ok(start.elapsed().as_secs_f64())
         })?;
         runtime.block_on(namespace.check(&cluster))?;
         if round >= WARM_UP_ROUNDS {
-            row.hadal.push(ours);
-            row.hdfs.push(theirs);
+            row.hadal.push(hadal_run);
+            row.hdfs.push(hdfs_run);
         }
     }
     let title = format!(

@@ -15,7 +15,7 @@ const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/hdfs");
 const NATIVE_JAR: &str = "io.trino.hadoop:hadoop-apache:3.3.5-3";
 /// JDK packages to pass to `--add-opens`, because Spark and HBase access their internals. The Spark
 /// and HBase launch scripts do the same.
-const OPENED: [&str; 7] = [
+const OPEN_PACKAGES: [&str; 7] = [
     "java.lang",
     "java.lang.invoke",
     "java.lang.reflect",
@@ -109,13 +109,13 @@ impl Java {
     /// Returns the directory that holds a program's libraries, downloading them if necessary.
     fn libraries(&self, source: &Source) -> Result<PathBuf> {
         let dir = self.dir.join(source.libraries[0].replace(':', "-"));
-        let (wanted, done) = (pom(source.libraries), dir.join("downloaded.xml"));
-        if fs::read_to_string(&done).ok().as_ref() != Some(&wanted) {
+        let (expected_pom, marker_file) = (pom(source.libraries), dir.join("downloaded.xml"));
+        if fs::read_to_string(&marker_file).ok().as_ref() != Some(&expected_pom) {
             drop(fs::remove_dir_all(&dir));
             fs::create_dir_all(&dir)?;
-            fs::write(dir.join("pom.xml"), wanted)?;
+            fs::write(dir.join("pom.xml"), expected_pom)?;
             finish(&mut maven(&dir, "dependency:copy-dependencies"))?;
-            fs::rename(dir.join("pom.xml"), done)?;
+            fs::rename(dir.join("pom.xml"), marker_file)?;
         }
         Ok(dir)
     }
@@ -130,7 +130,9 @@ impl Java {
             &format!("{conf}:{SOURCES}:{libraries}:{libraries}/*"),
         ]);
         java.arg(format!("-Djava.library.path={}", self.dir.display()));
-        java.args(OPENED.map(|package| format!("--add-opens=java.base/{package}=ALL-UNNAMED")));
+        java.args(
+            OPEN_PACKAGES.map(|package| format!("--add-opens=java.base/{package}=ALL-UNNAMED")),
+        );
         java
     }
 

@@ -124,7 +124,7 @@ pub(super) struct Section {
 
 impl Section {
     pub(super) fn title(&self, setup: &Setup) -> String {
-        let place = if self.host == Host::CLIENT {
+        let location = if self.host == Host::CLIENT {
             "a separate host"
         } else {
             "a DataNode host"
@@ -135,7 +135,7 @@ impl Section {
             "without"
         };
         format!(
-            "{} on {place}, MTU {}, HDFS {hdfs} encryption",
+            "{} on {location}, MTU {}, HDFS {hdfs} encryption",
             self.program.title, setup.mtu
         )
     }
@@ -163,14 +163,14 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
     }
     let is_named =
         |workload: &&Workload| names.is_empty() || names.iter().any(|name| name == workload.name);
-    let section = |program, host, offered: &[Workload]| {
-        let needed: Vec<_> = offered
+    let section = |program, host, available: &[Workload]| {
+        let needed: Vec<_> = available
             .iter()
             .filter(is_named)
             .flat_map(|it| [Some(it.name), it.after])
             .flatten()
             .collect();
-        let workloads: Vec<_> = offered
+        let workloads: Vec<_> = available
             .iter()
             .filter(|it| needed.contains(&it.name))
             .copied()
@@ -195,7 +195,7 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
             ..it
         })
         .collect();
-    let data_on = |host| {
+    let data_section = |host| {
         let program = if host == Host::CLIENT {
             &CALLS
         } else {
@@ -203,9 +203,9 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
         };
         section(program, host, &data_workloads)
     };
-    let usual = vec![
+    let standard_sections = vec![
         section(&CALLS, Host::CLIENT, &CALL_WORKLOADS),
-        data_on(Host::FIRST),
+        data_section(Host::FIRST),
     ];
     let applications = vec![
         section(&SPARK, Host::FIRST, &SPARK_WORKLOADS),
@@ -214,10 +214,10 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
     let mut setups = vec![
         Setup {
             has_reports: is_named(&&REPORTS),
-            ..setup(1500, false, usual)
+            ..setup(1500, false, standard_sections)
         },
-        setup(1500, true, vec![data_on(Host::CLIENT)]),
-        setup(9000, false, vec![data_on(Host::CLIENT)]),
+        setup(1500, true, vec![data_section(Host::CLIENT)]),
+        setup(9000, false, vec![data_section(Host::CLIENT)]),
         setup(1500, false, applications),
     ];
     setups.retain(|setup| {

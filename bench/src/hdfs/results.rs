@@ -43,7 +43,7 @@ fn median_of(values: impl IntoIterator<Item = f64>) -> f64 {
 }
 
 impl Comparison {
-    pub(super) fn of(workload: &Workload) -> Self {
+    pub(super) fn for_workload(workload: &Workload) -> Self {
         let (amount, unit) = workload.amount();
         let Workload {
             name,
@@ -108,7 +108,7 @@ impl Comparison {
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (least, most) = self
+        let (min_ratio, max_ratio) = self
             .ratios(|run| run.seconds)
             .fold((f64::MAX, 0.0_f64), |(a, b), ratio| {
                 (a.min(ratio), b.max(ratio))
@@ -121,7 +121,10 @@ impl fmt::Display for Comparison {
                 self.format_medians(|run| self.amount / run.seconds),
                 self.unit
             ),
-            format!("**{:.2}** ({least:.2} to {most:.2})", self.speed_ratio()),
+            format!(
+                "**{:.2}** ({min_ratio:.2} to {max_ratio:.2})",
+                self.speed_ratio()
+            ),
             self.format_medians(|run| run.cpu_seconds),
             format!("**{:.2}**", self.cpu_ratio()),
             self.format_medians(|run| run.disk_requests as f64 / self.operations as f64),
@@ -290,7 +293,7 @@ mod tests {
     use crate::hdfs::plan::CLEAN;
 
     #[test]
-    fn ratios_come_from_paired_runs_and_exceed_one_when_hadal_is_cheaper() {
+    fn ratios_use_paired_runs_and_exceed_one_when_hadal_is_better() {
         let runs = |costs: [(f64, f64); 3]| {
             costs
                 .map(|(seconds, cpu_seconds)| Measurement {
@@ -304,7 +307,7 @@ mod tests {
         let row = Comparison {
             hadal: runs([(1.0, 0.0), (10.0, 0.0), (2.0, 0.0)]),
             hdfs: runs([(2.0, 0.04), (20.0, 0.04), (1.0, 0.04)]),
-            ..Comparison::of(&CLEAN)
+            ..Comparison::for_workload(&CLEAN)
         };
         let line = row.to_string();
         assert!(
